@@ -1,7 +1,7 @@
 """What must hold: ledgers of what clients were told, against what is stored in the end on every replica.
 
-What a record is stands at the beginning of its line, up to a space; padding follows. A log here is the list of its lines, one for each offset from 0 on: nothing is deleted or compacted in these runs, and there are no
-transactions, so an offset without a record is a violation, too.
+What a record is stands at the beginning of its line, up to a space; padding follows. A log here is the list of its lines, one for each offset
+from 0 on: nothing is deleted or compacted in these runs, and there are no transactions, so an offset without a record is a violation, too.
 """
 
 import collections
