@@ -35,8 +35,13 @@ class Access:
     def environment(self, user: str, authority: str) -> dict[str, str]:
         """By which `millctl` logs in as a user, and so does `kafka_client.py`."""
         name, password = self.file(user).read_text(encoding="utf-8").strip().split(":", 1)
-        kafka = {"security.protocol": "SASL_SSL", "ssl.ca.location": authority,
-                 "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": name, "sasl.password": password}
+        kafka = {
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": authority,
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": name,
+            "sasl.password": password,
+        }
         return {"MILLRACE_CREDENTIALS": str(self.file(user)), "KAFKA_SETTINGS": json.dumps(kafka)}
 
     def admit(self, cluster: Cluster, rules: dict[str, list[str]]) -> None:

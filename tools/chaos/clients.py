@@ -29,8 +29,9 @@ class Producer(threading.Thread):
         broker = VOTERS[number % len(VOTERS)]
         command = [str(cluster.binaries / "millctl"), "--broker", cluster.listen[broker]["quic"], "produce", topic]
         self.name, self.sent, self.stopping, self.error = str(number), 0, threading.Event(), None
-        self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-                                      text=True, env=cluster.as_user("native-producer"))
+        self.child = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=cluster.as_user("native-producer")
+        )
 
     def run(self):
         try:
@@ -119,8 +120,16 @@ class Clients:
         self.producers = [Producer(cluster, topic, number) for number in range(producers)]
         for producer in self.producers:
             producer.start()
-        follow = [str(cluster.binaries / "millctl"), "--broker", cluster.listen[VOTERS[0]]["quic"], "consume", topic, "--follow",
-                  "--format", "%p %o %v\\n"]
+        follow = [
+            str(cluster.binaries / "millctl"),
+            "--broker",
+            cluster.listen[VOTERS[0]]["quic"],
+            "consume",
+            topic,
+            "--follow",
+            "--format",
+            "%p %o %v\\n",
+        ]
         self.follower = Process("the native reader", follow, ledgers / "follower", cluster.as_user("native-reader"), False)
         self.kafka_producer, self.members, self.transactional = None, [], []
         if python is not None:

@@ -73,12 +73,20 @@ class Cluster:
         voters = ",".join(f"{voter}@{self.listen[voter]['quic']}" for voter in VOTERS)
         for broker, listen in self.listen.items():
             settings = {
-                "node.id": broker, "data.dir": str(self.place(broker) / "data"), **listen,
+                "node.id": broker,
+                "data.dir": str(self.place(broker) / "data"),
+                **listen,
                 # They share the machine's cores.
-                "cores": 1, "shard.pinned": False,
-                "cluster.id": made["cluster_id"], "controller.quorum.voters": voters, "advertised.quic": listen["quic"],
-                "tls.certificate.file": files[broker]["certificate"], "tls.key.file": files[broker]["key"],
-                "tls.ca.file": made["authority"]["certificate"], "default.replication.factor": 3, "min.insync.replicas": 2,
+                "cores": 1,
+                "shard.pinned": False,
+                "cluster.id": made["cluster_id"],
+                "controller.quorum.voters": voters,
+                "advertised.quic": listen["quic"],
+                "tls.certificate.file": files[broker]["certificate"],
+                "tls.key.file": files[broker]["key"],
+                "tls.ca.file": made["authority"]["certificate"],
+                "default.replication.factor": 3,
+                "min.insync.replicas": 2,
                 # Few, so that moves and failovers of all of them fit into a round.
                 "offsets.topic.num.partitions": 4,
                 **(self.access.settings() if self.access else {}),
@@ -198,8 +206,18 @@ class Cluster:
 
     def make_topic(self, name):
         """One partition with a replica on each voter. Records have the time at which they were appended."""
-        self.patiently("topic create", "topic", "create", name, "--partitions", "1", "--replication-factor", str(len(VOTERS)),
-                       "--config", "message.timestamp.type=LogAppendTime")
+        self.patiently(
+            "topic create",
+            "topic",
+            "create",
+            name,
+            "--partitions",
+            "1",
+            "--replication-factor",
+            str(len(VOTERS)),
+            "--config",
+            "message.timestamp.type=LogAppendTime",
+        )
 
     def leader(self, name):
         """The leader of a topic's first partition."""

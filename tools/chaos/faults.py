@@ -183,9 +183,19 @@ def wait(condition, within, what):
 
 # Each: what begins it, and for how many seconds it is on at most.
 FAULTS = {
-    "kill": (kill, 2.5), "pause": (pause, 3.0), "stop": (stop, 1.0), "kill-two": (kill_two, 1.0), "kill-all": (kill_all, 1.0),
-    "roll": (roll, 0.5), "move": (move, 0.5), "cut": (cut, 4.0), "cut-one-way": (cut_one_way, 4.0), "isolate": (isolate, 4.0),
-    "lossy": (lossy, 3.0), "slow": (slow, 3.0), "full-disk": (full_disk, 6.0),
+    "kill": (kill, 2.5),
+    "pause": (pause, 3.0),
+    "stop": (stop, 1.0),
+    "kill-two": (kill_two, 1.0),
+    "kill-all": (kill_all, 1.0),
+    "roll": (roll, 0.5),
+    "move": (move, 0.5),
+    "cut": (cut, 4.0),
+    "cut-one-way": (cut_one_way, 4.0),
+    "isolate": (isolate, 4.0),
+    "lossy": (lossy, 3.0),
+    "slow": (slow, 3.0),
+    "full-disk": (full_disk, 6.0),
 }
 NETWORK = ("cut", "cut-one-way", "isolate", "lossy", "slow")
 DISK = ("full-disk",)

@@ -59,8 +59,9 @@ class NativeLoad:
 
     def __init__(self, cluster, topic):
         self.cluster, self.topic, self.stopping = cluster, topic, threading.Event()
-        self.child = subprocess.Popen(self.command("produce"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-                                      text=True, env=cluster.environment)
+        self.child = subprocess.Popen(
+            self.command("produce"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=cluster.environment
+        )
         self.writer = threading.Thread(target=self.write, daemon=True)
         self.writer.start()
 
@@ -84,8 +85,14 @@ class NativeLoad:
         _, said = self.child.communicate(timeout=GOES_ON_WITHIN)
         if self.child.returncode != 0:
             raise RuntimeError(f"millctl produce: {said.strip()}")
-        read = subprocess.run([*self.command("consume"), "--format", "%t\\n"], capture_output=True, text=True, check=True,
-                              timeout=GOES_ON_WITHIN, env=self.cluster.environment)
+        read = subprocess.run(
+            [*self.command("consume"), "--format", "%t\\n"],
+            capture_output=True,
+            text=True,
+            check=True,
+            timeout=GOES_ON_WITHIN,
+            env=self.cluster.environment,
+        )
         clocks = time.time() - time.monotonic()
         return [int(line) / 1000 - clocks for line in read.stdout.split()]
 

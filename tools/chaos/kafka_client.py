@@ -40,8 +40,11 @@ GIVEN_UP_MS = 600_000
 
 # What a client is told that may not do something. Logins that are refused are in the brokers' logs.
 REFUSALS = (
-    confluent_kafka.KafkaError.TOPIC_AUTHORIZATION_FAILED, confluent_kafka.KafkaError.GROUP_AUTHORIZATION_FAILED,
-    confluent_kafka.KafkaError.CLUSTER_AUTHORIZATION_FAILED, confluent_kafka.KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    confluent_kafka.KafkaError.TOPIC_AUTHORIZATION_FAILED,
+    confluent_kafka.KafkaError.GROUP_AUTHORIZATION_FAILED,
+    confluent_kafka.KafkaError.CLUSTER_AUTHORIZATION_FAILED,
+    confluent_kafka.KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+)
 
 
 def login():
@@ -95,10 +98,21 @@ def produce(bootstrap, topic, name, path):
         if error.fatal():
             fatal.append(error)
 
-    producer = confluent_kafka.Producer({
-        **login(), "bootstrap.servers": bootstrap, "client.id": name, "enable.idempotence": True, "acks": "all", "linger.ms": 5,
-        "statistics.interval.ms": 1000, "stats_cb": told_of_itself,
-        "message.timeout.ms": GIVEN_UP_MS, "log_level": 0, "error_cb": wrong})
+    producer = confluent_kafka.Producer(
+        {
+            **login(),
+            "bootstrap.servers": bootstrap,
+            "client.id": name,
+            "enable.idempotence": True,
+            "acks": "all",
+            "linger.ms": 5,
+            "statistics.interval.ms": 1000,
+            "stats_cb": told_of_itself,
+            "message.timeout.ms": GIVEN_UP_MS,
+            "log_level": 0,
+            "error_cb": wrong,
+        }
+    )
 
     def told(sequence):
         def report(error, message):
@@ -106,6 +120,7 @@ def produce(bootstrap, topic, name, path):
                 ledger.write("a", sequence, message.partition(), message.offset())
             else:
                 ledger.write("f", sequence, error)
+
         return report
 
     while not stop.wait(INTERVAL) and not fatal:
@@ -148,12 +163,20 @@ class Offsets:
 
 def consume(bootstrap, topic, group, path, protocol):
     ledger, stop = Ledger(path), until_input_ends()
-    settings = {**login(), "error_cb": end_if_refused,
-                "bootstrap.servers": bootstrap, "group.id": group, "group.protocol": protocol, "enable.auto.commit": False,
-                "auto.offset.reset": "earliest", "topic.metadata.refresh.interval.ms": 5000, "log_level": 0,
-                # Where every broker was gone for a moment it would drop them all, and can lock itself out for ever while it asks
-                # one for the end of an epoch (librdkafka's issue 5476).
-                "metadata.recovery.strategy": "none"}
+    settings = {
+        **login(),
+        "error_cb": end_if_refused,
+        "bootstrap.servers": bootstrap,
+        "group.id": group,
+        "group.protocol": protocol,
+        "enable.auto.commit": False,
+        "auto.offset.reset": "earliest",
+        "topic.metadata.refresh.interval.ms": 5000,
+        "log_level": 0,
+        # Where every broker was gone for a moment it would drop them all, and can lock itself out for ever while it asks
+        # one for the end of an epoch (librdkafka's issue 5476).
+        "metadata.recovery.strategy": "none",
+    }
     member, read, due, rebalances = confluent_kafka.Consumer(settings), {}, 0, 0
 
     def commit():

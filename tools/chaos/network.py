@@ -98,8 +98,11 @@ class Network:
         if not self.made:
             return
         self.made = False
-        for command in [["ip", "netns", "del", self.space(broker)] for broker in self.brokers] + \
-                       [["ip", "link", "del", self.link(broker)] for broker in self.brokers] + [["ip", "link", "del", self.bridge]]:
+        for command in (
+            [["ip", "netns", "del", self.space(broker)] for broker in self.brokers]
+            + [["ip", "link", "del", self.link(broker)] for broker in self.brokers]
+            + [["ip", "link", "del", self.bridge]]
+        ):
             subprocess.run(command, check=False, capture_output=True, timeout=TOOL_SECONDS)
 
     def address(self, node):

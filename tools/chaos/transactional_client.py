@@ -26,10 +26,19 @@ OPEN_AT_MOST_MS = 20_000
 
 def begin(bootstrap, name):
     while True:
-        producer = confluent_kafka.Producer({
-            **login(), "error_cb": end_if_refused,
-            "bootstrap.servers": bootstrap, "client.id": name, "transactional.id": name, "linger.ms": 5, "log_level": 0,
-            "transaction.timeout.ms": OPEN_AT_MOST_MS, "message.timeout.ms": OPEN_AT_MOST_MS})
+        producer = confluent_kafka.Producer(
+            {
+                **login(),
+                "error_cb": end_if_refused,
+                "bootstrap.servers": bootstrap,
+                "client.id": name,
+                "transactional.id": name,
+                "linger.ms": 5,
+                "log_level": 0,
+                "transaction.timeout.ms": OPEN_AT_MOST_MS,
+                "message.timeout.ms": OPEN_AT_MOST_MS,
+            }
+        )
         try:
             producer.init_transactions(PATIENCE)
             return producer

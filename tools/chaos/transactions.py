@@ -13,8 +13,9 @@ RECORDS = 5
 
 def create(cluster: Cluster) -> None:
     for topic in TOPICS:
-        cluster.patiently("topic create", "topic", "create", topic, "--partitions", str(PARTITIONS), "--replication-factor", "3",
-                          "--config", "min.insync.replicas=2")
+        cluster.patiently(
+            "topic create", "topic", "create", topic, "--partitions", str(PARTITIONS), "--replication-factor", "3", "--config", "min.insync.replicas=2"
+        )
 
 
 def found(cluster: Cluster, broker: int, topic: str) -> collections.Counter[tuple[str, int]]:
@@ -30,9 +31,11 @@ def found(cluster: Cluster, broker: int, topic: str) -> collections.Counter[tupl
 def check(cluster: Cluster, ledgers: dict[str, pathlib.Path]) -> int:
     """Each transaction is whole in every topic, or in none; those that were committed are, those that were aborted are not. Returns
     how many were committed."""
-    told = {(name, int(number)): kind
-            for name, path in ledgers.items()
-            for kind, number in (line.split() for line in path.read_text(encoding="utf-8").splitlines())}
+    told = {
+        (name, int(number)): kind
+        for name, path in ledgers.items()
+        for kind, number in (line.split() for line in path.read_text(encoding="utf-8").splitlines())
+    }
     for broker in VOTERS:
         in_topics = [found(cluster, broker, topic) for topic in TOPICS]
         for transaction in {*told, *in_topics[0], *in_topics[1]}:
