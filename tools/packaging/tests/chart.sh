@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
 # The chart: what it makes is held against Kubernetes' schemas, and three brokers are started with what it configures.
-build 1 chart archive
-tar -xzf "$work"/packages-1/*-linux.tar.gz -C "$work" --strip-components=1 --wildcards '*/bin'
+build 1 chart
+unpack "$work"
 chart=$(echo "$work"/packages-1/millrace-chart-*.tgz)
 render() { helm template millrace "$chart" --kube-version 1.35.0 "$@" >"$work/manifest.yaml"; }
 

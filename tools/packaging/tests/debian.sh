@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
-# A Debian with systemd and nothing else, to install packages on.
+# A Debian with systemd, rpm and nothing else, to install packages on.
 
 # Where control groups of version 2 are, on systems with those of version 1 beside them too.
 groups=/sys/fs/cgroup
@@ -9,7 +9,7 @@ if [[ -d $groups/unified ]]; then groups=$groups/unified; fi
 debian() {
     if [[ -z $system ]]; then system=$work/debian; fi
     if [[ ! -e $system/etc/debian_version ]]; then
-        debootstrap --variant=minbase --include=systemd,systemd-sysv,libgcc-s1 stable "$system" >"$work/debootstrap" ||
+        debootstrap --variant=minbase --include=systemd,systemd-sysv,libgcc-s1,rpm stable "$system" >"$work/debootstrap" ||
             { tail "$work/debootstrap"; echo 'no Debian could be fetched'; exit 77; }
     fi
     cp -a --reflink=auto "$system" "$1"

@@ -1,0 +1,128 @@
+"""Has Prometheus load the alerts of the archive in the directory that is named, and scrape three of its brokers under load.
+
+Every query of the dashboard finds numbers. Every alert has something to compare, and is quiet until a broker is killed.
+"""
+
+import contextlib
+import json
+import math
+import os
+import pathlib
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+import urllib.parse
+import urllib.request
+from collections.abc import Callable, Iterator
+from typing import Any
+
+PATIENCE_SECONDS = 90
+# What Grafana fills in.
+VARIABLES = {"$job": "millrace", "$__rate_interval": "30s"}
+AFTER_A_KILL = {"MillraceDown", "MillraceFenced", "MillraceLeaderless", "MillraceUnderMinIsr", "MillraceUnderReplicated"}
+# These say how the machine of the test is.
+OF_THE_MACHINE = {"MillraceDiskFillsUp"}
+
+
+class Cluster:
+    def __init__(self, root: pathlib.Path) -> None:
+        self.root = root
+        self.environment = {**os.environ, "HOME": str(root), "MILLRACE_BIN": str(root / "bin/millrace")}
+        self.brokers = json.loads(self.millctl("cluster up --detach --json --dir cluster"))
+        self.environment["MILLRACE_BROKER"] = ",".join(each["quic"] for each in self.brokers)
+
+    def millctl(self, words: str, lines: str = "", check: bool = True) -> str:
+        command = [str(self.root / "bin/millctl"), *words.split()]
+        errors = None if check else subprocess.DEVNULL
+        return subprocess.run(command, input=lines, cwd=self.root, env=self.environment, stdout=subprocess.PIPE, stderr=errors, text=True, check=check).stdout
+
+    def work(self) -> None:
+        """Records come, a group reads some of them, and one is refused."""
+        self.millctl("produce orders", "record\n" * 20)
+        self.millctl("consume orders --group billing --count 5")
+        self.millctl("produce small", "x" * 2000, check=False)
+
+    def close(self) -> None:
+        self.millctl("cluster down --dir cluster")
+
+
+class Prometheus:
+    def __init__(self, root: pathlib.Path, targets: list[str]) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.address = f"127.0.0.1:{free.getsockname()[1]}"
+        config = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": ["share/millrace/alerts.yml"],
+            "scrape_configs": [{"job_name": "millrace", "static_configs": [{"targets": targets}]}],
+        }
+        (root / "prometheus.yml").write_text(json.dumps(config))
+        options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={self.address}", "--log.level=warn"]
+        self.process = subprocess.Popen(["prometheus", *options], cwd=root)
+
+    def ask(self, path: str, **query: str) -> Any:
+        with urllib.request.urlopen(f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=PATIENCE_SECONDS) as answer:
+            return json.load(answer)["data"]
+
+    def is_starting(self) -> bool:
+        assert self.process.poll() is None, "Prometheus has ended"
+        try:
+            return not self.rules()
+        except OSError:
+            return True
+
+    def finds(self, query: str) -> bool:
+        return any(not math.isnan(float(each["value"][1])) for each in self.ask("query", query=query)["result"])
+
+    def rules(self) -> list[dict[str, Any]]:
+        return [rule for group in self.ask("rules")["groups"] for rule in group["rules"]]
+
+    def raised(self) -> set[str]:
+        """Alerts that fire, or will when it stays so."""
+        return {rule["name"] for rule in self.rules() if rule["state"] != "inactive"} - OF_THE_MACHINE
+
+    def close(self) -> None:
+        self.process.terminate()
+        self.process.wait()
+
+
+def until_none(what: str, find: Callable[[], object], meanwhile: Callable[[], None] = lambda: None) -> None:
+    end = time.monotonic() + PATIENCE_SECONDS
+    while found := find():
+        assert time.monotonic() < end, f"{what}: {found}"
+        meanwhile()
+        time.sleep(0.5)
+
+
+def queries_of_panels(root: pathlib.Path) -> Iterator[str]:
+    for panel in json.loads((root / "share/millrace/dashboard.json").read_text())["panels"]:
+        for target in panel["targets"]:
+            yield re.sub(r"\$\w+", lambda name: VARIABLES[name[0]], target["expr"])
+
+
+def sides_of(rule: dict[str, Any]) -> list[str]:
+    """What an alert compares, so that it yields a number whether it holds or not. A trend would take minutes to have points."""
+    query = rule["query"].replace("[10m:1m]", "[10s:1s]")
+    return [re.sub(r" (==|<|>) ", r" \1 bool ", side) for side in re.split(r" (?:and|or) ", query)]
+
+
+def main(root: pathlib.Path) -> None:
+    with contextlib.closing(Cluster(root)) as cluster, contextlib.closing(Prometheus(root, [each["http"] for each in cluster.brokers])) as prometheus:
+        cluster.millctl("topic create orders --partitions 3 --config min.insync.replicas=3")
+        cluster.millctl("topic create small --partitions 3 --replication-factor 1 --config min.insync.replicas=1 --config max.message.bytes=1000")
+        until_none("Prometheus does not start", prometheus.is_starting)
+        panels, rules = list(queries_of_panels(root)), prometheus.rules()
+        queries = panels + [side for rule in rules for side in sides_of(rule)]
+        until_none("these find nothing", lambda: [each for each in queries if not prometheus.finds(each)], cluster.work)
+        until_none("these alerts cannot be evaluated", lambda: [rule["name"] for rule in prometheus.rules() if rule["health"] != "ok"])
+        until_none("a cluster that is well raises", prometheus.raised)
+        print(f"{len(panels)} queries of the dashboard find numbers; {len(rules)} alerts are evaluated, and quiet")
+        os.kill(cluster.brokers[-1]["pid"], signal.SIGKILL)
+        until_none("after a kill these alerts are missing, or too many", lambda: prometheus.raised() ^ AFTER_A_KILL)
+        print(f"a killed broker raises {', '.join(sorted(AFTER_A_KILL))}")
+
+
+if __name__ == "__main__":
+    main(pathlib.Path(sys.argv[1]))
