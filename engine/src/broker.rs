@@ -51,7 +51,7 @@ use crate::shard::mesh::{self, Message, ask_blocking};
 use crate::shard::quotas::Accounts;
 use crate::shard::{Shard, Switchboard, bound, controller_settings};
 use crate::watchdog::{self, Watchdog};
-use life::{Birth, Entrance, FoundingSeat, ShardSockets};
+use life::{Birth, Entrance, FoundingRole, ShardSockets};
 
 /// How often a shard is told to stop until it has.
 const STOP_INTERVAL: Duration = Duration::from_millis(2);
@@ -438,27 +438,26 @@ impl Births {
 
     fn all(self, entrances: Vec<Entrance>) -> (Vec<Birth>, Vec<flume::Sender<Message>>, Ready) {
         let (say_ready, ready) = flume::unbounded();
-        let seats = mesh::mesh(self.shards.get());
-        let inboxes = seats
+        let mesh_endpoints = mesh::mesh(self.shards.get());
+        let inboxes = mesh_endpoints
             .first()
             .map(mesh::MeshEndpoint::inboxes)
             .unwrap_or_default();
-        let mut founding = founding_seats(self.shards, self.controller.clone());
+        let mut founding = founding_roles(self.shards, self.controller.clone());
         let throttle = Throttle::new(None, None);
         bound(&throttle, &self.config);
         let throttle = Arc::new(throttle);
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
-        let births = (0..)
-            .zip(seats.into_iter().zip(entrances))
-            .map(|(id, (seat, entrance))| Birth {
+        let births = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
+            |(id, (mesh_endpoint, entrance))| Birth {
                 id: ShardId(id),
                 shards: self.shards,
                 broker: self.broker,
                 epoch: self.epoch,
                 cluster_id: Arc::clone(&self.cluster_id),
                 config: Arc::clone(&self.config),
-                seat,
+                mesh_endpoint,
                 entrance,
                 identity: self.identity.server().clone(),
                 peer: self.identity.peer().cloned(),
@@ -470,15 +469,16 @@ impl Births {
                 dev: self.dev.clone(),
                 task_watch: Arc::clone(&self.task_watches[usize::from(id)]),
                 ready: say_ready.clone(),
-            });
+            },
+        );
         (births.collect(), inboxes, ready)
     }
 }
 
-fn founding_seats(shards: ShardCount, identity: ControllerIdentity) -> Vec<FoundingSeat> {
+fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<FoundingRole> {
     let (tell, told): (Vec<_>, Vec<_>) = (1..shards.get()).map(|_| flume::bounded(1)).unzip();
-    let members = told.into_iter().map(FoundingSeat::Member);
-    std::iter::once(FoundingSeat::Founder(Box::new(identity), tell))
+    let members = told.into_iter().map(FoundingRole::Member);
+    std::iter::once(FoundingRole::Founder(Box::new(identity), tell))
         .chain(members)
         .collect()
 }
@@ -726,10 +726,10 @@ impl RunningBroker {
     /// [`ShutdownError`]. The broker has ended all the same.
     pub fn shutdown(mut self) -> Result<(), ShutdownError> {
         let first = self.inboxes.first();
-        let life = first.and_then(|inbox| ask_blocking(inbox, Message::PrepareToStop));
+        let broker_epoch = first.and_then(|inbox| ask_blocking(inbox, Message::PrepareToStop));
         self.end()?;
-        match life.flatten() {
-            Some(life) => self.data_dir.mark_clean_of(life)?,
+        match broker_epoch.flatten() {
+            Some(broker_epoch) => self.data_dir.mark_clean_of(broker_epoch)?,
             None => self.data_dir.mark_clean()?,
         }
         Ok(())

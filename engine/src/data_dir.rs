@@ -239,8 +239,8 @@ impl DataDir {
     ///
     /// # Errors
     /// The system's.
-    pub fn mark_clean_of(&self, life: BrokerEpoch) -> Result<(), DataDirError> {
-        self.write_clean(&format!("{CLEAN_EPOCH}{life}\n"))
+    pub fn mark_clean_of(&self, broker_epoch: BrokerEpoch) -> Result<(), DataDirError> {
+        self.write_clean(&format!("{CLEAN_EPOCH}{broker_epoch}\n"))
     }
 
     fn write_clean(&self, text: &str) -> Result<(), DataDirError> {

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// A broker answers within milliseconds; one that takes longer does not serve.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// An answer is a few lines. What comes after these is not read.
 const LONGEST_ANSWER: u64 = 64 << 10;
 
@@ -23,9 +23,9 @@ pub(crate) struct Answer {
 /// # Errors
 /// Nobody listens there, nobody answers in time, or the answer is not HTTP.
 pub(crate) fn ask(pages: SocketAddr) -> io::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&pages, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&pages, ANSWER_TIMEOUT)?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     let request = format!("GET /readyz HTTP/1.1\r\nHost: {pages}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut answer = Vec::new();

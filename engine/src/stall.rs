@@ -10,7 +10,7 @@
 //!   than the budget.
 //!
 //! Those that hold most are ended first, and no more of them than it takes. Slow is who has moved less than [`PROGRESS`] in
-//! [`PATIENCE`], so a long frame on an ordinary line is not.
+//! [`PROGRESS_TIMEOUT`], so a long frame on an ordinary line is not.
 //!
 //! One sweep for all streams of the shard, and only while something is begun: a stream that
 //! waits between two frames costs nothing, and an idle shard has no timer.
@@ -24,7 +24,7 @@ use millrace_model::ErrorCode;
 use crate::notice::{Notice, Signal};
 
 /// How long a client has for [`PROGRESS`] before it counts as slow.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes that make a client begin anew with its time.
 pub(crate) const PROGRESS: usize = 64 << 10;
@@ -186,7 +186,7 @@ impl Watch {
 
     fn is_slow(&self, now: Instant) -> bool {
         let since = self.since.get();
-        since.is_some_and(|since| now.duration_since(since) >= PATIENCE)
+        since.is_some_and(|since| now.duration_since(since) >= PROGRESS_TIMEOUT)
     }
 }
 
@@ -233,10 +233,10 @@ mod tests {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let held = [100 << 10, 2 << 20, 900 << 10].map(Held::Budget);
         let [little, most, much] = clients(&watches, start, held);
-        watches.sweep(start + 1000 * PATIENCE, MEMORY);
-        watches.sweep(start + PATIENCE / 2, AWAITED);
+        watches.sweep(start + 1000 * PROGRESS_TIMEOUT, MEMORY);
+        watches.sweep(start + PROGRESS_TIMEOUT / 2, AWAITED);
         assert!(!has_ended(&most));
-        watches.sweep(start + PATIENCE, AWAITED);
+        watches.sweep(start + PROGRESS_TIMEOUT, AWAITED);
         assert!(has_ended(&most));
         assert!(
             !has_ended(&little) && !has_ended(&much),
@@ -249,14 +249,14 @@ mod tests {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let held = [Held::Beside(6 << 20), Held::Beside(7 << 20)];
         let [less, more] = clients(&watches, start, held);
-        watches.sweep(start + PATIENCE, MEMORY);
+        watches.sweep(start + PROGRESS_TIMEOUT, MEMORY);
         assert!(has_ended(&more) && !has_ended(&less));
     }
 
     #[test]
     fn who_carries_on_or_is_done_is_not_slow() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
-        let long_ago = start.checked_sub(PATIENCE).unwrap_or(start);
+        let long_ago = start.checked_sub(PROGRESS_TIMEOUT).unwrap_or(start);
         let held = [Held::Budget(4 << 20), Held::Budget(4 << 20)];
         let [moving, done] = clients(&watches, long_ago, held);
         moving.moved(PROGRESS / 2);

@@ -1,6 +1,6 @@
 //! Notices a shard that does not yield, and says what it does instead.
 //!
-//! A thread of its own looks at the pulse of each shard a few times in the time that a task may run, which is
+//! A thread of its own looks at the task watch of each shard a few times in the time that a task may run, which is
 //! `shard.stall.ms`. A turn that is odd and has not changed for so long is a stall: it is counted, and logged
 //! with the name of the work and the log that it is about, once when it is noticed and once when it is over. So
 //! a stall that ends between two looks may go unseen, if it is not much longer than the bound.
@@ -137,7 +137,7 @@ mod tests {
     };
 
     /// Longer than anything takes that is not broken.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     /// A shard on which a task sits in a system call until the watchdog has noticed, and a second one that
     /// sleeps.
@@ -170,16 +170,16 @@ mod tests {
         let counted = Arc::clone(&stalling);
         let staller = millrace_runtime::start(&how, || async move {
             task_watch::install(stalling);
-            let stall = async move { notice.recv_timeout(PATIENCE).unwrap() };
+            let stall = async move { notice.recv_timeout(TIMEOUT).unwrap() };
             spawn(Class::Foreground, named(Work::RemoveLog.on(LOG), stall)).await;
         });
-        let Sight::Stalled(shard, doing, lasts) = seen.recv_timeout(PATIENCE).unwrap() else {
+        let Sight::Stalled(shard, doing, lasts) = seen.recv_timeout(TIMEOUT).unwrap() else {
             panic!("it cannot go on before it has stalled");
         };
         assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert!(lasts >= BOUND);
         noticed.send(()).unwrap();
-        let Sight::WentOn(shard, doing, _) = seen.recv_timeout(PATIENCE).unwrap() else {
+        let Sight::WentOn(shard, doing, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
             panic!("a stall is told once");
         };
         assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));

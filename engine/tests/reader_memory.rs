@@ -19,7 +19,7 @@ use client::{Kafka, batch, records};
 const MIB: u64 = 1 << 20;
 
 /// Longer than anything takes that is not broken.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Records of a hundredth of a MiB.
 const RECORD_LEN: usize = 10_000;
@@ -109,7 +109,7 @@ fn write_and_read(kafka: &mut Kafka, next: &mut u64) {
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
+        assert!(begun.elapsed() < TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// How long a port in use is tried again. The kernel takes an io_uring down in the background,
 /// after its process is gone, and until then the ring holds its sockets: 5 to 10 ms were seen
 /// after a `kill -9`.
-const PATIENCE: Duration = Duration::from_millis(500);
+const BIND_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Why a port cannot be had.
@@ -140,7 +140,7 @@ pub fn patiently<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match bind() {
             Err(error)
-                if error.kind() == io::ErrorKind::AddrInUse && started.elapsed() < PATIENCE =>
+                if error.kind() == io::ErrorKind::AddrInUse && started.elapsed() < BIND_TIMEOUT =>
             {
                 std::thread::sleep(PAUSE);
             }

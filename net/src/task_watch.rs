@@ -3,10 +3,10 @@
 //! An executor of one thread goes on only when its task yields. A task that does not (a file removed on a slow
 //! disk in a system call, a loop without end) stops a whole shard, and nothing on that shard can tell. So each
 //! task is given a name ([`named`]); when the executor polls it, the name and the log that it works on
-//! are put into the shard's [`TaskWatch`], and the pulse's turn is raised before and after. A watchdog on a thread
+//! are put into the shard's [`TaskWatch`], and the task watch's turn is raised before and after. A watchdog on a thread
 //! of its own looks at the turns now and then: one that is odd and stays the same is a task that does not yield.
 //!
-//! The cost is a few plain stores a poll: the pulse has one writer, its shard, and nobody else touches its memory but
+//! The cost is a few plain stores a poll: the task watch has one writer, its shard, and nobody else touches its memory but
 //! the watchdog when it looks. There is no clock, no timer and no wake-up in it, so an idle shard sleeps on.
 
 use std::cell::RefCell;
@@ -185,7 +185,7 @@ enum Entered {
     Inside(Shown),
 }
 
-/// [`Doing`] as a pulse shows it.
+/// [`Doing`] as a task watch shows it.
 #[derive(Clone, Copy, Debug)]
 struct Shown {
     work: u8,
@@ -226,18 +226,18 @@ impl From<Shown> for Doing {
 }
 
 thread_local! {
-    static PULSE: RefCell<Option<Arc<TaskWatch>>> = const { RefCell::new(None) };
+    static TASK_WATCH: RefCell<Option<Arc<TaskWatch>>> = const { RefCell::new(None) };
 }
 
-/// The tasks that are made on this thread from now on have this pulse.
+/// The tasks that are made on this thread from now on have this task watch.
 pub fn install(task_watch: Arc<TaskWatch>) {
-    PULSE.set(Some(task_watch));
+    TASK_WATCH.set(Some(task_watch));
 }
 
-/// A task with a name, for the pulse of the thread that calls this. Without a pulse it is the task itself.
+/// A task with a name, for the task watch of the thread that calls this. Without a task watch it is the task itself.
 pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
     Named {
-        task_watch: PULSE.with_borrow(Option::clone),
+        task_watch: TASK_WATCH.with_borrow(Option::clone),
         shown: Shown::from(doing.into()),
         task,
     }
@@ -287,7 +287,7 @@ mod tests {
     };
 
     #[test]
-    fn the_pulse_says_what_runs_and_only_while_it_runs() {
+    fn the_task_watch_says_what_runs_and_only_while_it_runs() {
         let task_watch = Arc::new(TaskWatch::default());
         install(Arc::clone(&task_watch));
         let seen = Arc::clone(&task_watch);

@@ -37,7 +37,7 @@ impl Leader {
                     voters: voters.iter().copied().map(BrokerId).collect(),
                     learners: learners.iter().copied().map(BrokerId).collect(),
                 },
-                membership_is_settled: true,
+                membership_is_committed: true,
                 commit: Index(1_000),
                 applied: Index(1_000),
                 last: Index(1_000),
@@ -322,9 +322,9 @@ fn a_learner_that_is_struck_off_leaves_the_quorum() {
 #[test]
 fn nothing_is_done_while_a_change_is_under_way_or_by_who_does_not_lead() {
     let mut leader = Leader::new(&[1], &[2, 3]);
-    leader.status.membership_is_settled = false;
+    leader.status.membership_is_committed = false;
     assert_eq!(leader.next(), None);
-    leader.status.membership_is_settled = true;
+    leader.status.membership_is_committed = true;
     leader.status.role = RoleName::Follower;
     assert_eq!(leader.next(), None);
     leader.status.role = RoleName::Leader;

@@ -102,7 +102,7 @@ struct Scanned<D: Disk> {
 }
 
 /// Whether the caller loads, or waits for whoever does.
-pub(crate) enum Turn<D: Disk> {
+pub(crate) enum LoadOrWait<D: Disk> {
     Load(Loading<D>),
     Wait(crate::watch::Changed),
 }
@@ -174,17 +174,17 @@ impl<D: Disk> Cache<D> {
 
     /// Decides who loads the block `first`, and with it those behind it up to `end`, none of
     /// which is there or comes.
-    pub(crate) fn turn(self: &Rc<Self>, first: BlockKey, end: usize) -> Turn<D> {
+    pub(crate) fn turn(self: &Rc<Self>, first: BlockKey, end: usize) -> LoadOrWait<D> {
         let mut loading = self.loading.borrow_mut();
         if let Some(watch) = loading.get(&first) {
-            return Turn::Wait(watch.changed());
+            return LoadOrWait::Wait(watch.changed());
         }
         let watch = Rc::<Watch>::default();
         let numbers = first.number..end;
         for number in numbers.clone() {
             loading.insert(BlockKey { number, ..first }, Rc::clone(&watch));
         }
-        Turn::Load(Loading {
+        LoadOrWait::Load(Loading {
             cache: Rc::clone(self),
             first,
             numbers,
@@ -312,7 +312,7 @@ mod tests {
 
     /// Loads blocks of one device block each.
     fn load(cache: &Rc<Cache<MemoryDisk>>, numbers: Range<usize>) -> Rc<Stretch<MemoryDisk>> {
-        let Turn::Load(loading) = cache.turn(key(numbers.start), numbers.end) else {
+        let LoadOrWait::Load(loading) = cache.turn(key(numbers.start), numbers.end) else {
             panic!("nobody else loads")
         };
         let disk = MemoryDisk::new(1);
@@ -356,10 +356,10 @@ mod tests {
         let cache = cache();
         let loading = cache.turn(key(0), 3);
         assert!(cache.is_at_hand(key(2), end_of(2)));
-        assert!(matches!(cache.turn(key(1), 2), Turn::Wait(_)));
+        assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Wait(_)));
         drop(loading);
         assert!(!cache.is_at_hand(key(2), end_of(2)));
-        assert!(matches!(cache.turn(key(1), 2), Turn::Load(_)));
+        assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Load(_)));
     }
 
     #[test]

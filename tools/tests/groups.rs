@@ -18,7 +18,7 @@ use serde_json::Value;
 use support::TestBroker;
 
 /// How long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Short, so that tests are.
 const SETTINGS: [&str; 4] = [
@@ -43,7 +43,7 @@ fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
         if let Some(done) = attempt() {
             return done;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what} never happens");
+        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -394,7 +394,7 @@ async fn produce(broker: &TestBroker, records: u32) {
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "{what} never happens");
+        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -415,7 +415,7 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
             return client.close().await;
         }
         assert!(
-            begun.elapsed() < PATIENCE,
+            begun.elapsed() < TIMEOUT,
             "{sizes:?} never comes, only {group:?}"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;

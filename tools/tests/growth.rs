@@ -17,7 +17,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Within this, what must happen has happened, on however busy a machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The brokers, by number, and what they share.
 struct Growing {
@@ -141,7 +141,7 @@ impl Growing {
     fn until(&self, what: &str, holds: impl Fn() -> bool) {
         let begun = Instant::now();
         while !holds() {
-            assert!(begun.elapsed() < PATIENCE, "never: {what}\n{}", self.logs());
+            assert!(begun.elapsed() < TIMEOUT, "never: {what}\n{}", self.logs());
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -51,7 +51,7 @@ impl Around {
 
     async fn measure(&mut self) -> Result<Vec<Item>, BenchError> {
         if self.binding.probes.iter().any(|of| of.is_of_the_device()) {
-            self.gauge.settle().await?;
+            self.gauge.sync_file_system().await?;
         }
         let mut items = Vec::new();
         for probe in self.binding.probes.clone() {

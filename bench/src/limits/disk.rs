@@ -182,7 +182,7 @@ impl Field {
 }
 
 /// Waits for what the file system of this directory has not written yet.
-pub(super) fn settle(directory: &Path) -> io::Result<()> {
+pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
     let directory = File::open(directory)?;
     // SAFETY: a system call with an open descriptor.
     match unsafe { libc::syncfs(directory.as_raw_fd()) } {

@@ -193,9 +193,9 @@ impl Gauge {
 
     /// Waits until the file system has done what it owes to what was before: the removal of a run's
     /// segments goes on, and takes of the device, after they are gone.
-    async fn settle(&self) -> Result<(), BenchError> {
+    async fn sync_file_system(&self) -> Result<(), BenchError> {
         let directory = self.directory.clone();
-        blocking(move || Ok(disk::settle(&directory)?)).await
+        blocking(move || Ok(disk::sync_file_system(&directory)?)).await
     }
 
     async fn on_disk<T: Send + 'static>(

@@ -510,7 +510,7 @@ pub struct Done {
 /// `POST topics/NAME/records`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
-pub struct Produced {
+pub struct ProducedRecord {
     #[serde(flatten)]
     pub done: Done,
     pub partition: Option<u32>,

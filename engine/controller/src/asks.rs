@@ -2,7 +2,7 @@
 //!
 //! A change waits until a leader of the quorum is known. If that is this node, and its state is
 //! as late as it must be, the change is judged on it and proposed; else the leader is asked. What
-//! comes back and was not done waits again, for [`PATIENCE_MS`] in all. A change whose fate is
+//! comes back and was not done waits again, for [`ASK_TIMEOUT_MS`] in all. A change whose fate is
 //! unknown, because its leader was lost, is asked for again and marked so: the leader then knows
 //! that what it finds done may be what is asked for.
 
@@ -26,7 +26,7 @@ use super::inquiries::reported;
 use super::lifecycle::OwnProposal;
 
 /// How long a change looks for a leader that does it. An election takes one second at worst.
-const PATIENCE_MS: u64 = 10_000;
+const ASK_TIMEOUT_MS: u64 = 10_000;
 
 /// How long another controller may take to answer. A change takes it a few durable writes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,7 +106,7 @@ impl Core {
         let pending = Pending {
             ask,
             from,
-            deadline: later(now, PATIENCE_MS),
+            deadline: later(now, ASK_TIMEOUT_MS),
             not_before: NOW,
             again,
         };
@@ -411,7 +411,7 @@ impl Core {
                 at,
                 reply,
                 outcome,
-                deadline: later(now, PATIENCE_MS),
+                deadline: later(now, ASK_TIMEOUT_MS),
             }),
             Asker::Peer(reply) => tell_peer(&reply, at, outcome),
             Asker::Own(proposal) => self.own_proposal_done(now, proposal, &outcome),

@@ -20,10 +20,10 @@ use millrace_replication::quorum::{
 use super::asks::Asks;
 use super::foundings::Foundings;
 use super::inquiries::Inquiries;
-use super::knocks::Knocks;
 use super::leader::Leading;
 use super::leader_discovery::LeaderDiscovery;
 use super::lifecycle::Lifecycle;
+use super::port_probes::PortProbes;
 use super::{ControllerIdentity, ControllerStatus, Published};
 
 /// Changes of partitions and the like that are replayed at start before a snapshot of our own is
@@ -37,20 +37,20 @@ pub(super) struct Call {
     pub(super) to: BrokerId,
     pub(super) request: Bytes,
     /// How long the answer may take.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// What the task shall do.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct Effects {
     /// Make durable, in order; then [`Core::persisted`].
     pub(super) writes: Vec<Write>,
     /// Send.
     pub(super) messages: Vec<Message>,
     /// Ask; then [`Core::called`].
     pub(super) calls: Vec<Call>,
-    /// Ask the network whether these are gone; then [`Core::knocked`].
-    pub(super) knocks: Vec<BrokerId>,
+    /// Ask the network whether these are gone; then [`Core::port_probed`].
+    pub(super) port_probes: Vec<BrokerId>,
     /// Where brokers are to be found, by the word of another.
     pub(super) acquaintances: Vec<Acquaintance>,
 }
@@ -68,10 +68,10 @@ pub(super) struct Core {
     pub(super) asks: Asks,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
-    pub(super) knocks: Knocks,
+    pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: Effects,
     /// What was changed and is not yet published.
     changes: Vec<Changed>,
     changes_since_snapshot: usize,
@@ -104,10 +104,10 @@ impl Core {
             asks: Asks::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
-            knocks: Knocks::new(now),
+            port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
             foundings,
-            wanted: Wanted::default(),
+            wanted: Effects::default(),
             changes: Vec::new(),
             changes_since_snapshot: 0,
             inputs: VecDeque::new(),
@@ -153,10 +153,10 @@ impl Core {
         if now >= self.quorum.deadline() && self.holds_back(now).is_none() {
             self.feed(now, Input::Tick);
         }
-        self.tend_life(now);
+        self.tend_lifecycle(now);
         self.tend_leadership(now);
-        self.tend_knocks(now);
-        self.tend_meeting(now);
+        self.tend_port_probes(now);
+        self.tend_leader_discovery(now);
         self.tend_asks(now);
     }
 
@@ -172,11 +172,11 @@ impl Core {
         let leadership = self.leadership_deadline();
         let others = [
             Some(self.holds_back(now).unwrap_or(self.quorum.deadline())),
-            Some(self.life_deadline()),
+            Some(self.lifecycle_deadline()),
             Some(self.foundings_deadline()),
             leadership,
-            self.knocks_deadline(),
-            self.meeting_at(),
+            self.port_probes_deadline(),
+            self.leader_discovery_deadline(),
             asks,
         ];
         others.into_iter().flatten().min()
@@ -211,7 +211,7 @@ impl Core {
     pub(super) fn persisted(&mut self, now: Timestamp, write: WriteId) {
         self.full = false;
         self.feed(now, Input::Persisted(write));
-        self.tend_life(now);
+        self.tend_lifecycle(now);
         self.tend_asks(now);
     }
 
@@ -275,7 +275,7 @@ impl Core {
     }
 
     /// Asks another controller.
-    pub(super) fn call(&mut self, to: BrokerId, request: &PeerRequest, patience: Duration) -> u64 {
+    pub(super) fn call(&mut self, to: BrokerId, request: &PeerRequest, timeout: Duration) -> u64 {
         self.next_call += 1;
         let id = self.next_call;
         let request = request.to_bytes().into();
@@ -283,7 +283,7 @@ impl Core {
             id,
             to,
             request,
-            patience,
+            timeout,
         });
         id
     }
@@ -328,7 +328,7 @@ impl Core {
             };
             let outcome = self.cluster.apply(entry.index, &command);
             if command.named_founding().is_some() {
-                self.settle_founding();
+                self.commit_founding();
                 self.keep_founding();
             }
             let outcome = outcome.map(|applied| {
@@ -351,7 +351,7 @@ impl Core {
             Ok(cluster) => {
                 self.changes.extend(self.cluster.changes_to(&cluster));
                 self.cluster = cluster;
-                self.settle_founding();
+                self.commit_founding();
                 self.applied = snapshot.meta.index;
                 self.changes_since_snapshot = 0;
                 tracing::info!(index = %self.applied, "took the metadata from a snapshot of the leader");

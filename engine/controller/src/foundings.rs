@@ -27,7 +27,7 @@ use super::asks::later;
 use super::core::Core;
 
 /// How long an answer may take; it comes from memory.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long founders look for a cluster that is there already, at most.
 const FOUNDERS_WAIT_MS: u64 = 1_000;
@@ -85,7 +85,7 @@ pub(super) struct Foundings {
     /// What names the founding in this node's log, and where; committed or not.
     logged: Option<(Index, Founding)>,
     /// The founding that is applied.
-    settled: Option<Founding>,
+    committed: Option<Founding>,
     /// Whether a snapshot has it. What is only in the log is not known to be committed after a start, and until then
     /// this node would hear the others' quorum.
     is_kept: bool,
@@ -101,11 +101,11 @@ pub(super) struct Foundings {
 impl Foundings {
     /// That of a node which has this state and, behind it, these entries.
     pub(super) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
-        let settled = cluster.founding();
+        let committed = cluster.founding();
         let mut new = Self {
-            logged: settled.map(|founding| (cluster.applied(), founding)),
-            settled,
-            is_kept: settled.is_some(),
+            logged: committed.map(|founding| (cluster.applied(), founding)),
+            committed,
+            is_kept: committed.is_some(),
             others: BTreeMap::new(),
             calls: BTreeMap::new(),
             surveys: Vec::new(),
@@ -118,7 +118,7 @@ impl Foundings {
 
     /// The log gets these entries, in place of all from the first one's index on.
     fn log(&mut self, entries: &[Entry]) {
-        let Some(first) = entries.first().filter(|_| self.settled.is_none()) else {
+        let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
             return;
         };
         self.logged = self.logged.filter(|(at, _)| *at < first.index);
@@ -136,8 +136,8 @@ impl Foundings {
     /// What this broker says of itself.
     pub(super) fn claim(&self) -> FoundingClaim {
         FoundingClaim {
-            founding: self.settled.or(self.logged.map(|(_, founding)| founding)),
-            is_settled: self.settled.is_some(),
+            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
+            is_settled: self.committed.is_some(),
         }
     }
 
@@ -169,10 +169,10 @@ impl Core {
     }
 
     /// The state is another.
-    pub(super) fn settle_founding(&mut self) {
+    pub(super) fn commit_founding(&mut self) {
         let founding = self.cluster.founding();
-        if founding != self.foundings.settled {
-            self.foundings.settled = founding;
+        if founding != self.foundings.committed {
+            self.foundings.committed = founding;
             let at = self.cluster.applied();
             self.foundings.logged = founding.map(|founding| (at, founding));
         }
@@ -181,7 +181,7 @@ impl Core {
     /// Puts the founding into a snapshot, once others have a part in the quorum. A node that is alone knows all that is
     /// committed before it hears anybody.
     pub(super) fn keep_founding(&mut self) {
-        if self.foundings.is_kept || self.foundings.settled.is_none() {
+        if self.foundings.is_kept || self.foundings.committed.is_none() {
             return;
         }
         if self.quorum.status().membership.members().count() > 1 {
@@ -277,7 +277,7 @@ impl Core {
     /// Asks another broker how its metadata is, and tells it how this one's is.
     fn compare_with(&mut self, broker: BrokerId) -> u64 {
         let request = PeerRequest::Compare(self.summary());
-        let id = self.call(broker, &request, PATIENCE);
+        let id = self.call(broker, &request, ANSWER_TIMEOUT);
         self.foundings.calls.insert(id, broker);
         id
     }

@@ -11,7 +11,7 @@ use millrace_replication::quorum::QuorumReport;
 use super::core::Core;
 
 /// How long the leader may take to answer. It does so from memory.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Questions that wait for the leader at a time; each is a request of a client's session.
 const MAX_INQUIRIES: usize = 256;
@@ -30,7 +30,7 @@ impl Core {
         }
         match self.leader_to_ask() {
             Some(leader) if self.inquiries.len() < MAX_INQUIRIES => {
-                let id = self.call(leader, &PeerRequest::Status, PATIENCE);
+                let id = self.call(leader, &PeerRequest::Status, ANSWER_TIMEOUT);
                 self.inquiries.insert(id, reply);
             }
             Some(_) => {

@@ -87,7 +87,7 @@ impl Core {
         leading.looked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
         // The leader before this one is mostly gone.
-        self.knock_at_once(now);
+        self.probe_ports_at_once(now);
     }
 
     /// Takes up other settings. Where this node leads, what they say of topics becomes true for all brokers.

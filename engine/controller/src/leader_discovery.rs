@@ -38,7 +38,7 @@ const ASK_AGAIN_MS: u64 = 100;
 const MISTAKEN_MS: u64 = 1_000;
 
 /// How long an answer may take. A broker that is away must not hold up the next one for long.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is asked of another broker, by the number of the call.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +96,7 @@ impl Core {
         }
     }
 
-    pub(super) fn tend_meeting(&mut self, now: Timestamp) {
+    pub(super) fn tend_leader_discovery(&mut self, now: Timestamp) {
         if self.is_alone() {
             return;
         }
@@ -107,7 +107,7 @@ impl Core {
             return;
         }
         self.leader_discovery.leaderless.get_or_insert(now);
-        if self.meeting_at().is_none_or(|at| now < at) {
+        if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
         }
         self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
@@ -119,7 +119,7 @@ impl Core {
     }
 
     /// When somebody is to be asked, if nothing else comes first.
-    pub(super) fn meeting_at(&self) -> Option<Timestamp> {
+    pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
         let since = leader_discovery.leaderless?;
         if leader_discovery.asking.is_some() || leader_discovery.told.is_some() {
@@ -152,7 +152,7 @@ impl Core {
                     Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
                 };
                 if has_answered && !self.is_stranger(of) {
-                    let id = self.call(of, &PeerRequest::Introduce, PATIENCE);
+                    let id = self.call(of, &PeerRequest::Introduce, ANSWER_TIMEOUT);
                     self.leader_discovery.asking = Some(Question::Brokers { id });
                 }
                 return true;

@@ -12,7 +12,7 @@
 //! | `inquiries` | how the quorum stands, as its leader knows it |
 //! | `lifecycle` | this broker's registration, heartbeats and stop |
 //! | `leader` | what falls to the leader: founding, heartbeats of others, balance |
-//! | `knocks` | brokers whose process has ended, before their silence tells |
+//! | `port_probes` | brokers whose process has ended, before their silence tells |
 //! | `foundings` | which brokers are of this cluster, and which only carry its id |
 //! | `leader_discovery` | finds the leader where none is heard of |
 //! | `voters` | who votes in the quorum: by the leader's judgement, and as it is told |
@@ -39,12 +39,12 @@ mod draw;
 mod foundings;
 mod inquiries;
 mod journal;
-mod knocks;
 mod leader;
 mod leader_discovery;
 mod lifecycle;
 mod listeners;
 mod outside;
+mod port_probes;
 mod run;
 mod start;
 mod voters;

@@ -29,7 +29,7 @@ const FOUNDING_MS: u64 = 10;
 const STOPPING_INTERVAL_MS: u64 = 20;
 
 /// How long a broker that wants to stop waits for that.
-const STOP_PATIENCE_MS: u64 = 10_000;
+const STOP_TIMEOUT_MS: u64 = 10_000;
 
 /// How long it waits while the quorum has no leader. An election takes a fraction of it; when the whole
 /// cluster stops, the last brokers have nobody to give anything to.
@@ -111,7 +111,7 @@ impl Core {
         }
     }
 
-    pub(super) fn tend_life(&mut self, now: Timestamp) {
+    pub(super) fn tend_lifecycle(&mut self, now: Timestamp) {
         if self.is_alone() {
             return self.tend_stop(now);
         }
@@ -125,15 +125,15 @@ impl Core {
         self.tend_stop(now);
     }
 
-    pub(super) fn life_deadline(&self) -> Timestamp {
-        let broker_epoch = &self.lifecycle;
+    pub(super) fn lifecycle_deadline(&self) -> Timestamp {
+        let lifecycle = &self.lifecycle;
         let next = match self.broker_epoch() {
-            Some(_) if broker_epoch.beating.is_some() => Timestamp(i64::MAX),
-            Some(_) => broker_epoch.beat_at,
-            None if broker_epoch.registering => Timestamp(i64::MAX),
-            None => broker_epoch.register_at,
+            Some(_) if lifecycle.beating.is_some() => Timestamp(i64::MAX),
+            Some(_) => lifecycle.beat_at,
+            None if lifecycle.registering => Timestamp(i64::MAX),
+            None => lifecycle.register_at,
         };
-        let stop = broker_epoch
+        let stop = lifecycle
             .stop
             .as_ref()
             .filter(|it| !it.waiting.is_empty())
@@ -173,8 +173,8 @@ impl Core {
         }
         self.lifecycle.registering = false;
         // Each time is an entry of the metadata's log.
-        let patience = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
-        self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * patience);
+        let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
+        self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
         match outcome {
             Ok(_) => {
                 self.lifecycle.complaint = None;
@@ -220,8 +220,8 @@ impl Core {
             && self.lifecycle.beating.is_none()
         {
             let beat = PeerRequest::Heartbeat(self.beat(epoch));
-            let patience = Duration::from_millis(2 * self.identity.heartbeat_interval_ms);
-            self.lifecycle.beating = Some(self.call(leader, &beat, patience));
+            let timeout = Duration::from_millis(2 * self.identity.heartbeat_interval_ms);
+            self.lifecycle.beating = Some(self.call(leader, &beat, timeout));
         }
     }
 
@@ -281,7 +281,7 @@ impl Core {
                 self.lifecycle.beat_at = self.lifecycle.beat_at.min(later(now, 50));
             }
         }
-        self.tend_life(now);
+        self.tend_lifecycle(now);
     }
 
     /// The leader is another: a heartbeat to the former one is not waited for.
@@ -292,7 +292,7 @@ impl Core {
 
     /// This broker is going to stop.
     pub(super) fn prepare_to_stop(&mut self, now: Timestamp, reply: flume::Sender<()>) {
-        let until = later(now, STOP_PATIENCE_MS);
+        let until = later(now, STOP_TIMEOUT_MS);
         let stop = self.lifecycle.stop.get_or_insert(Stop {
             until,
             waiting: Vec::new(),
@@ -301,7 +301,7 @@ impl Core {
         });
         stop.waiting.push(reply);
         self.lifecycle.beat_at = now;
-        self.tend_life(now);
+        self.tend_lifecycle(now);
         self.tend_asks(now);
     }
 

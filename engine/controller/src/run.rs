@@ -41,7 +41,7 @@ enum Event {
     Failed(JournalError),
     Published(Index),
     Called(u64, Result<Bytes, Refusal>),
-    Knocked(BrokerId, bool),
+    Probed(BrokerId, bool),
     TimePassed,
     /// Every client is gone.
     Gone,
@@ -64,7 +64,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             disk: Disk::Idle(journal),
             publishing: None,
             calls: Vec::new(),
-            knocks: Vec::new(),
+            port_probes: Vec::new(),
         };
         let mut claimed = None;
         loop {
@@ -80,10 +80,10 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
                 let carried = carry(Rc::clone(&out), time.clone(), call);
                 work.calls.push(Box::pin(carried));
             }
-            for broker in std::mem::take(&mut core.wanted.knocks) {
+            for broker in std::mem::take(&mut core.wanted.port_probes) {
                 let out = Rc::clone(&out);
-                let knock = async move { (broker, out.is_gone(broker).await) };
-                work.knocks.push(Box::pin(knock));
+                let probe = async move { (broker, out.is_gone(broker).await) };
+                work.port_probes.push(Box::pin(probe));
             }
             let acquaintances = std::mem::take(&mut core.wanted.acquaintances);
             if !acquaintances.is_empty() {
@@ -110,7 +110,7 @@ struct Work<'a, J> {
     disk: Disk<J>,
     publishing: Option<Local<'a, Index>>,
     calls: Vec<Local<'static, (u64, Result<Bytes, Refusal>)>>,
-    knocks: Vec<Local<'static, (BrokerId, bool)>>,
+    port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
 
 impl<J: QuorumJournal> Work<'_, J> {
@@ -128,8 +128,8 @@ impl<J: QuorumJournal> Work<'_, J> {
         if let Some((id, result)) = first_done(&mut self.calls, cx) {
             return Poll::Ready(Event::Called(id, result));
         }
-        if let Some((broker, is_gone)) = first_done(&mut self.knocks, cx) {
-            return Poll::Ready(Event::Knocked(broker, is_gone));
+        if let Some((broker, is_gone)) = first_done(&mut self.port_probes, cx) {
+            return Poll::Ready(Event::Probed(broker, is_gone));
         }
         Poll::Pending
     }
@@ -213,10 +213,10 @@ async fn carry<T: Time>(
         id,
         to,
         request,
-        patience,
+        timeout,
     } = call;
     let late = async {
-        time.sleep(patience).await;
+        time.sleep(timeout).await;
         let message = format!("broker {to} did not answer in time");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
@@ -283,7 +283,7 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
         Event::Failed(error) => core.fail(error.to_string()),
         Event::Published(at) => core.published(at),
         Event::Called(id, result) => core.called(now, id, result),
-        Event::Knocked(broker, is_gone) => core.knocked(now, broker, is_gone),
+        Event::Probed(broker, is_gone) => core.port_probed(now, broker, is_gone),
         Event::TimePassed | Event::Gone => {}
     }
 }

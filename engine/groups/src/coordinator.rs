@@ -8,13 +8,13 @@ use std::sync::Arc;
 use millrace_model::coordinator::code_of_failed_write;
 use millrace_model::{ErrorCode, Timestamp};
 
+use crate::answers::GroupAnswers;
 use crate::consumer::JOIN_EPOCH;
+use crate::context::{GroupContext, MemberIds};
 use crate::deadlines::{Deadlines, after};
 use crate::group::Group;
-use crate::outbox::Outbox;
 use crate::pending::{OpenTransactions, Standing};
 use crate::planted::{Planted, is_planted};
-use crate::turn::{MemberIds, Turn};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
     FetchOffsets, GroupRecord, GroupSettings, Input, JoinGroup, LeaveGroup, LogBatch, OwnSettings,
@@ -44,7 +44,7 @@ pub struct Coordinator {
     expiry_due: Option<Timestamp>,
     /// The tick that was asked for last and has not come.
     wake_at: Option<Timestamp>,
-    outbox: Outbox,
+    answers: GroupAnswers,
     phase: Phase,
 }
 
@@ -83,7 +83,7 @@ impl Coordinator {
             deadlines: Deadlines::default(),
             expiry_due: None,
             wake_at: None,
-            outbox: Outbox::default(),
+            answers: GroupAnswers::default(),
             phase: Phase::Replaying,
         }
     }
@@ -126,10 +126,10 @@ impl Coordinator {
         self.phase = Phase::Serving;
         self.topics = topics;
         for name in self.names() {
-            self.turn(now, &name, effects, |group, turn| {
-                let topics = turn.topics;
-                group.topics_gone(turn, |topic| !topics.by_name.contains_key(topic));
-                group.members.loaded(turn);
+            self.context(now, &name, effects, |group, context| {
+                let topics = context.topics;
+                group.topics_gone(context, |topic| !topics.by_name.contains_key(topic));
+                group.members.loaded(context);
             });
         }
         self.ask_for_tick(now, effects);
@@ -153,10 +153,10 @@ impl Coordinator {
             } => self.request(now, ticket, client, request, effects),
             Input::Withdrawn(ticket) => self.withdrawn(now, ticket, effects),
             Input::Hurry(ticket) => self.hurry(now, ticket, effects),
-            Input::Written(write) => self.outbox.written(write, effects),
+            Input::Written(write) => self.answers.written(write, effects),
             Input::WriteFailed(_, code) => {
                 self.phase = Phase::Dead;
-                self.outbox.fail_all(code_of_failed_write(code), effects);
+                self.answers.fail_all(code_of_failed_write(code), effects);
                 return;
             }
             Input::Topics(topics) => self.topics_changed(now, topics, effects),
@@ -218,9 +218,9 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         let name = request.group().to_owned();
-        self.outbox.open(ticket, &name);
+        self.answers.open(ticket, &name);
         if let Err(code) = request.check(&self.settings) {
-            self.outbox
+            self.answers
                 .answer(&name, ticket, Response::failed(code), effects);
             return;
         }
@@ -241,7 +241,7 @@ impl Coordinator {
             }
             Request::List => {
                 let list = self.groups.values().map(Group::list).collect();
-                self.outbox
+                self.answers
                     .answer_after_all(ticket, Response::Listed(list), effects);
             }
             Request::Sync(_) | Request::Heartbeat(_) if !in_group(self) => {
@@ -250,32 +250,37 @@ impl Coordinator {
             _ if !in_group(self) => {
                 self.fail(&name, ticket, ErrorCode::GroupIdNotFound, effects);
             }
-            Request::Sync(sync) => self.turn(now, &name, effects, |group, turn| {
-                group.members.sync(turn, ticket, sync);
+            Request::Sync(sync) => self.context(now, &name, effects, |group, context| {
+                group.members.sync(context, ticket, sync);
             }),
-            Request::Heartbeat(heartbeat) => self.turn(now, &name, effects, |group, turn| {
-                group.members.heartbeat(turn, ticket, &heartbeat);
+            Request::Heartbeat(heartbeat) => self.context(now, &name, effects, |group, context| {
+                group.members.heartbeat(context, ticket, &heartbeat);
             }),
             Request::DeleteOffsets { partitions, .. } => {
-                self.turn(now, &name, effects, |group, turn| {
-                    match group.delete_offsets(turn, partitions) {
-                        Ok(fates) => turn.answer(ticket, Response::OffsetsDeleted(fates)),
-                        Err(failure) => turn.answer(ticket, Response::Failed(failure)),
+                self.context(now, &name, effects, |group, context| {
+                    match group.delete_offsets(context, partitions) {
+                        Ok(fates) => context.answer(ticket, Response::OffsetsDeleted(fates)),
+                        Err(failure) => context.answer(ticket, Response::Failed(failure)),
                     }
                 });
             }
-            Request::Delete { .. } => self.turn(now, &name, effects, |group, turn| {
-                match group.delete(turn) {
-                    Ok(()) => turn.answer(ticket, Response::Done),
-                    Err(failure) => turn.answer(ticket, Response::Failed(failure)),
-                }
-            }),
-            Request::Describe { only, .. } => self.turn(now, &name, effects, |group, turn| {
-                match only.is_none_or(|only| only == group.members.group_type()) {
-                    true => turn.answer(ticket, Response::Described(group.members.describe(turn))),
-                    false => turn.fail(ticket, ErrorCode::GroupIdNotFound),
-                }
-            }),
+            Request::Delete { .. } => {
+                self.context(now, &name, effects, |group, context| {
+                    match group.delete(context) {
+                        Ok(()) => context.answer(ticket, Response::Done),
+                        Err(failure) => context.answer(ticket, Response::Failed(failure)),
+                    }
+                })
+            }
+            Request::Describe { only, .. } => {
+                self.context(now, &name, effects, |group, context| {
+                    match only.is_none_or(|only| only == group.members.group_type()) {
+                        true => context
+                            .answer(ticket, Response::Described(group.members.describe(context))),
+                        false => context.fail(ticket, ErrorCode::GroupIdNotFound),
+                    }
+                })
+            }
         }
     }
 
@@ -296,8 +301,8 @@ impl Coordinator {
             return self.fail(&name, ticket, ErrorCode::CoordinatorNotAvailable, effects);
         }
         let join = join.with_distinct_protocols();
-        self.turn(now, &name, effects, |group, turn| {
-            group.members.join(turn, ticket, client, join);
+        self.context(now, &name, effects, |group, context| {
+            group.members.join(context, ticket, client, join);
         });
     }
 
@@ -316,10 +321,10 @@ impl Coordinator {
         if !self.create(now, name) {
             return self.fail(name, ticket, ErrorCode::CoordinatorNotAvailable, effects);
         }
-        self.turn(now, name, effects, |group, turn| {
+        self.context(now, name, effects, |group, context| {
             group
                 .members
-                .consumer_heartbeat(turn, ticket, client, heartbeat);
+                .consumer_heartbeat(context, ticket, client, heartbeat);
         });
     }
 
@@ -333,10 +338,10 @@ impl Coordinator {
         if !self.groups.contains_key(&leave.group) {
             let fates = vec![ErrorCode::UnknownMemberId; leave.members.len()];
             let response = Response::Left(fates);
-            return self.outbox.answer(&leave.group, ticket, response, effects);
+            return self.answers.answer(&leave.group, ticket, response, effects);
         }
-        self.turn(now, &leave.group, effects, |group, turn| {
-            group.members.leave(turn, ticket, leave);
+        self.context(now, &leave.group, effects, |group, context| {
+            group.members.leave(context, ticket, leave);
         });
     }
 
@@ -351,10 +356,10 @@ impl Coordinator {
         if let Err(code) = self.create_for_commit(now, &commit) {
             return self.fail(&name, ticket, code, effects);
         }
-        self.turn(now, &name, effects, |group, turn| {
-            match group.commit(turn, commit) {
-                Ok(fates) => turn.answer(ticket, Response::Committed(fates)),
-                Err(failure) => turn.answer(ticket, Response::Failed(failure)),
+        self.context(now, &name, effects, |group, context| {
+            match group.commit(context, commit) {
+                Ok(fates) => context.answer(ticket, Response::Committed(fates)),
+                Err(failure) => context.answer(ticket, Response::Failed(failure)),
             }
         });
     }
@@ -365,21 +370,21 @@ impl Coordinator {
             Some(Err(failure)) => Response::Failed(failure),
             Some(Ok(())) | None => Response::Offsets(offsets(group, fetch)),
         };
-        self.outbox.answer(&fetch.group, ticket, response, effects);
+        self.answers.answer(&fetch.group, ticket, response, effects);
     }
 
     fn withdrawn(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
-        if let Some(name) = self.outbox.withdraw(ticket) {
-            self.turn(now, &name, effects, |group, turn| {
-                group.members.withdrawn(turn, ticket);
+        if let Some(name) = self.answers.withdraw(ticket) {
+            self.context(now, &name, effects, |group, context| {
+                group.members.withdrawn(context, ticket);
             });
         }
     }
 
     fn hurry(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
-        if let Some(name) = self.outbox.asked(ticket) {
-            self.turn(now, &name, effects, |group, turn| {
-                group.members.hurry(turn, ticket);
+        if let Some(name) = self.answers.asked(ticket) {
+            self.context(now, &name, effects, |group, context| {
+                group.members.hurry(context, ticket);
             });
         }
     }
@@ -398,11 +403,11 @@ impl Coordinator {
         };
         let any_gone = before.by_name.keys().any(|topic| gone(topic));
         for name in self.names() {
-            self.turn(now, &name, effects, |group, turn| {
+            self.context(now, &name, effects, |group, context| {
                 if any_gone {
-                    group.topics_gone(turn, gone);
+                    group.topics_gone(context, gone);
                 }
-                group.members.topics_changed(turn);
+                group.members.topics_changed(context);
             });
         }
     }
@@ -412,28 +417,30 @@ impl Coordinator {
             self.wake_at = None;
         }
         while let Some(name) = self.deadlines.pop_due(now) {
-            self.turn(now, &name, effects, |group, turn| group.members.tick(turn));
+            self.context(now, &name, effects, |group, context| {
+                group.members.tick(context)
+            });
         }
         if self.expiry_due.is_some_and(|due| due <= now) {
             self.expiry_due = None;
             for name in self.names() {
-                self.turn(now, &name, effects, Group::expire);
+                self.context(now, &name, effects, Group::expire);
             }
         }
     }
 
     /// Lets a group do something, and carries out what it leaves.
-    fn turn(
+    fn context(
         &mut self,
         now: Timestamp,
         name: &str,
         effects: &mut Vec<Effect>,
-        step: impl FnOnce(&mut Group, &mut Turn<'_>),
+        step: impl FnOnce(&mut Group, &mut GroupContext<'_>),
     ) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
         };
-        let mut turn = Turn {
+        let mut context = GroupContext {
             now,
             settings: self.own_settings.get(name).unwrap_or(&self.settings),
             topics: &self.topics,
@@ -442,34 +449,34 @@ impl Coordinator {
             transaction: None,
             answers: Vec::new(),
         };
-        step(group, &mut turn);
-        let Turn {
+        step(group, &mut context);
+        let GroupContext {
             records,
             transaction,
             answers,
             ..
-        } = turn;
+        } = context;
         match group.members.next_deadline() {
             Some(due) => self.deadlines.set(name.to_owned(), due),
             None => self.deadlines.cancel(&name.to_owned()),
         }
-        self.settle(name);
+        self.forget_if_empty(name);
         if !records.is_empty() {
             let records = records.iter().map(GroupRecord::encode).collect();
             let batch = match transaction {
                 Some(producer) => producer.batch(records),
                 None => LogBatch::Records(records),
             };
-            self.outbox.append(name, batch, effects);
+            self.answers.append(name, batch, effects);
         }
         for (ticket, response) in answers {
-            self.outbox.answer(name, ticket, response, effects);
+            self.answers.answer(name, ticket, response, effects);
         }
     }
 
     fn fail(&mut self, name: &str, ticket: Ticket, code: ErrorCode, effects: &mut Vec<Effect>) {
         let response = Response::failed(code);
-        self.outbox.answer(name, ticket, response, effects);
+        self.answers.answer(name, ticket, response, effects);
     }
 
     /// Applies what a record says to its group.
@@ -492,7 +499,7 @@ impl Coordinator {
             group.or_insert_with(|| Group::new(&name, timestamp)),
             record,
         );
-        self.settle(&name);
+        self.forget_if_empty(&name);
         Ok(())
     }
 
@@ -501,7 +508,7 @@ impl Coordinator {
     }
 
     /// A group may have changed: forgets it where nothing is left of it.
-    fn settle(&mut self, name: &str) {
+    fn forget_if_empty(&mut self, name: &str) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
         };

@@ -2,12 +2,12 @@
 
 use millrace_model::{ErrorCode, Timestamp};
 
+use crate::context::GroupContext;
 use crate::members::Members;
 use crate::offsets::Offsets;
 use crate::pending::Producer;
 use crate::planted::{Planted, is_planted};
 use crate::record::OffsetValue;
-use crate::turn::Turn;
 use crate::{CommitOffset, Failure, GroupRecord, ListedGroup, TransactionalCommit};
 
 /// See the module.
@@ -62,44 +62,45 @@ impl Group {
     /// Commits what may be committed, and tells each offset's fate.
     pub(crate) fn commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         request: CommitOffset,
     ) -> Result<Vec<ErrorCode>, Failure> {
-        self.members.check_commit(turn.now, turn.topics, &request)?;
-        self.write_offsets(turn, request)
+        self.members
+            .check_commit(context.now, context.topics, &request)?;
+        self.write_offsets(context, request)
     }
 
     /// The same for offsets that hold once the producer's transaction is committed.
     pub(crate) fn commit_in_transaction(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         request: TransactionalCommit,
     ) -> Result<Vec<ErrorCode>, Failure> {
         self.members
-            .check_transactional_commit(turn.topics, &request.commit)?;
-        turn.transaction = Some(Producer {
+            .check_transactional_commit(context.topics, &request.commit)?;
+        context.transaction = Some(Producer {
             id: request.producer,
             epoch: request.epoch,
         });
-        self.write_offsets(turn, request.commit)
+        self.write_offsets(context, request.commit)
     }
 
     fn write_offsets(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         request: CommitOffset,
     ) -> Result<Vec<ErrorCode>, Failure> {
-        if !turn.settings.fits(request.most_bytes()) {
+        if !context.settings.fits(request.most_bytes()) {
             return Err(ErrorCode::InvalidCommitOffsetSize.into());
         }
         let expire_timestamp = request.retention_ms.map(|retention_ms| {
             let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
-            Timestamp(turn.now.0.saturating_add(retention_ms))
+            Timestamp(context.now.0.saturating_add(retention_ms))
         });
         let mut fates = Vec::with_capacity(request.offsets.len());
         for offset in request.offsets {
-            let fate = match offset.check(turn) {
-                ErrorCode::None if !self.has_room_for(turn, &offset) => {
+            let fate = match offset.check(context) {
+                ErrorCode::None if !self.has_room_for(context, &offset) => {
                     ErrorCode::CoordinatorNotAvailable
                 }
                 fate => fate,
@@ -115,15 +116,15 @@ impl Group {
             }
             let value = OffsetValue {
                 committed,
-                commit_timestamp: turn.now,
+                commit_timestamp: context.now,
                 expire_timestamp,
             };
             let (topic, partition) = (&offset.topic, offset.partition);
-            let transaction = turn.transaction;
+            let transaction = context.transaction;
             let value = self.offsets.distinct(topic, partition, transaction, value);
             self.offsets
                 .apply(topic, partition, transaction, value.clone());
-            turn.records.push(GroupRecord::Offset {
+            context.records.push(GroupRecord::Offset {
                 group: self.name.clone(),
                 topic: offset.topic,
                 partition: offset.partition,
@@ -136,7 +137,7 @@ impl Group {
     /// Forgets offsets of topics that nobody reads, and tells each one's fate.
     pub(crate) fn delete_offsets(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         partitions: Vec<(String, u32)>,
     ) -> Result<Vec<ErrorCode>, Failure> {
         self.members.check_delete_offsets()?;
@@ -149,7 +150,7 @@ impl Group {
             }
             fates.push(ErrorCode::None);
             if self.offsets.remove(&topic, partition) {
-                turn.records.push(GroupRecord::Offset {
+                context.records.push(GroupRecord::Offset {
                     group: self.name.clone(),
                     topic,
                     partition,
@@ -161,34 +162,38 @@ impl Group {
     }
 
     /// Removes the group with all that the log holds of it.
-    pub(crate) fn delete(&mut self, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    pub(crate) fn delete(&mut self, context: &mut GroupContext<'_>) -> Result<(), Failure> {
         if !self.members.has_no_members() {
             return Err(ErrorCode::NonEmptyGroup.into());
         }
         let tombstones = self.offsets.remove_topics(&self.name, |_| true);
-        turn.records.extend(tombstones);
-        self.members.erase(&mut turn.records, turn.now);
+        context.records.extend(tombstones);
+        self.members.erase(&mut context.records, context.now);
         Ok(())
     }
 
     /// Forgets offsets of topics that are gone.
-    pub(crate) fn topics_gone(&mut self, turn: &mut Turn<'_>, is_gone: impl Fn(&str) -> bool) {
+    pub(crate) fn topics_gone(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        is_gone: impl Fn(&str) -> bool,
+    ) {
         let tombstones = self.offsets.remove_topics(&self.name, is_gone);
-        turn.records.extend(tombstones);
+        context.records.extend(tombstones);
     }
 
     /// Forgets offsets that have expired, and a group that is left with nothing.
-    pub(crate) fn expire(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn expire(&mut self, context: &mut GroupContext<'_>) {
         if let Some(expiry) = self.members.expiry() {
             let is_read = self.members.subscription();
-            let retention_ms = turn.settings.offsets_retention_ms;
+            let retention_ms = context.settings.offsets_retention_ms;
             let tombstones =
                 self.offsets
-                    .expire(&self.name, turn.now, retention_ms, expiry, is_read);
-            turn.records.extend(tombstones);
+                    .expire(&self.name, context.now, retention_ms, expiry, is_read);
+            context.records.extend(tombstones);
         }
         if self.offsets.is_empty() && self.members.is_empty() {
-            self.members.erase(&mut turn.records, turn.now);
+            self.members.erase(&mut context.records, context.now);
         }
     }
 
@@ -211,9 +216,10 @@ impl Group {
         self.offsets.is_empty() && self.members.is_vacuous()
     }
 
-    fn has_room_for(&self, turn: &Turn<'_>, offset: &crate::AlterOffsets) -> bool {
+    fn has_room_for(&self, context: &GroupContext<'_>, offset: &crate::AlterOffsets) -> bool {
         let pending = &self.offsets.pending;
-        turn.transaction
+        context
+            .transaction
             .is_none_or(|producer| pending.has_room(&offset.topic, offset.partition, producer))
     }
 
@@ -228,9 +234,9 @@ impl Group {
 }
 
 impl crate::AlterOffsets {
-    fn check(&self, turn: &Turn<'_>) -> ErrorCode {
-        let max_metadata = turn.settings.offset_metadata_max_bytes;
-        let topic = turn.topics.by_name.get(&self.topic);
+    fn check(&self, context: &GroupContext<'_>) -> ErrorCode {
+        let max_metadata = context.settings.offset_metadata_max_bytes;
+        let topic = context.topics.by_name.get(&self.topic);
         if self.committed.metadata.len() > usize::try_from(max_metadata).unwrap_or(usize::MAX) {
             ErrorCode::OffsetMetadataTooLarge
         } else if topic.is_none_or(|topic| self.partition >= topic.partitions) {

@@ -13,13 +13,13 @@
 //!
 //! How it is laid out:
 //!
-//! - `coordinator` routes an input to its group and carries out what the group leaves; `turn` is what one group
+//! - `coordinator` routes an input to its group and carries out what the group leaves; `context` is what one group
 //!   sees meanwhile.
 //! - `group` is a group with its offsets (`offsets`, and `pending` for those of open transactions); `members` the group
 //!   without them, of either protocol.
 //! - `classic` is the classic protocol, [`consumer`] the broker-driven one.
 //! - [`record`] is the format of the log.
-//! - `outbox` knows who waits for which write, `deadlines` what is due when, `legal` what a request must be.
+//! - `answers` knows who waits for which write, `deadlines` what is due when, `legal` what a request must be.
 //!
 //! **Limits:** members of a group (`group.max.size`, ids that were given out included), groups, bytes of names and of
 //! metadata, and offsets, for only partitions that exist are committed. For each of those a transaction may have one more,
@@ -28,8 +28,10 @@
 //! Absent here: which shard or broker a group belongs to, sockets, the Kafka protocol's bytes, and whether a producer may
 //! write to a transaction or end it.
 
+mod answers;
 mod classic;
 pub mod consumer;
+mod context;
 mod coordinator;
 mod deadlines;
 mod effect;
@@ -37,7 +39,6 @@ mod group;
 mod legal;
 mod members;
 mod offsets;
-mod outbox;
 mod pending;
 pub mod planted;
 pub mod record;
@@ -46,7 +47,6 @@ mod response;
 mod settings;
 mod size;
 mod topics;
-mod turn;
 
 pub use coordinator::{Coordinator, GroupOffset};
 pub use effect::{Effect, Input, LogBatch, Record, Ticket, WriteId};

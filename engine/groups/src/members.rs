@@ -8,8 +8,8 @@ use millrace_model::{ErrorCode, Timestamp, TopicId};
 
 use crate::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup};
 use crate::consumer::{ConsumerGroup, JOIN_EPOCH};
+use crate::context::GroupContext;
 use crate::offsets::Expiry;
-use crate::turn::Turn;
 use crate::{
     Client, CommitOffset, ConsumerHeartbeat, DescribedGroup, Failure, FetchOffsets, GroupRecord,
     GroupState, GroupType, Heartbeat, JoinGroup, LeaveGroup, Response, SyncGroup, Ticket,
@@ -54,43 +54,47 @@ impl Members {
         }
     }
 
-    pub(crate) fn loaded(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
         match self {
-            Self::Classic(group) => group.loaded(turn),
+            Self::Classic(group) => group.loaded(context),
             Self::Consumer(group) => {
-                group.started(&turn.moment());
-                turn.records.extend(group.topics_changed(&turn.moment()));
+                group.started(&context.moment());
+                context
+                    .records
+                    .extend(group.topics_changed(&context.moment()));
             }
         }
     }
 
-    pub(crate) fn topics_changed(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn topics_changed(&mut self, context: &mut GroupContext<'_>) {
         if let Self::Consumer(group) = self {
-            turn.records.extend(group.topics_changed(&turn.moment()));
+            context
+                .records
+                .extend(group.topics_changed(&context.moment()));
         }
     }
 
-    pub(crate) fn tick(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn tick(&mut self, context: &mut GroupContext<'_>) {
         match self {
-            Self::Classic(group) => group.tick(turn),
+            Self::Classic(group) => group.tick(context),
             Self::Consumer(group) => {
-                turn.records.extend(group.expire(&turn.moment()));
-                self.downgrade_if_due(turn);
+                context.records.extend(group.expire(&context.moment()));
+                self.downgrade_if_due(context);
             }
         }
     }
 
-    pub(crate) fn withdrawn(&mut self, turn: &Turn<'_>, ticket: Ticket) {
+    pub(crate) fn withdrawn(&mut self, context: &GroupContext<'_>, ticket: Ticket) {
         match self {
-            Self::Classic(group) => group.withdrawn(turn.now, ticket),
+            Self::Classic(group) => group.withdrawn(context.now, ticket),
             // Nobody waits there.
             Self::Consumer(_) => {}
         }
     }
 
-    pub(crate) fn hurry(&mut self, turn: &mut Turn<'_>, ticket: Ticket) {
+    pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         match self {
-            Self::Classic(group) => group.hurry(turn, ticket),
+            Self::Classic(group) => group.hurry(context, ticket),
             // Nobody waits there.
             Self::Consumer(_) => {}
         }
@@ -98,80 +102,97 @@ impl Members {
 
     pub(crate) fn join(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: JoinGroup,
     ) {
         if self.has_no_members() && request.member.is_empty() {
-            self.become_classic(turn, &request.group);
+            self.become_classic(context, &request.group);
         }
         match self {
-            Self::Classic(group) => group.join(turn, ticket, client, request),
+            Self::Classic(group) => group.join(context, ticket, client, request),
             Self::Consumer(group) => {
                 let name = request.instance.as_ref().unwrap_or(&client.id);
-                let new_member = turn.ids.named(name);
-                let outcome = group.join_classic(&turn.moment(), &client, &request, &new_member);
+                let new_member = context.ids.named(name);
+                let outcome = group.join_classic(&context.moment(), &client, &request, &new_member);
                 let outcome = outcome.map(|outcome| (outcome.response, outcome.records));
-                turn.settle(ticket, outcome);
+                context.answer_with_records(ticket, outcome);
                 // A static member may have taken the place of the last of the broker-driven protocol.
-                self.downgrade_if_due(turn);
+                self.downgrade_if_due(context);
             }
         }
     }
 
-    pub(crate) fn sync(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: SyncGroup) {
+    pub(crate) fn sync(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: SyncGroup,
+    ) {
         match self {
-            Self::Classic(group) => group.sync(turn, ticket, request),
+            Self::Classic(group) => group.sync(context, ticket, request),
             Self::Consumer(group) => {
-                let response = group.sync_classic(&turn.moment(), &request);
-                turn.settle(ticket, response.map(|response| (response, Vec::new())));
+                let response = group.sync_classic(&context.moment(), &request);
+                context
+                    .answer_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
         }
     }
 
-    pub(crate) fn heartbeat(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &Heartbeat) {
+    pub(crate) fn heartbeat(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: &Heartbeat,
+    ) {
         match self {
-            Self::Classic(group) => group.heartbeat(turn, ticket, request),
+            Self::Classic(group) => group.heartbeat(context, ticket, request),
             Self::Consumer(group) => {
-                let response = group.heartbeat_classic(&turn.moment(), request);
-                turn.settle(ticket, response.map(|response| (response, Vec::new())));
+                let response = group.heartbeat_classic(&context.moment(), request);
+                context
+                    .answer_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
         }
     }
 
-    pub(crate) fn leave(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &LeaveGroup) {
+    pub(crate) fn leave(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: &LeaveGroup,
+    ) {
         match self {
             Self::Classic(group) => {
-                let fates = group.leave(turn, &request.members);
-                turn.answer(ticket, Response::Left(fates));
+                let fates = group.leave(context, &request.members);
+                context.answer(ticket, Response::Left(fates));
             }
             Self::Consumer(group) => {
-                let outcome = group.leave_group(&turn.moment(), request);
-                turn.settle(ticket, Ok((outcome.response, outcome.records)));
-                self.downgrade_if_due(turn);
+                let outcome = group.leave_group(&context.moment(), request);
+                context.answer_with_records(ticket, Ok((outcome.response, outcome.records)));
+                self.downgrade_if_due(context);
             }
         }
     }
 
     pub(crate) fn consumer_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: &Client,
         request: &ConsumerHeartbeat,
     ) {
         let result = match self {
             Self::Consumer(group) => {
-                let new_member = turn.ids.uuid();
+                let new_member = context.ids.uuid();
                 group
-                    .heartbeat(&turn.moment(), client, request, &new_member)
+                    .heartbeat(&context.moment(), client, request, &new_member)
                     .map(|outcome| (outcome.response, outcome.records))
             }
-            Self::Classic(_) => self.upgrade(turn, client, request),
+            Self::Classic(_) => self.upgrade(context, client, request),
         };
-        turn.settle(ticket, result);
-        self.downgrade_if_due(turn);
+        context.answer_with_records(ticket, result);
+        self.downgrade_if_due(context);
     }
 
     /// Whether a commit with this identity is allowed; if so, it is a sign of life.
@@ -325,10 +346,10 @@ impl Members {
         }
     }
 
-    pub(crate) fn describe(&self, turn: &Turn<'_>) -> DescribedGroup {
+    pub(crate) fn describe(&self, context: &GroupContext<'_>) -> DescribedGroup {
         match self {
             Self::Classic(group) => group.describe(),
-            Self::Consumer(group) => group.describe(turn.topics, turn.settings),
+            Self::Consumer(group) => group.describe(context.topics, context.settings),
         }
     }
 
@@ -341,12 +362,12 @@ impl Members {
     }
 
     /// A group without members takes the protocol of whoever comes.
-    fn become_classic(&mut self, turn: &mut Turn<'_>, name: &str) {
+    fn become_classic(&mut self, context: &mut GroupContext<'_>, name: &str) {
         if let Self::Consumer(group) = self {
             if group.epoch() > 0 {
-                turn.records.extend(group.tombstones());
+                context.records.extend(group.tombstones());
             }
-            *self = Self::none(name, turn.now);
+            *self = Self::none(name, context.now);
         }
     }
 
@@ -354,7 +375,7 @@ impl Members {
     /// Where it is refused, the group stays as it is.
     fn upgrade(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         client: &Client,
         request: &ConsumerHeartbeat,
     ) -> Result<(Response, Vec<GroupRecord>), Failure> {
@@ -365,16 +386,16 @@ impl Members {
         if request.member_epoch != JOIN_EPOCH || !(has_no_members || classic.has_consumers()) {
             return Err(ErrorCode::GroupIdNotFound.into());
         }
-        let moment = turn.moment();
+        let moment = context.moment();
         let (mut group, made) = match has_no_members {
             true => (ConsumerGroup::new(&request.group), Vec::new()),
             false => ConsumerGroup::from_classic(&moment, &request.group, &classic.plain())?,
         };
-        let new_member = turn.ids.uuid();
+        let new_member = context.ids.uuid();
         let outcome = group.heartbeat(&moment, client, request, &new_member)?;
         let mut records = Vec::new();
         classic.erase(&mut records);
-        classic.send_back(turn);
+        classic.send_back(context);
         records.extend(made);
         records.extend(outcome.records);
         // A static member that took another's place has changed nothing of the group; but what the classic leader
@@ -385,14 +406,14 @@ impl Members {
     }
 
     /// The last member of the broker-driven protocol may be gone.
-    fn downgrade_if_due(&mut self, turn: &mut Turn<'_>) {
-        let moment = turn.moment();
+    fn downgrade_if_due(&mut self, context: &mut GroupContext<'_>) {
+        let moment = context.moment();
         if let Self::Consumer(group) = self
             && group.should_downgrade(&moment)
         {
             let (plain, tombstones) = group.to_classic(&moment);
-            turn.records.extend(tombstones);
-            let classic = ClassicGroup::from_plain(group.name(), plain, turn);
+            context.records.extend(tombstones);
+            let classic = ClassicGroup::from_plain(group.name(), plain, context);
             *self = Self::Classic(Box::new(classic));
         }
     }

@@ -38,8 +38,8 @@ mod start;
 mod stats;
 mod task;
 mod timer;
-mod turn;
 pub mod uring;
+mod yielding;
 
 pub use bell::across;
 pub use clock::{elapsed, is_over, now, wall};
@@ -52,5 +52,5 @@ pub use start::{Kind, Lacking, Running, Start, kind, probe, run, start};
 pub use stats::{Stats, take_stats};
 pub use task::{Class, Task, spawn};
 pub use timer::{Sleep, sleep};
-pub use turn::{Turn, stay_awake, turn};
 pub use uring::PREEMPTION_TIMER;
+pub use yielding::{YieldToAll, stay_awake, yield_to_all};

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_lite::future::{or, poll_once};
 use millrace_runtime::{
     Access, Class, Handle, Kind, Start, across, blocking, is_over, now, place, quiesce, random,
-    readable, sleep, spawn, stay_awake, take_stats, turn, wall, writable,
+    readable, sleep, spawn, stay_awake, take_stats, wall, writable, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -91,7 +91,7 @@ fn one_may_wait_to_read_while_another_waits_to_write() {
             writable(descriptor).await;
             writes.borrow_mut().push("written");
         });
-        turn().await;
+        yield_to_all().await;
         std::io::Write::write_all(&mut &there, b"x").unwrap();
         reader.await;
         while std::io::Read::read(&mut &there, &mut [0; 1 << 16]).unwrap() == 1 << 16 {}
@@ -208,7 +208,7 @@ fn a_stint_ends_while_its_worker_goes_on() {
         for _ in 0..10 {
             let begun = now();
             while !is_over(begun, MILLI) {}
-            turn().await;
+            yield_to_all().await;
         }
     });
 }
@@ -221,7 +221,7 @@ fn who_could_run_has_run_when_a_turn_is_over() {
             let others = Rc::clone(&ran);
             let other = async move { others.set(others.get() + 1) };
             spawn(Class::Foreground, other).detach();
-            turn().await;
+            yield_to_all().await;
             assert_eq!(ran.get(), count);
         }
     });
@@ -250,12 +250,12 @@ fn all_classes_have_their_turn_while_one_never_rests() {
         let other = spawn(Class::Background, async move {
             for _ in 0..100 {
                 counted.set(counted.get() + 1);
-                turn().await;
+                yield_to_all().await;
             }
         });
         let mut turns = 0;
         while others.get() < 100 {
-            turn().await;
+            yield_to_all().await;
             turns += 1;
             assert!(turns < 100_000, "the other class starves");
         }
@@ -299,7 +299,7 @@ fn a_task_that_is_dropped_ends_and_one_that_is_detached_goes_on() {
             drop(dropped);
             panic!("it was dropped");
         });
-        turn().await;
+        yield_to_all().await;
         drop::<millrace_runtime::Task<()>>(ended);
         let goes_on = Rc::<Cell<bool>>::default();
         let went_on = Rc::clone(&goes_on);
@@ -323,7 +323,7 @@ fn a_shard_without_io_uring_drops_its_tasks_when_it_ends() {
             std::future::pending::<()>().await;
         };
         spawn(Class::Background, waits_for_ever).detach();
-        turn().await;
+        yield_to_all().await;
     };
     millrace_runtime::run(Kind::Portable, shard).unwrap();
     assert!(is_dropped.load(Ordering::SeqCst));
@@ -520,7 +520,7 @@ fn more_may_wait_than_are_looked_at_in_one_go() {
             .iter()
             .map(|socket| spawn(Class::Foreground, readable(socket.as_raw_fd())))
             .collect();
-        turn().await;
+        yield_to_all().await;
         for socket in &sockets {
             sender.send_to(b"x", socket.local_addr().unwrap()).unwrap();
         }
@@ -556,8 +556,8 @@ fn a_question_is_answered_whatever_else_is_awaited() {
         let answering = millrace_runtime::start(&how, move || answer(socket, ended)).unwrap();
         let asking = UdpSocket::bind("127.0.0.1:0").unwrap();
         asking.connect(to).unwrap();
-        let patience = Some(Duration::from_secs(10));
-        asking.set_read_timeout(patience).unwrap();
+        let timeout = Some(Duration::from_secs(10));
+        asking.set_read_timeout(timeout).unwrap();
         for question in 0..2_000_u64 {
             let pause = if question % 8 == 0 { 7_000 } else { 150 };
             std::thread::sleep(Duration::from_micros(question * 37 % pause));

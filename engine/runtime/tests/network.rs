@@ -16,7 +16,7 @@ use millrace_runtime::{now, sleep};
 const SERVER: ProcessId = ProcessId(1);
 const CLIENT: ProcessId = ProcessId(2);
 const PORT: u16 = 9092;
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(60);
 
 fn call(transport: Transport) -> Call {
@@ -25,7 +25,7 @@ fn call(transport: Transport) -> Call {
         shard: None,
         transport,
         name: Some("client".into()),
-        patience: PATIENCE,
+        timeout: TIMEOUT,
     }
 }
 
@@ -125,16 +125,16 @@ fn who_hears_nothing_gives_up_by_quic_and_waits_by_tcp() {
             send.write(b"before").await.unwrap();
             let _ = recv.read(100).await.unwrap();
             tell.replace(Some(()));
-            sleep(PATIENCE / 2).await;
+            sleep(TIMEOUT / 2).await;
             send.write(b"after").await.unwrap();
             see.replace(Some(recv.read(100).await));
             drop(connection);
         });
         assert!(world.run_until(LONG, || told.borrow().is_some()));
         world.cut(CLIENT, SERVER);
-        world.run_for(PATIENCE * 4);
+        world.run_for(TIMEOUT * 4);
         world.mend(CLIENT, SERVER);
-        world.run_for(PATIENCE);
+        world.run_for(TIMEOUT);
         let seen = seen.take().unwrap();
         match transport {
             Transport::Quic => assert_eq!(seen, Err(ReadEnd::Lost(Lost::Silent))),
@@ -145,7 +145,7 @@ fn who_hears_nothing_gives_up_by_quic_and_waits_by_tcp() {
 
 #[test]
 fn a_pause_is_survived_if_it_is_short() {
-    for (pause, survives) in [(PATIENCE / 3, true), (PATIENCE * 3, false)] {
+    for (pause, survives) in [(TIMEOUT / 3, true), (TIMEOUT * 3, false)] {
         let world = world_with_server(1, Transport::Quic);
         let seen = world.start(CLIENT, ShardId(0), async move {
             let (_connection, send, recv) = stream(Transport::Quic).await;
@@ -183,7 +183,7 @@ fn the_end_of_a_process_is_learnt_by_each_transport_in_its_way() {
             (
                 now(),
                 lost,
-                is_refused(call(transport).to, transport, PATIENCE).await,
+                is_refused(call(transport).to, transport, TIMEOUT).await,
             )
         });
         world.run_for(Duration::from_millis(100));
@@ -194,7 +194,7 @@ fn the_end_of_a_process_is_learnt_by_each_transport_in_its_way() {
         let again = world.start(CLIENT, ShardId(0), async move {
             connect(call(Transport::Tcp)).await.map(drop)
         });
-        world.run_for(PATIENCE);
+        world.run_for(TIMEOUT);
         assert_eq!(again.take(), Some(Err(ConnectError::Refused)));
     }
 }

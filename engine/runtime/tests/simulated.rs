@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{
     Access, Class, Kind, Place, across, blocking, is_over, kind, now, place, random, readable,
-    sleep, spawn, turn, wall,
+    sleep, spawn, wall, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -36,7 +36,7 @@ async fn work(name: u32, log: Log, to: flume::Sender<u32>, from: flume::Receiver
         telling.await;
         let begun = now();
         while !is_over(begun, MILLI) {}
-        turn().await;
+        yield_to_all().await;
         let done = blocking(move || name).await;
         log.borrow_mut().push(done);
     }
@@ -117,7 +117,7 @@ fn time_goes_on_only_when_nothing_can_run() {
     let turns = world.start(FIRST, SHARD, async {
         let begun = now();
         for _ in 0..1000 {
-            turn().await;
+            yield_to_all().await;
         }
         now() - begun
     });

@@ -64,13 +64,13 @@ pub(crate) struct Birth {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) config: Arc<Config>,
-    pub(crate) seat: MeshEndpoint,
+    pub(crate) mesh_endpoint: MeshEndpoint,
     pub(crate) entrance: Entrance,
     pub(crate) identity: ServerIdentity,
     /// What the broker is to the others of its cluster, if it has any.
     pub(crate) peer: Option<PeerIdentity>,
     /// How the others come to know what shard 0 has read.
-    pub(crate) founding: FoundingSeat,
+    pub(crate) founding: FoundingRole,
     /// How fast the broker's followers catch up.
     pub(crate) throttle: Arc<Throttle>,
     /// The access rules, as all shards have them.
@@ -119,7 +119,7 @@ pub(crate) struct Founding {
 }
 
 /// A shard's part in the founding.
-pub(crate) enum FoundingSeat {
+pub(crate) enum FoundingRole {
     /// Shard 0 reads, and tells the others.
     Founder(Box<ControllerIdentity>, Vec<flume::Sender<Founding>>),
     /// The others wait.
@@ -186,7 +186,7 @@ fn compose(birth: Birth, founding: Founding, storage: Storage<ShardDisk>) -> (Rc
         broker: birth.broker,
         cluster_id: birth.cluster_id,
         config: birth.config,
-        seat: birth.seat,
+        mesh_endpoint: birth.mesh_endpoint,
         identity: birth.identity,
         peer: birth.peer,
         throttle: birth.throttle,
@@ -277,11 +277,11 @@ async fn found(
     storage: &Storage<ShardDisk>,
 ) -> Result<(Founding, Option<ShardController>), StartError> {
     match &birth.founding {
-        FoundingSeat::Member(founder) => {
+        FoundingRole::Member(founder) => {
             let founding = founder.recv_async().await;
             Ok((founding.map_err(|_| StartError::FounderFailed)?, None))
         }
-        FoundingSeat::Founder(identity, members) => {
+        FoundingRole::Founder(identity, members) => {
             let directory = birth.config.data_dir.join(METADATA_DIR);
             let controller = Controller::open_on_disk(
                 disk,

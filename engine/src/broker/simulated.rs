@@ -144,10 +144,10 @@ impl SimulatedBroker {
     ) {
         let inboxes = self.inboxes.clone();
         world.start(process, ShardId(0), async move {
-            let (reply, life) = mesh::reply();
+            let (reply, broker_epoch) = mesh::reply();
             // One that has ended has nothing to do, nor to say.
             let _ = inboxes[0].send_async(Message::PrepareToStop(reply)).await;
-            let life = life.recv_async().await.ok().flatten();
+            let broker_epoch = broker_epoch.recv_async().await.ok().flatten();
             let mut drained = Vec::new();
             for inbox in &inboxes {
                 let (reply, answer) = mesh::reply();
@@ -160,7 +160,7 @@ impl SimulatedBroker {
             for inbox in &inboxes {
                 let _ = inbox.send_async(Message::Stop).await;
             }
-            done.set(Some(life));
+            done.set(Some(broker_epoch));
         });
     }
 }

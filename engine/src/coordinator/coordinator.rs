@@ -18,9 +18,9 @@ use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_runtime::collections::HashMap;
 use millrace_storage::Guard;
 
-use super::alarm::{Alarm, Rang};
 use super::answer::{Answer, Awaited, answer};
 use super::checkpoint::Checkpoints;
+use super::deadline_timer::{DeadlineTimer, Rang};
 use super::journal::{Fate, Journal, Purpose};
 use super::machine::{Effect, Machine, News};
 use crate::lane::{Outcome, Place, Settle};
@@ -44,7 +44,7 @@ pub(crate) struct Coordinator<M: Machine> {
     /// Is told what becomes of appends.
     teller: Rc<dyn Settle>,
     checkpoints: Checkpoints,
-    alarm: Alarm,
+    deadline_timer: DeadlineTimer,
 }
 
 /// An input whose turn has not come.
@@ -95,7 +95,7 @@ impl<M: Machine> Coordinator<M> {
             journal,
             teller: Rc::new(Teller(weak.clone())),
             checkpoints,
-            alarm: Alarm::default(),
+            deadline_timer: DeadlineTimer::default(),
         });
         coordinator.carry_out(shard, effects);
         coordinator.is_busy.set(false);
@@ -162,7 +162,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// What is due may be so since the clock was turned.
     pub(super) fn clock_turned(self: &Rc<Self>) {
-        self.alarm.cancel();
+        self.deadline_timer.cancel();
         self.alarm_rang();
     }
 
@@ -172,9 +172,9 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         let now = shard.coordinators::<M>().now();
-        match self.alarm.rang(now) {
+        match self.deadline_timer.rang(now) {
             Rang::Due => self.feed(M::hear(News::Tick)),
-            Rang::Early(due) => self.alarm.set(due, now, self),
+            Rang::Early(due) => self.deadline_timer.set(due, now, self),
             Rang::ForNothing => {}
         }
     }
@@ -259,8 +259,8 @@ impl<M: Machine> Coordinator<M> {
                     self.journal.append(purpose, &batch, now, &self.teller);
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
-                Effect::WakeAt(due) => self.alarm.set(due, now, self),
-                Effect::Errand(errand) => M::carry_out(self, shard, errand),
+                Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
+                Effect::Action(action) => M::carry_out(self, shard, action),
             }
         }
     }
@@ -324,7 +324,7 @@ impl<M: Machine> Coordinator<M> {
     /// Throws the machine away, for good. Whoever waits must look for the coordinator again.
     pub(super) fn retire(&self) {
         self.has_ended.set(true);
-        self.alarm.stop();
+        self.deadline_timer.stop();
         self.inputs.borrow_mut().clear();
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
         for answer in waiting.into_values() {

@@ -19,7 +19,7 @@ use millrace_storage::Guard;
 use super::machine::News;
 
 use crate::lane::{Place, Settle};
-use crate::partition::{Partition, Produced, Sent};
+use crate::partition::{Partition, ProducedBatch, Sent};
 
 /// What an append is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ impl Journal {
             LogBatch::Marker(marker, flow) => Sent::Marker(marker, *flow),
         };
         let begun = millrace_runtime::now();
-        let produced = Produced {
+        let produced = ProducedBatch {
             sent,
             memory: None,
             growth: None,

@@ -17,7 +17,7 @@ use super::journal::Journal;
 use super::machine::{Machine, Replayed};
 use crate::clock;
 use crate::lane::{Outcome, Place, Settle};
-use crate::partition::{Partition, Produced, Sent};
+use crate::partition::{Partition, ProducedBatch, Sent};
 use crate::shard::Shard;
 
 /// Bytes read from the log at a time.
@@ -51,7 +51,7 @@ pub(super) async fn load<M: Machine>(
     partition.leadership().await;
     // What the machine knows counts for this leadership. Another one may begin while its log is replayed.
     let epoch = partition.leader_epoch();
-    M::settled(shard, log, epoch).await;
+    M::quiesced(shard, log, epoch).await;
     let mut machine = M::new(shard, epoch);
     begin_epoch(&partition);
     all_committed(&partition).await?;
@@ -100,7 +100,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
     appended.expect("an empty record fits into a batch");
     let batch = builder.build(&BatchSpec::default());
     let now = millrace_runtime::now();
-    let produced = Produced {
+    let produced = ProducedBatch {
         sent: Sent::Batch(&batch.expect("a record makes a batch").into()),
         memory: None,
         growth: None,

@@ -24,7 +24,7 @@ pub(crate) trait Machine: Sized + 'static {
     /// What it answers.
     type Response: 'static;
     /// What it wants to have done that the shell does not know.
-    type Errand: 'static;
+    type Action: 'static;
     /// What a shard keeps for all its machines of this kind.
     type Shared: Default + 'static;
 
@@ -69,7 +69,7 @@ pub(crate) trait Machine: Sized + 'static {
     fn moved() -> Self::Response;
 
     /// Does what the shell does not know.
-    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, errand: Self::Errand);
+    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: Self::Action);
 
     /// Whether the log would take what follows on an input. Else the answer to it: the machine never sees it.
     ///
@@ -85,7 +85,7 @@ pub(crate) trait Machine: Sized + 'static {
     }
 
     /// Returns when nothing that an earlier machine of this log has set off in the same leadership can have an effect any more.
-    fn settled(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) -> impl Future<Output = ()> {
+    fn quiesced(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) -> impl Future<Output = ()> {
         let _ = (shard, log, epoch);
         async {}
     }
@@ -124,7 +124,7 @@ pub(crate) enum Effect<M: Machine> {
     /// To be woken then, and not when it was to be before.
     WakeAt(Timestamp),
     /// Something of its own.
-    Errand(M::Errand),
+    Action(M::Action),
 }
 
 /// Something that a coordinator's log has.

@@ -9,7 +9,7 @@
 //! | `coordinator` | feeds the machine, carries out its effects |
 //! | `journal` | appends, and what became of them |
 //! | `checkpoint` | keeps the log short |
-//! | `alarm` | the coordinator's one timer |
+//! | `deadline_timer` | the coordinator's one timer |
 //! | `answer` | who waits |
 //!
 //! The way of a request: any shard that a client talks to finds the partition, and asks the
@@ -20,7 +20,6 @@
 //! must end. So after the start the shard loads, one after the other and in the background, the coordinators
 //! whose log has a directory: those that were ever used.
 
-mod alarm;
 mod answer;
 mod checkpoint;
 #[expect(
@@ -28,6 +27,7 @@ mod checkpoint;
     reason = "the module has all that coordinators are made of, and this is one"
 )]
 mod coordinator;
+mod deadline_timer;
 pub(crate) mod groups;
 mod journal;
 mod load;

@@ -17,14 +17,14 @@ pub(super) const ROOT: &str = "/dev/";
 /// What is to become of the clock.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Turn {
+struct ClockAdvance {
     advance_ms: u64,
 }
 
 /// What is to go wrong.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct FaultRequest {
     request: Refused,
     topic: String,
     /// Kafka's name of it.
@@ -49,7 +49,7 @@ struct Clock {
 /// Answers what is asked below [`ROOT`].
 pub(super) async fn answer(switchboard: &Switchboard, asked: &Asked) -> Reply {
     match (asked.path.as_str(), asked.method == Method::POST) {
-        ("/dev/clock", true) => turn(switchboard, &asked.body).await,
+        ("/dev/clock", true) => advance(switchboard, &asked.body).await,
         ("/dev/clock", false) => clock(),
         ("/dev/fault", true) => plant(&asked.body),
         ("/dev/fault", false) => json(StatusCode::OK, &faults::left()),
@@ -57,9 +57,9 @@ pub(super) async fn answer(switchboard: &Switchboard, asked: &Asked) -> Reply {
     }
 }
 
-async fn turn(switchboard: &Switchboard, body: &[u8]) -> Reply {
-    let turn: Turn = match serde_json::from_slice(body) {
-        Ok(turn) => turn,
+async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
+    let advance: ClockAdvance = match serde_json::from_slice(body) {
+        Ok(advance) => advance,
         Err(error) => {
             let message = format!(
                 "{error}; expected {{\"advance_ms\": 60000}}, a whole number of milliseconds: the clock goes forward only"
@@ -68,7 +68,7 @@ async fn turn(switchboard: &Switchboard, body: &[u8]) -> Reply {
         }
     };
     match switchboard
-        .turn_clock(Duration::from_millis(turn.advance_ms))
+        .turn_clock(Duration::from_millis(advance.advance_ms))
         .await
     {
         true => clock(),
@@ -81,7 +81,7 @@ async fn turn(switchboard: &Switchboard, body: &[u8]) -> Reply {
 
 fn plant(body: &[u8]) -> Reply {
     const FORM: &str = r#"expected {"request": "produce" or "fetch", "topic": "orders", "error": "NOT_LEADER_OR_FOLLOWER", "count": 3}"#;
-    let wanted: Wanted = match serde_json::from_slice(body) {
+    let wanted: FaultRequest = match serde_json::from_slice(body) {
         Ok(wanted) => wanted,
         Err(error) => return refused(StatusCode::BAD_REQUEST, &format!("{error}; {FORM}")),
     };

@@ -21,12 +21,12 @@ use millrace_replication::partition::Acks;
 use millrace_storage::Guard;
 
 use super::connection::Memory;
-use super::produce::Gather;
+use super::produce::BatchFates;
 use crate::budget::{MemoryBudget, Permit};
 use crate::coordinator::transactions::{InTransaction, admit, refusal_of};
 use crate::lane::Place;
 use crate::metrics::Stage;
-use crate::partition::{BatchRefusal, Partition, Produced, Scrutiny, Sent, stamp_of};
+use crate::partition::{BatchRefusal, Partition, ProducedBatch, Scrutiny, Sent, stamp_of};
 use crate::shard::Shard;
 
 /// How a request with batches came.
@@ -54,7 +54,7 @@ pub(super) struct Append {
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
     /// Where its fate is gathered.
-    pub(super) gather: Rc<Gather>,
+    pub(super) batch_fates: Rc<BatchFates>,
     pub(super) place: Place,
     /// What the batch holds beyond what was sent, where the topic stores it longer.
     pub(super) growth: Option<Permit>,
@@ -261,7 +261,7 @@ fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
 /// Appends a batch whose records the topic takes, or refuses it, or gives it back because the log takes
 /// no more for now.
 fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
-    let produced = Produced {
+    let produced = ProducedBatch {
         sent: match append.transaction {
             None => Sent::Batch(&append.batch),
             Some(_) => Sent::InTransaction(&append.batch, append.guard),
@@ -272,7 +272,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         receive_nanos: append.arrival.receive_nanos,
         whole: append.arrival.whole,
         turn: millrace_runtime::now(),
-        teller: Rc::clone(&append.gather) as _,
+        teller: Rc::clone(&append.batch_fates) as _,
         place: append.place,
         acks: append.arrival.acks,
     };
@@ -293,5 +293,5 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
 }
 
 fn refuse(append: Append, refused: impl Into<BatchRefusal>) {
-    append.gather.set(append.place, refused.into().into());
+    append.batch_fates.set(append.place, refused.into().into());
 }

@@ -15,7 +15,7 @@ use millrace_model::ErrorCode;
 
 use super::connection::{Memory, authentication_out_of_turn, handshake_out_of_turn};
 use super::context::RequestContext;
-use super::produce::{self, Produced};
+use super::produce::{self, ProduceReply};
 use super::{
     admin, cluster, delete_records, fetch, groups, offsets, producers, telemetry, transactions,
 };
@@ -136,9 +136,9 @@ pub(super) async fn serve(
     match request {
         Request::Produce(request) => {
             match produce::produce(&shard, &context, request, Rc::new(memory)).await {
-                Produced::Answer(response) => Reply::Response(response.into()),
-                Produced::Silence => Reply::Silence,
-                Produced::Close => Reply::Close,
+                ProduceReply::Answer(response) => Reply::Response(response.into()),
+                ProduceReply::Silence => Reply::Silence,
+                ProduceReply::Close => Reply::Close,
             }
         }
         Request::Fetch(request) => {

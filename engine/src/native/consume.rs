@@ -31,7 +31,7 @@ use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until
 use crate::metrics::{Counter, Gauge, Stage};
 use crate::operations::Caller;
 use crate::operations::names::Operation;
-use crate::operations::readers::{self, Isolation, Reads};
+use crate::operations::readers::{self, Isolation, ReadSource};
 use crate::operations::records::{self, Position};
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run, count_out};
@@ -51,10 +51,10 @@ const DELIVERY: Duration = Duration::from_millis(250);
 const COMMITTED: Isolation = Isolation::Committed;
 
 /// The kind of a stream that reads so.
-fn kind(reads: Reads) -> StreamKind {
+fn kind(reads: ReadSource) -> StreamKind {
     match reads {
-        Reads::Leader => StreamKind::Consume,
-        Reads::InSync => StreamKind::ConsumeReplica,
+        ReadSource::Leader => StreamKind::Consume,
+        ReadSource::InSync => StreamKind::ConsumeReplica,
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 pub(super) async fn serve(
     shard: Rc<Shard>,
     (caller, spending): (Caller<'_>, Spending),
-    wanted: (ConsumeOpen, Reads),
+    wanted: (ConsumeOpen, ReadSource),
     (mut incoming, mut send): (Incoming, SendStream),
 ) {
     let source = match open_source(&shard, wanted).await {
@@ -107,7 +107,7 @@ enum Source {
 
 async fn open_source(
     shard: &Rc<Shard>,
-    (open, reads): (ConsumeOpen, Reads),
+    (open, reads): (ConsumeOpen, ReadSource),
 ) -> Result<Source, Refusal> {
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
@@ -123,7 +123,7 @@ async fn open_source(
 async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
-    (reads, spending): (Reads, &Spending),
+    (reads, spending): (ReadSource, &Spending),
     send: &mut SendStream,
 ) -> Ending {
     let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
@@ -172,14 +172,14 @@ async fn relay(
 pub(super) async fn resolve(
     partition: &Partition,
     from: OffsetSpec,
-    reads: Reads,
+    reads: ReadSource,
     on_owning_shard: bool,
 ) -> Result<ConsumeOpened, Refusal> {
     let start = match (reads, from) {
-        (Reads::Leader, from) => find_start(partition, from).await?,
-        (Reads::InSync, OffsetSpec::At(offset)) => offset,
+        (ReadSource::Leader, from) => find_start(partition, from).await?,
+        (ReadSource::InSync, OffsetSpec::At(offset)) => offset,
         // Only the leader knows where the log starts and ends for everybody.
-        (Reads::InSync, _) => {
+        (ReadSource::InSync, _) => {
             let message = "a replica is read from an offset, which its leader finds";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
@@ -251,7 +251,7 @@ pub(super) trait FrameSink {
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    (start, reads): (Offset, Reads),
+    (start, reads): (Offset, ReadSource),
     sink: &mut impl FrameSink,
 ) -> Result<(), Ending> {
     let pushing = async {
@@ -290,7 +290,7 @@ struct Cursor<'a> {
     shard: &'a Rc<Shard>,
     partition: &'a Rc<Partition>,
     position: Offset,
-    reads: Reads,
+    reads: ReadSource,
     /// The leadership in which it began.
     led_in: Option<LeaderEpoch>,
     /// The last read had to wait for the device.
@@ -326,9 +326,9 @@ impl Cursor<'_> {
     /// Whether this broker may go on.
     fn check(&self) -> Result<(), Ending> {
         match self.reads {
-            Reads::Leader if self.partition.leads_in() == self.led_in => Ok(()),
-            Reads::Leader => Err(Ending::Reset(ErrorCode::NotLeaderOrFollower)),
-            Reads::InSync => {
+            ReadSource::Leader if self.partition.leads_in() == self.led_in => Ok(()),
+            ReadSource::Leader => Err(Ending::Reset(ErrorCode::NotLeaderOrFollower)),
+            ReadSource::InSync => {
                 let in_sync = self.reads.check(self.shard, self.partition.id());
                 in_sync.map_err(|refusal| Ending::Reset(refusal.code))
             }

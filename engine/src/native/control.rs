@@ -59,7 +59,7 @@ async fn answer(
 ) -> Result<Response, Refusal> {
     match request {
         Request::Metadata { topics } => {
-            shard.settled().await;
+            shard.doubts_resolved().await;
             Ok(Response::Metadata(metadata(
                 shard,
                 caller,

@@ -25,10 +25,10 @@ use crate::budget::Permit;
 use crate::coordinator::transactions::InTransaction;
 use crate::lane::{Lane, Outcome, Place};
 use crate::notice::Signal;
-use crate::operations::readers::Reads;
+use crate::operations::readers::ReadSource;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
-use crate::partition::{Acquaintance, Partition, Produced, checked};
+use crate::partition::{Acquaintance, Partition, ProducedBatch, checked};
 use crate::shard::Shard;
 use crate::shard::mesh::{Message, Reply};
 
@@ -77,7 +77,7 @@ struct ForwardedConsume {
     /// What the client asked for.
     open: ConsumeOpen,
     /// Which replica it may come from.
-    reads: Reads,
+    reads: ReadSource,
     /// Frames on loan, or why there are no more. Its few slots are the credit.
     runs: flume::Sender<ForwardedRun>,
     /// Nothing is sent here: it ends when the client's end is gone.
@@ -236,7 +236,7 @@ async fn append_all(
                 continue;
             }
         };
-        let produced = Produced {
+        let produced = ProducedBatch {
             sent: sent(&chunks, keys, leave),
             growth,
             // The shard that received it has paid for it, and waits for its fate with that. Two that forward to each other, and
@@ -276,7 +276,7 @@ impl ConsumeLink {
     pub(super) async fn open(
         shard: &Rc<Shard>,
         open: ConsumeOpen,
-        reads: Reads,
+        reads: ReadSource,
     ) -> Result<(Self, ConsumeOpened), Refusal> {
         let (runs, from_owner) = flume::bounded(RUNS_BETWEEN);
         let (alive, client) = flume::bounded(1);

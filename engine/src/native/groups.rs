@@ -41,7 +41,7 @@ pub(super) async fn answer(
         client_id: Some(&client_id),
         ..*caller
     };
-    let wanted = Wanted::of(&request);
+    let wanted = AnswerScope::of(&request);
     let transaction = transaction_of(&request);
     let response = match (asked(request), transaction) {
         (groups::Request::CommitInTransaction(commit), Some(transaction)) => {
@@ -54,7 +54,7 @@ pub(super) async fn answer(
 }
 
 /// What the answer depends on besides the coordinator's.
-enum Wanted {
+enum AnswerScope {
     Nothing,
     /// The group, which the coordinator may not know.
     Group(String),
@@ -62,7 +62,7 @@ enum Wanted {
     After(String),
 }
 
-impl Wanted {
+impl AnswerScope {
     fn of(request: &GroupRequest) -> Self {
         match request {
             GroupRequest::Describe { group } => Self::Group(group.clone()),
@@ -179,7 +179,7 @@ fn asked_commit(commit: GroupCommit) -> groups::CommitOffset {
 fn told(
     shard: &Shard,
     response: groups::Response,
-    wanted: &Wanted,
+    wanted: &AnswerScope,
 ) -> Result<GroupResponse, Refusal> {
     let numbers = |codes: Vec<ErrorCode>| codes.into_iter().map(|code| code as i16).collect();
     match response {
@@ -220,13 +220,13 @@ fn told(
             let mut listed: Vec<_> = groups.into_iter().map(told_listed).collect();
             listed.sort_by(|a, b| a.group.cmp(&b.group));
             Ok(match wanted {
-                Wanted::After(after) => part_of(listed, after),
+                AnswerScope::After(after) => part_of(listed, after),
                 _ => GroupResponse::Listed(listed),
             })
         }
         groups::Response::Described(group) if group.state == GroupState::Dead => {
             let name = match wanted {
-                Wanted::Group(name) => name,
+                AnswerScope::Group(name) => name,
                 _ => &group.group,
             };
             let message = format!("there is no group `{name}`");

@@ -40,7 +40,7 @@ use millrace_wire::{
 
 use crate::budget::MemoryBudget;
 use crate::metrics::{Counter, Gauge};
-use crate::operations::readers::Reads;
+use crate::operations::readers::ReadSource;
 use crate::partition::replicas::serve_replica_stream;
 use crate::shard::Shard;
 use allowance::Allowance;
@@ -166,7 +166,7 @@ async fn serve_stream(
         }
         Opened::Consume((open, _)) => {
             let doing = Work::Consume.on(open.log);
-            let wanted = (open, Reads::Leader);
+            let wanted = (open, ReadSource::Leader);
             let spending = Spending::of(&shard, known, &caller, Way::Out);
             let client = (caller, spending);
             let serving = consume::serve(shard, client, wanted, (incoming, send));
@@ -174,7 +174,7 @@ async fn serve_stream(
         }
         Opened::ConsumeReplica((open, _)) => {
             let doing = Work::Consume.on(open.log);
-            let wanted = (open, Reads::InSync);
+            let wanted = (open, ReadSource::InSync);
             let spending = Spending::of(&shard, known, &caller, Way::Out);
             let client = (caller, spending);
             let serving = consume::serve(shard, client, wanted, (incoming, send));
@@ -246,7 +246,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
 /// The message that opened a stream, and what followed it.
 enum Opened {
     Control((Request, ChunkQueue)),
-    Produce((produce::Wanted, ChunkQueue)),
+    Produce((produce::StreamRequest, ChunkQueue)),
     Consume((ConsumeOpen, ChunkQueue)),
     ConsumeReplica((ConsumeOpen, ChunkQueue)),
     Quorum((QuorumOpen, ChunkQueue)),

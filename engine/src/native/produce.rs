@@ -42,7 +42,9 @@ use crate::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
 use crate::notice::Signal;
 use crate::operations::names::Operation;
 use crate::operations::{Caller, records};
-use crate::partition::{Acquaintance, Partition, Produced, Sent, checked, nanos, stamp_of_frame};
+use crate::partition::{
+    Acquaintance, Partition, ProducedBatch, Sent, checked, nanos, stamp_of_frame,
+};
 use crate::shard::Shard;
 use crate::stall::{Held, Watch};
 
@@ -55,20 +57,20 @@ const ACKS_A_WRITE: usize = 1024;
 pub(super) const MAX_UNACKNOWLEDGED_FRAMES: usize = 8192;
 
 /// What a client wants that opens a produce stream.
-pub(super) struct Wanted {
+pub(super) struct StreamRequest {
     open: ProduceOpen,
     /// In whose transactions the frames are, if in any.
     transaction: Option<InTransaction>,
 }
 
-impl From<ProduceOpen> for Wanted {
+impl From<ProduceOpen> for StreamRequest {
     fn from(open: ProduceOpen) -> Self {
         let transaction = None;
         Self { open, transaction }
     }
 }
 
-impl From<TransactionalProduceOpen> for Wanted {
+impl From<TransactionalProduceOpen> for StreamRequest {
     fn from(asked: TransactionalProduceOpen) -> Self {
         let transaction = InTransaction {
             id: asked.transactional_id.into(),
@@ -81,7 +83,7 @@ impl From<TransactionalProduceOpen> for Wanted {
     }
 }
 
-impl Wanted {
+impl StreamRequest {
     /// The partition.
     pub(super) fn log(&self) -> LogId {
         self.open.log
@@ -131,7 +133,7 @@ impl WholeFrame {
 pub(super) async fn serve(
     shard: Rc<Shard>,
     (caller, spending): (Caller<'_>, Spending),
-    wanted: Wanted,
+    wanted: StreamRequest,
     (mut incoming, mut send): (Incoming, SendStream),
     rest: ChunkQueue,
 ) {
@@ -148,7 +150,7 @@ pub(super) async fn serve(
     {
         return;
     }
-    let Wanted { open, transaction } = &wanted;
+    let StreamRequest { open, transaction } = &wanted;
     shard.metrics().raise(Gauge::ProduceStreams, 1);
     let stream = Rc::new(Stream::default());
     let reader = Reader {
@@ -182,7 +184,7 @@ pub(super) async fn serve(
 async fn open_destination(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    wanted: &Wanted,
+    wanted: &StreamRequest,
 ) -> Result<(Destination, ProduceOpened), Refusal> {
     let ProduceOpen { log, acks } = wanted.open;
     let takes = records::admit_producer(shard, caller, log)?;
@@ -387,7 +389,7 @@ impl Reader<'_> {
                         return Ok(());
                     }
                 };
-                let produced = Produced {
+                let produced = ProducedBatch {
                     sent: sent(&frame.chunks, keys, leave),
                     growth,
                     memory: Some(frame.memory),
@@ -465,7 +467,7 @@ pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, 
 }
 
 /// Appends a frame, or refuses it. Either way its place in the lane will be settled.
-pub(super) fn append(partition: &Rc<Partition>, produced: Produced<'_>, lane: &Lane) {
+pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lane: &Lane) {
     let place = produced.place;
     if let Err(refusal) = partition.append(produced) {
         let log_start = partition.log().log_start();

@@ -47,7 +47,7 @@ const QUICK: Duration = Duration::from_secs(1);
 const WATCHED: Duration = Duration::from_secs(5);
 
 /// What has to be read from a device may take so long.
-const PATIENT: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker that is away is tried again after this time.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -157,15 +157,12 @@ impl Neighbours {
             question,
         };
         let asked = serde_json::to_string(&asked).expect("questions have names as keys");
-        let patience = match question.is_quick() {
+        let timeout = match question.is_quick() {
             true => QUICK,
-            false => PATIENT,
+            false => READ_TIMEOUT,
         };
         let path = format!("{PATH}{asked}");
-        match self
-            .send(broker, &Request::Observe { path }, patience)
-            .await
-        {
+        match self.send(broker, &Request::Observe { path }, timeout).await {
             Ok(Response::Text(text)) => match serde_json::from_str(&text) {
                 Ok(Told::Answer(answer)) => Ok(answer),
                 Ok(Told::Refused { code, message }) => Err(refusal(code, message)),
@@ -202,10 +199,10 @@ impl Neighbours {
         self: &Rc<Self>,
         broker: BrokerId,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response, Refusal> {
         let late = async {
-            sleep(patience).await;
+            sleep(timeout).await;
             let message = format!("broker {broker} does not answer");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };

@@ -6,7 +6,7 @@ use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::as_text;
-use crate::operations::browse::Wanted;
+use crate::operations::browse::RecordRange;
 use crate::operations::figures::Sum;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
@@ -48,7 +48,7 @@ pub(crate) enum Question {
     /// From where to where a partition can be read: `browse::Ends`.
     PartitionEnds(Partition),
     /// Some of its records: a `Stretch`.
-    Read(Partition, Wanted),
+    Read(Partition, RecordRange),
     /// A part of a record's value: [`Part`].
     Value {
         partition: Partition,

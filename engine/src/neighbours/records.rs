@@ -11,7 +11,7 @@ use millrace_runtime::collections::HashMap;
 
 use super::question::{Found, Part, refusal};
 use super::{Neighbours, Partition, Question, Unheard};
-use crate::operations::browse::{self, Ends, Stretch, Wanted};
+use crate::operations::browse::{self, Ends, RecordRange, Stretch};
 use crate::operations::figures::{self, Figures};
 use crate::operations::produce::{self, NewRecord};
 use crate::operations::readers::Isolation;
@@ -27,7 +27,7 @@ impl Neighbours {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
-        wanted: Wanted,
+        wanted: RecordRange,
     ) -> Result<Stretch, Refusal> {
         match self.holder(log)? {
             None => browse::read(&self.shard, caller, log, wanted).await,

@@ -37,7 +37,7 @@ const DEFAULT_LIMIT: usize = 1000;
 
 /// Probes have little patience, commonly a second. What a shard has not told by then is left out: `/healthz` is the page
 /// that finds a shard which is stuck.
-const PATIENCE: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why the broker takes no work, if so.
 pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
@@ -66,7 +66,7 @@ pub(crate) async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDo
         false => NAMED,
     };
     let too_long = async {
-        sleep(PATIENCE).await;
+        sleep(ANSWER_TIMEOUT).await;
         Ok(Vec::new())
     };
     let troubles = or(troubles(shard), too_long).await;

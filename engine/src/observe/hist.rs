@@ -44,7 +44,7 @@ const WINDOWS: &[(&str, Window)] = &[
 
 /// What each shard is asked for.
 #[derive(Clone)]
-struct Wanted {
+struct HistogramQuery {
     windows: Vec<Window>,
     stages: Vec<Stage>,
     topic: Option<TopicId>,
@@ -67,7 +67,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
     let format = query.one_of("format", &formats)?;
     let per_shard = query.one_of("per", &[("all", false), ("shard", true)])?;
     let asked = shards(shard, query)?;
-    let wanted = Wanted {
+    let wanted = HistogramQuery {
         windows: windows(query, format)?,
         stages: stages(query)?,
         topic: topic(shard, query)?,
@@ -134,7 +134,7 @@ fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, Unseen> {
 }
 
 /// Gathers on the shard itself, with a pause after each walk over a histogram.
-async fn gather(shard: Rc<Shard>, wanted: Wanted) -> Result<Part, Unseen> {
+async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, Unseen> {
     let (metrics, now) = (shard.metrics(), millrace_runtime::now());
     let watched = match wanted.topic {
         Some(topic) => Some(metrics.watch_topic(topic, now).map_err(too_many)?),
@@ -203,7 +203,7 @@ fn counted(shard: &Shard) -> ShardDocument {
 /// One document for each window, of all parts.
 fn documents(
     parts: &[Part],
-    wanted: &Wanted,
+    wanted: &HistogramQuery,
     topic: Option<String>,
     per_shard: bool,
 ) -> Vec<Document> {

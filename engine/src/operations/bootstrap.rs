@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// What is to become of a user that stands in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum UserAction {
     First,
     Reset,
 }
@@ -39,15 +39,15 @@ enum Wanted {
 pub(crate) async fn make_users(shard: Rc<Shard>) {
     let config = shard.config();
     let reset = config.data_dir.join(RESET_FILE);
-    let reset = reset.exists().then_some((reset, Wanted::Reset));
+    let reset = reset.exists().then_some((reset, UserAction::Reset));
     let first = config.bootstrap_user.0.clone();
-    let first = first.map(|file| (file, Wanted::First));
+    let first = first.map(|file| (file, UserAction::First));
     if reset.is_none() && first.is_none() {
         return;
     }
     shard.joined().wait().await;
     for (file, wanted) in reset.into_iter().chain(first) {
-        if wanted == Wanted::First && shard.metadata().cluster().users().len() > 0 {
+        if wanted == UserAction::First && shard.metadata().cluster().users().len() > 0 {
             continue;
         }
         if let Err(why) = make_user(&shard, &file, wanted).await {
@@ -57,7 +57,7 @@ pub(crate) async fn make_users(shard: Rc<Shard>) {
     }
 }
 
-async fn make_user(shard: &Shard, file: &Path, wanted: Wanted) -> Result<(), String> {
+async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(), String> {
     let salts = [logins::nonce(), logins::nonce()];
     let [Ok(one), Ok(other)] = salts else {
         return Err("the system gives no random bytes".to_owned());
@@ -73,9 +73,9 @@ async fn make_user(shard: &Shard, file: &Path, wanted: Wanted) -> Result<(), Str
     }
     tracing::info!(user = name, file = %file.display(), "the user of this file may do everything");
     match wanted {
-        Wanted::First => Ok(()),
+        UserAction::First => Ok(()),
         // At the next start the password may be another by then.
-        Wanted::Reset => {
+        UserAction::Reset => {
             fs::remove_file(file).map_err(|error| format!("it cannot be removed: {error}"))
         }
     }
@@ -99,7 +99,7 @@ async fn put(
     shard: &Shard,
     name: &str,
     passwords: &[CredentialChange],
-    wanted: Wanted,
+    wanted: UserAction,
 ) -> Result<(), Refusal> {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let passwords = passwords.to_vec();
@@ -110,8 +110,8 @@ async fn put(
     };
     match (wanted, exists) {
         // Another broker of the cluster was first.
-        (Wanted::First, _) if has_users => Ok(()),
-        (Wanted::Reset, true) => users::restore(shard, &caller, name, passwords).await,
+        (UserAction::First, _) if has_users => Ok(()),
+        (UserAction::Reset, true) => users::restore(shard, &caller, name, passwords).await,
         _ => users::create(shard, &caller, name, Ok(passwords), Role::Administrator).await,
     }
 }

@@ -24,7 +24,7 @@ use millrace_storage::{AbortedTransaction, ReadError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::owners::ask_owner;
-use super::readers::{Isolation, Reads};
+use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, names};
 use crate::pages::Run;
 use crate::partition::Partition;
@@ -71,7 +71,7 @@ pub(crate) enum Way {
 
 /// What is wanted of a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct RecordRange {
     pub(crate) way: Way,
     pub(crate) from: From,
     /// No record older than this, where it goes back.
@@ -138,11 +138,11 @@ pub(crate) async fn read(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
-    wanted: Wanted,
+    wanted: RecordRange,
 ) -> Result<Stretch, Refusal> {
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let read = async move |shard: Rc<Shard>| {
-        let partition = Reads::InSync.replica(&shard, log).await?;
+        let partition = ReadSource::InSync.replica(&shard, log).await?;
         let reading = async move { Reader::begin(&partition, wanted).await?.run().await };
         shard.spawn_catch_up(reading).await
     };
@@ -160,7 +160,7 @@ pub(crate) async fn ends(
 ) -> Result<Ends, Refusal> {
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let ends = async move |shard: Rc<Shard>| {
-        let partition = Reads::InSync.replica(&shard, log).await?;
+        let partition = ReadSource::InSync.replica(&shard, log).await?;
         Ok(Ends {
             log_start: partition.log().log_start(),
             high_watermark: partition.high_watermark(),
@@ -182,7 +182,7 @@ pub(crate) async fn value(
 ) -> Result<Option<Bytes>, Refusal> {
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let value = async move |shard: Rc<Shard>| {
-        let partition = Reads::InSync.replica(&shard, log).await?;
+        let partition = ReadSource::InSync.replica(&shard, log).await?;
         let reading = async move {
             let below = ISOLATION.end(&partition);
             let runs = partition.log().read(offset, 0, below).await;
@@ -241,7 +241,7 @@ fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
 /// A reader on its way through a partition.
 struct Reader {
     partition: Rc<Partition>,
-    wanted: Wanted,
+    wanted: RecordRange,
     /// The first offset that it may show.
     floor: Offset,
     found: Stretch,
@@ -251,7 +251,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn begin(partition: &Rc<Partition>, wanted: Wanted) -> Result<Self, Refusal> {
+    async fn begin(partition: &Rc<Partition>, wanted: RecordRange) -> Result<Self, Refusal> {
         let (log, end) = (partition.log(), ISOLATION.end(partition));
         let first_since = async |time| {
             let found = log.find_timestamp(time).await;

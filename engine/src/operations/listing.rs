@@ -22,7 +22,7 @@ const MOST_CHANGES: usize = 3;
 const MAX_WORD: usize = 64;
 
 /// Which topics are wanted.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct TopicFilter<'a> {
     /// A part of their names, in capitals or not.
     pub(crate) word: &'a str,
     /// The last that the caller has.
@@ -44,7 +44,7 @@ pub(crate) struct Page {
 }
 
 /// Finds topics that the caller may know of.
-pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: Wanted<'_>) -> Page {
+pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
     // The parts of a copy are shared with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let word = wanted.word.to_ascii_lowercase();

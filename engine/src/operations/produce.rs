@@ -17,7 +17,7 @@ use super::{Caller, records};
 use crate::clock;
 use crate::lane::{Outcome, Place, Settle};
 use crate::notice::Signal;
-use crate::partition::{Produced, Scrutiny, Sent};
+use crate::partition::{ProducedBatch, Scrutiny, Sent};
 use crate::shard::Shard;
 
 /// A replica that has not stored the record by then is not going to soon.
@@ -75,7 +75,7 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
     let checked = partition.check_records(&mut batch, Scrutiny::Header, shard.budget());
     let growth = checked.await.map_err(|refused| refused.refusal)?;
     let (fate, now) = (Rc::new(Fate::default()), millrace_runtime::now());
-    partition.append(Produced {
+    partition.append(ProducedBatch {
         sent: Sent::Batch(&batch),
         memory: None,
         receive_nanos: 0,

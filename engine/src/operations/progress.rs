@@ -18,7 +18,7 @@ use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owners;
-use super::readers::{Isolation, Reads};
+use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, groups};
 use crate::partition::Partition;
 use crate::shard::{Shard, partition_count};
@@ -256,7 +256,7 @@ pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item 
         }
     }
     let end = |shard: Rc<Shard>, log, committed: Option<Offset>| async move {
-        let partition = Reads::InSync.replica(&shard, log).await?;
+        let partition = ReadSource::InSync.replica(&shard, log).await?;
         let end = Isolation::Committed.end(&partition);
         let next_at = match committed.filter(|committed| *committed < end) {
             Some(next) => time_at(&partition, next).await,

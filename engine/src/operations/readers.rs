@@ -11,7 +11,7 @@ use crate::shard::Shard;
 
 /// Which replica a consumer reads from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reads {
+pub(crate) enum ReadSource {
     /// The leader's: what it shows is all that is committed.
     Leader,
     /// Any that is in sync, up to the high watermark that it knows.
@@ -37,7 +37,7 @@ impl Isolation {
     }
 }
 
-impl Reads {
+impl ReadSource {
     /// Refuses a partition of which this broker has no such replica. Any shard can be asked.
     ///
     /// # Errors

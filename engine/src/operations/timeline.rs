@@ -7,7 +7,7 @@ use millrace_model::{LogId, Offset, Timestamp};
 use millrace_replication::cluster::Operation;
 
 use super::owners::ask_owners;
-use super::readers::{Isolation, Reads};
+use super::readers::{Isolation, ReadSource};
 use super::{Caller, names};
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -25,7 +25,7 @@ pub(crate) async fn of(
     let logs = logs.into_iter().filter(may_read);
     let questions = logs.map(|log| (log, times.clone())).collect();
     let find = move |shard: Rc<Shard>, log, times: Vec<Timestamp>| async move {
-        let partition = Reads::InSync.replica(&shard, log).await?;
+        let partition = ReadSource::InSync.replica(&shard, log).await?;
         let finding = async move {
             let (mut found, mut from) = (Vec::with_capacity(times.len()), Offset::ZERO);
             for time in times {

@@ -15,14 +15,14 @@ mod confirmation;
 mod damage;
 mod deletion;
 mod device;
-mod gather;
 mod held_back;
 mod journaling;
+mod linger;
 mod records;
 pub(crate) mod replicas;
 mod role;
+mod sequences;
 pub(crate) mod troubles;
-mod turns;
 mod waiting;
 
 use millrace_runtime::collections::HashSet;
@@ -58,13 +58,13 @@ use confirmation::Confirmation;
 pub(crate) use damage::{Remedy, partition_name, reader_id, skip_damage};
 pub(crate) use device::DeviceWatch;
 use device::Writes;
-use gather::Gathering;
 pub(crate) use held_back::HeldBack;
 pub(crate) use journaling::Journaling;
 use journaling::{Member, OwnWrite};
+use linger::WriteLinger;
 pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
 use role::RoleState;
-pub(crate) use turns::{stamp_of, stamp_of_frame};
+pub(crate) use sequences::{stamp_of, stamp_of_frame};
 use waiting::{Unsettled, Waiting};
 
 /// The log of a partition on the shard's disk.
@@ -94,7 +94,7 @@ pub(crate) struct Partition {
     late: Cell<Option<Offset>>,
     /// Who was told which records are lost, by their first offsets.
     told_loss: RefCell<HashSet<(Offset, u64)>>,
-    gathering: Gathering,
+    linger: WriteLinger,
     member: Member,
     confirmation: Rc<Confirmation>,
     /// What producers have sent since it was opened.
@@ -153,7 +153,7 @@ impl Sent<'_> {
 }
 
 /// A batch of a producer, and where its fate is to be told.
-pub(crate) struct Produced<'a> {
+pub(crate) struct ProducedBatch<'a> {
     pub(crate) sent: Sent<'a>,
     /// The memory that it holds, unless whoever settles it keeps that until then.
     pub(crate) memory: Option<Permit>,
@@ -210,7 +210,7 @@ impl Partition {
             mends: Cell::new(false),
             late: Cell::default(),
             told_loss: RefCell::default(),
-            gathering: Gathering::default(),
+            linger: WriteLinger::default(),
             member: Member::default(),
             confirmation: Rc::default(),
             taken: Cell::default(),
@@ -316,7 +316,7 @@ impl Partition {
     ///
     /// # Errors
     /// Why it is refused.
-    pub(crate) fn append(self: &Rc<Self>, produced: Produced<'_>) -> Result<(), Refusal> {
+    pub(crate) fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
         self.spent(&mut trace, Stage::Queue, turn - produced.whole);
@@ -466,7 +466,7 @@ impl Partition {
     /// Starts the writing task when there is something to write and it does not run.
     pub(crate) fn write(&self) {
         if self.writer_runs.get() {
-            self.gathering.appended(&self.log);
+            self.linger.appended(&self.log);
             return;
         }
         if !self.wants_writer() {
@@ -489,7 +489,7 @@ impl Partition {
             }
             let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
             if is_acknowledged && self.is_alone() {
-                self.gathering.hold(&self.log).await;
+                self.linger.hold(&self.log).await;
             }
             let Some(turn) = self.turn().await else {
                 continue;

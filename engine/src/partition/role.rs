@@ -91,15 +91,15 @@ impl RoleState {
 }
 
 impl Partition {
-    /// The metadata has this of the partition, and of the brokers. `life` is the present uptime of this
+    /// The metadata has this of the partition, and of the brokers. `broker_epoch` is the present uptime of this
     /// broker, the same whenever this is called.
     pub(crate) fn assigned(
         &self,
         assignment: Assignment,
         standings: BTreeMap<BrokerId, Standing>,
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
     ) {
-        self.context.broker_epoch.set(life);
+        self.context.broker_epoch.set(broker_epoch);
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
         self.note_in_sync(&assignment);
@@ -108,7 +108,7 @@ impl Partition {
         if self.role.replica.borrow().is_none() {
             let ends = self.ends();
             let view = LogView::new(ends, self.log.leader_epochs());
-            let identity = (self.context.broker, self.context.session(life));
+            let identity = (self.context.broker, self.context.session(broker_epoch));
             let mut settings = self.context.settings.clone();
             settings.min_in_sync = self.log.settings().min_insync_replicas;
             *self.role.replica.borrow_mut() = Some(Replica::new(identity, view, settings));

@@ -2,8 +2,8 @@
 //!
 //! A connection to its listener for Kafka clients is kept, over which nothing is ever said. The system
 //! ends it with the process, and says so; QUIC cannot, for its connections end with those who would
-//! have to say it. That alone proves nothing, so it is knocked at the broker's port then ([`super::port_probe`]). Where the
-//! listener is not reached, knocking now and then is all there is.
+//! have to say it. That alone proves nothing, so the broker's port is probed then ([`super::port_probe`]). Where the
+//! listener is not reached, a probe now and then is all there is.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;

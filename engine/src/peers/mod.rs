@@ -337,9 +337,9 @@ impl Peers {
         address: SocketAddr,
     ) -> Result<(Connection, SocketAddr), PeerError> {
         /// As long as a peer is believed to be there that says nothing (`TransportLimits::peer`).
-        const PATIENCE: Duration = Duration::from_secs(1);
+        const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
         let own = self.0.identity.name().to_string();
-        let called = millrace_net::transport::call(address, shard, Some(&own), PATIENCE).await;
+        let called = millrace_net::transport::call(address, shard, Some(&own), IDLE_TIMEOUT).await;
         let unreachable = |reason: String| PeerError::Unreachable {
             broker: wanted.broker,
             address,

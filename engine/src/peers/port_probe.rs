@@ -35,7 +35,7 @@ pub(super) async fn is_refused(address: SocketAddr) -> bool {
     false
 }
 
-/// A socket of its own each time, so that no report of an earlier knock is left in it.
+/// A socket of its own each time, so that no report of an earlier probe is left in it.
 fn port_probe(address: SocketAddr) -> io::Result<UdpSocket> {
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -59,12 +59,12 @@ mod tests {
         for any in ["127.0.0.1:0", "[::1]:0"] {
             let socket = UdpSocket::bind(any).unwrap();
             let address = socket.local_addr().unwrap();
-            let knocks = async {
+            let probes = async {
                 assert!(!is_refused(address).await, "{address} is taken");
                 drop(socket);
                 assert!(is_refused(address).await, "{address} is free");
             };
-            millrace_runtime::run(Kind::Uring, knocks).unwrap();
+            millrace_runtime::run(Kind::Uring, probes).unwrap();
         }
     }
 }

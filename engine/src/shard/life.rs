@@ -43,7 +43,7 @@ pub(crate) struct ShardParts {
     pub(crate) broker: BrokerId,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) config: Arc<Config>,
-    pub(crate) seat: MeshEndpoint,
+    pub(crate) mesh_endpoint: MeshEndpoint,
     pub(crate) identity: ServerIdentity,
     /// What the broker is to the others of its cluster, if it has any.
     pub(crate) peer: Option<PeerIdentity>,
@@ -90,7 +90,7 @@ impl Shard {
     /// Puts a shard together. Other shards can talk to it from now on.
     pub(crate) fn begin(parts: ShardParts) -> Rc<Self> {
         let metrics = ShardMetrics::new(parts.id);
-        let (mesh, messages) = parts.seat.sit(metrics.clone());
+        let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
         let (lender, returned) = Lender::new();
         let config = parts.config;
         let storage = parts.storage;

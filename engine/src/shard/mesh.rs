@@ -85,7 +85,7 @@ pub(crate) struct MeshEndpoint {
     inbox: flume::Receiver<Message>,
 }
 
-/// Makes the mesh of `shards` shards: one seat each, in order.
+/// Makes the mesh of `shards` shards: one endpoint each, in order.
 pub(crate) fn mesh(shards: u8) -> Vec<MeshEndpoint> {
     let channels: Vec<_> = (0..shards).map(|_| flume::bounded(INBOX_SLOTS)).collect();
     let inboxes: Vec<_> = channels.iter().map(|(sender, _)| sender.clone()).collect();
@@ -100,7 +100,7 @@ pub(crate) fn mesh(shards: u8) -> Vec<MeshEndpoint> {
 
 impl MeshEndpoint {
     /// The mesh as its shard uses it, and the shard's inbox.
-    pub(super) fn sit(&self, metrics: ShardMetrics) -> (Mesh, flume::Receiver<Message>) {
+    pub(super) fn attach(&self, metrics: ShardMetrics) -> (Mesh, flume::Receiver<Message>) {
         let inboxes = self.inboxes.clone();
         (Mesh { inboxes, metrics }, self.inbox.clone())
     }

@@ -180,9 +180,9 @@ impl Shard {
     }
 
     /// Returns when what is known of who leads is likely to be true: at once for a broker alone.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn doubts_resolved(&self) {
         if self.peers.is_some() {
-            self.presence.settled().await;
+            self.presence.doubts_resolved().await;
         }
     }
 

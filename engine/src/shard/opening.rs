@@ -62,7 +62,7 @@ impl Shard {
             match self.partitions.find(id) {
                 Found::Open(partition) => return Ok(partition),
                 Found::Failed(refusal) => return Err(refusal),
-                Found::Opening => self.partitions.settled(id).await,
+                Found::Opening => self.partitions.opened_or_removed(id).await,
                 Found::ToOpen => {
                     // A task of its own: the caller may be cancelled, others may wait.
                     let opening = open(Rc::clone(self), id, settings);

@@ -38,7 +38,7 @@ pub(super) enum Found {
     Open(Rc<Partition>),
     /// Open it, then call [`Partitions::opened`].
     ToOpen,
-    /// Wait for [`Partitions::settled`], then ask again.
+    /// Wait for [`Partitions::opened_or_removed`], then ask again.
     Opening,
     /// Give up.
     Failed(Refusal),
@@ -83,7 +83,7 @@ impl Partitions {
     }
 
     /// Waits until no one opens `id`, or removes its files.
-    pub(super) async fn settled(&self, id: LogId) {
+    pub(super) async fn opened_or_removed(&self, id: LogId) {
         loop {
             let changed = self.changed.notified();
             let is_opening = matches!(self.slots.borrow().get(&id), Some(Slot::Opening));

@@ -71,7 +71,7 @@ impl Presence {
     }
 
     /// Returns when nobody is doubted, in half a second at most.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn doubts_resolved(&self) {
         sleep(GRACE).await;
         loop {
             let now = millrace_runtime::now();
@@ -119,10 +119,10 @@ mod tests {
     fn an_answer_waits_while_a_broker_is_doubted() {
         let waits = async {
             let (presence, is_told) = (Presence::default(), Cell::new(false));
-            presence.settled().await;
+            presence.doubts_resolved().await;
             presence.doubt(ONE, true);
             let waits = async {
-                presence.settled().await;
+                presence.doubts_resolved().await;
                 assert!(
                     is_told.get(),
                     "it waited until the broker was there after all"
@@ -135,7 +135,7 @@ mod tests {
             };
             zip(waits, tells).await;
             presence.doubt(ONE, true);
-            presence.settled().await;
+            presence.doubts_resolved().await;
             assert!(
                 presence.doubted_until.borrow().is_empty(),
                 "nobody is doubted for ever"

@@ -142,10 +142,10 @@ impl Meter {
     pub(crate) fn owed(&self) -> Duration {
         let now = self.account.all.now_ms();
         let mut allowance = self.allowance.borrow_mut();
-        let Some(settlement) = allowance.due(now) else {
+        let Some(renewal) = allowance.due(now) else {
             return Duration::ZERO;
         };
-        let grant = lock(&self.account.account).settle(now, settlement);
+        let grant = lock(&self.account.account).grant(now, renewal);
         allowance.renew(now, grant);
         Duration::from_millis(grant.wait_ms)
     }

@@ -106,13 +106,13 @@ impl Shard {
     /// Tells a partition what the image has of it. Before this uptime is registered, nothing is.
     pub(super) fn assign(&self, partition: &Partition) {
         let cluster = self.metadata.cluster();
-        let (Some(life), Some(state)) =
+        let (Some(broker_epoch), Some(state)) =
             (self.broker_epoch.get(), cluster.partition(partition.id()))
         else {
             return;
         };
         let standings = image::standings(&cluster, state);
-        partition.assigned(image::assignment(state), standings, life);
+        partition.assigned(image::assignment(state), standings, broker_epoch);
     }
 
     /// Notes that the broker serves in its cluster.

@@ -66,7 +66,7 @@ fn replica_open(broker: BrokerId, cluster: ClusterId) -> ReplicaOpen {
     ReplicaOpen {
         cluster,
         broker,
-        life: BrokerEpoch(1),
+        broker_epoch: BrokerEpoch(1),
         shard: ShardId(0),
         partitions: Vec::new(),
     }

@@ -16,7 +16,7 @@ use millrace_kafka::{
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Timestamp};
 
 /// How long an answer may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection.
 pub(crate) struct Kafka {
@@ -38,7 +38,7 @@ impl Kafka {
     pub(crate) fn try_connect(address: SocketAddr) -> Result<Self, Gone> {
         let stream = TcpStream::connect(address).map_err(|_| Gone)?;
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Ok(Self {
             stream,
             correlation_id: 0,
@@ -252,7 +252,7 @@ impl Kafka {
     pub(crate) fn answers_heartbeat_within(&mut self, time: Duration) -> bool {
         self.stream.set_read_timeout(Some(time)).unwrap();
         let answer = self.receive(ApiKey::Heartbeat, 4);
-        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         match answer {
             Ok(Response::Heartbeat(response)) => {
                 assert_eq!(response.error_code, 0);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use millrace_kafka::{ApiKey, JoinGroupRequest, JoinGroupResponse, Response};
 use millrace_model::ErrorCode;
 
-use crate::client::{Kafka, PATIENCE, join};
+use crate::client::{Kafka, TIMEOUT, join};
 use crate::rig::Rig;
 
 const HOLD: (&str, &str) = ("group.heartbeat.hold.max.ms", "10m");
@@ -171,7 +171,7 @@ fn a_client_that_hung_up_on_a_heartbeat_is_answered_at_once() {
             // Each time it loses patience its connection ends.
             member.kafka = connect(&rig, "apache-kafka-java");
             member.kafka.send_heartbeat("g", &member.joined);
-            assert!(since.elapsed() < PATIENCE);
+            assert!(since.elapsed() < TIMEOUT);
         }
         let id = member.joined.member_id.clone();
         assert_eq!(member.kafka.leave("g", &id), ErrorCode::None);

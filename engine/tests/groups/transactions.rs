@@ -10,7 +10,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 
 use crate::checkpoint::commit_much;
-use crate::client::{Kafka, PATIENCE};
+use crate::client::{Kafka, TIMEOUT};
 use crate::rig::Rig;
 use crate::write_failure::limit_files;
 
@@ -106,7 +106,7 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
 fn wait_for_stable(kafka: &mut Kafka, offset: i64) {
     let since = Instant::now();
     while stable(kafka) != Ok(offset) {
-        assert!(since.elapsed() < PATIENCE, "{:?}", stable(kafka));
+        assert!(since.elapsed() < TIMEOUT, "{:?}", stable(kafka));
     }
 }
 
@@ -132,7 +132,7 @@ fn pending_offsets_outlive_a_checkpoint_and_a_kill() {
     commit_much(&mut kafka, 0..60);
     let since = Instant::now();
     while rig.metric("millrace_group_checkpoints_total") == 0 {
-        assert!(since.elapsed() < PATIENCE, "there is no checkpoint");
+        assert!(since.elapsed() < TIMEOUT, "there is no checkpoint");
     }
     for _ in 0..2 {
         assert_eq!(stable(&mut kafka), Err(ErrorCode::UnstableOffsetCommit));
@@ -169,7 +169,7 @@ fn a_marker_that_the_disk_refuses_is_written_when_it_takes_it() {
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     let since = Instant::now();
     while rig.metric("millrace_group_write_failures_total") == 0 {
-        assert!(since.elapsed() < PATIENCE, "the marker was written");
+        assert!(since.elapsed() < TIMEOUT, "the marker was written");
     }
     assert_ne!(stable(&mut kafka), Ok(9));
     rig.kill();

@@ -12,7 +12,7 @@ use crate::client::{Kafka, PRODUCE, end_of, keyed, only, produce_request, produc
 use crate::rig::{Rig, consume_all, producer};
 
 /// Longer than a pass takes to begin and to end: only a hang reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a topic that is compacted as soon as a segment is sealed.
 const COMPACTED: [(&str, &str); 3] = [
@@ -193,7 +193,7 @@ async fn of_each_key_the_newest_record_stays_for_consumers_of_both_protocols() {
         if all.len() < 4 * keys {
             break all;
         }
-        assert!(begun.elapsed() < PATIENCE, "{} records are left", all.len());
+        assert!(begun.elapsed() < TIMEOUT, "{} records are left", all.len());
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
     assert_eq!(state_of(compacted), expected);

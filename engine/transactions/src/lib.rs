@@ -27,7 +27,7 @@
 //! - `coordinator` routes an input to its id and carries out what that leaves.
 //! - `transaction` is what is known of one id, and every rule of what may follow on what.
 //! - `markers` sends the ends of transactions to the leaders of their partitions until all have them.
-//! - `outbox` knows who waits for which write, `held` who waits for the end of a transaction, `timers` what is due.
+//! - `answers` knows who waits for which write, `held` who waits for the end of a transaction, `timers` what is due.
 //! - [`record`] is the format of the log, [`codes`] what clients of each version are told.
 //!
 //! **Limits:** ids, bytes of names, and partitions of a transaction, whose record has to fit in a batch. One timer
@@ -36,6 +36,7 @@
 //! Absent here: which broker coordinates an id, whether a topic exists and a client may write to it, the log of a
 //! partition with its open transactions, and the Kafka protocol's bytes.
 
+mod answers;
 pub mod codes;
 mod coordinator;
 mod effect;
@@ -43,7 +44,6 @@ pub mod fuzz;
 mod held;
 mod list;
 mod markers;
-mod outbox;
 mod partitions;
 pub mod planted;
 mod producer;

@@ -10,7 +10,7 @@ use millrace_wire::{Request, Response};
 use crate::{Client, control};
 
 /// Who waits for the reason has waited for the answer itself before.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// What the broker that leads a partition says is wrong with its log, if it says anything soon. Earlier versions do not.
@@ -22,7 +22,7 @@ impl Client {
         };
         let (link, request) = (self.link(log), Request::Observe { path });
         let asked = control::request(&link, &request);
-        match self.shared().runtime.timeout(PATIENCE, asked).await {
+        match self.shared().runtime.timeout(REASON_TIMEOUT, asked).await {
             Some(Ok(Response::Text(text))) => text.lines().next().map(str::to_owned),
             _ => None,
         }

@@ -19,7 +19,7 @@ use millrace_client::{
     RebalanceListener,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options() -> GroupOptions {
     // Committed when partitions go and at the end, not in between.
@@ -52,7 +52,7 @@ async fn fill(broker: &FakeBroker, partitions: u32, count: usize) {
 }
 
 async fn next(consumer: &mut GroupConsumer) -> GroupRecord {
-    let next = tokio::time::timeout(PATIENCE, consumer.next()).await;
+    let next = tokio::time::timeout(TIMEOUT, consumer.next()).await;
     next.expect("a record comes").unwrap()
 }
 
@@ -63,7 +63,7 @@ async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
             read.push((record.record.partition.0, record.record.offset.0));
         }
     };
-    tokio::time::timeout(PATIENCE, all).await.expect("an end");
+    tokio::time::timeout(TIMEOUT, all).await.expect("an end");
     read
 }
 
@@ -71,7 +71,7 @@ async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
 async fn run_until(consumer: &mut GroupConsumer, mut holds: impl FnMut(&GroupConsumer) -> bool) {
     let begun = std::time::Instant::now();
     while !holds(consumer) {
-        assert!(begun.elapsed() < PATIENCE, "it never holds");
+        assert!(begun.elapsed() < TIMEOUT, "it never holds");
         let nothing = tokio::time::timeout(Duration::from_millis(10), consumer.next()).await;
         assert!(nothing.is_err(), "{nothing:?}");
     }
@@ -166,7 +166,7 @@ async fn what_goes_to_another_member_is_processed_and_committed_before() {
     let mut second = member(&broker, options()).await;
     let begun = std::time::Instant::now();
     while seen.len() < 200 {
-        assert!(begun.elapsed() < PATIENCE, "{} of 200", seen.len());
+        assert!(begun.elapsed() < TIMEOUT, "{} of 200", seen.len());
         for consumer in [&mut first, &mut second] {
             let record = tokio::time::timeout(Duration::from_millis(5), consumer.next()).await;
             if let Ok(record) = record {
@@ -363,7 +363,7 @@ async fn an_application_that_never_comes_back_gives_its_partitions_to_the_others
     };
     let mut slow = member(&broker, options(Duration::from_millis(100))).await;
     next(&mut slow).await;
-    let mut other = member(&broker, options(PATIENCE)).await;
+    let mut other = member(&broker, options(TIMEOUT)).await;
     let mut count = 0;
     while count < 10 {
         next(&mut other).await;
@@ -382,7 +382,7 @@ async fn an_application_that_never_comes_back_gives_its_partitions_to_the_others
             first = (numbers(&slow).len() == 1 && numbers(&other).len() == 1).then_some(());
         }
     };
-    tokio::time::timeout(PATIENCE, come_back).await.unwrap();
+    tokio::time::timeout(TIMEOUT, come_back).await.unwrap();
 }
 
 #[tokio::test]
@@ -408,7 +408,7 @@ async fn dropped_without_being_closed_it_leaves_and_commits_nothing() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, gone).await.unwrap();
+    tokio::time::timeout(TIMEOUT, gone).await.unwrap();
     assert!(broker.state().group.commits.is_empty());
 }
 

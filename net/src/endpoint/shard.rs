@@ -168,15 +168,15 @@ impl ShardEndpoint {
     }
 
     /// Closes all connections, telling the clients `reason`, and waits until they know or
-    /// `patience` is over.
-    pub async fn shut_down(&self, reason: &str, patience: Duration) {
+    /// `timeout` is over.
+    pub async fn shut_down(&self, reason: &str, timeout: Duration) {
         match &self.0.carrier {
             Carrier::Quic(Quic { endpoint, .. }) => {
                 endpoint.close(VarInt::from_u32(0), reason.as_bytes());
-                let patience = async {
-                    sleep(patience).await;
+                let timeout = async {
+                    sleep(timeout).await;
                 };
-                endpoint.wait_idle().or(patience).await;
+                endpoint.wait_idle().or(timeout).await;
             }
             #[cfg(feature = "simulated")]
             Carrier::Simulated(simulated) => {

@@ -21,21 +21,21 @@ pub(super) struct HyperStream {
     readable: Ready,
     writable: Ready,
     /// How long nothing may be moved.
-    patience: Duration,
+    timeout: Duration,
     gives_up: Sleep,
 }
 
 impl HyperStream {
-    /// A connection that fails when nothing could be read or written for `patience`.
-    pub(super) fn new(stream: TcpStream, patience: Duration) -> io::Result<Self> {
+    /// A connection that fails when nothing could be read or written for `timeout`.
+    pub(super) fn new(stream: TcpStream, timeout: Duration) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         Ok(Self {
             readable: readable(stream.as_raw_fd()),
             writable: writable(stream.as_raw_fd()),
             stream,
-            patience,
-            gives_up: millrace_runtime::sleep(patience),
+            timeout,
+            gives_up: millrace_runtime::sleep(timeout),
         })
     }
 
@@ -56,7 +56,7 @@ impl HyperStream {
                     ready!(Pin::new(wait(self)).poll(cx));
                 }
                 moved => {
-                    self.gives_up = millrace_runtime::sleep(self.patience);
+                    self.gives_up = millrace_runtime::sleep(self.timeout);
                     return Poll::Ready(moved);
                 }
             }

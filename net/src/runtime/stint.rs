@@ -3,7 +3,7 @@
 //! No runtime interrupts a task. So what could keep a shard busy for ever works by the [`Stint`].
 
 use futures_lite::ready;
-use millrace_runtime::Turn;
+use millrace_runtime::YieldToAll;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -19,7 +19,7 @@ pub struct Stint {
     /// When the worker went on after its last pause.
     begun: Option<Instant>,
     /// Set while the executor goes round.
-    round: Option<Turn>,
+    round: Option<YieldToAll>,
 }
 
 impl Stint {
@@ -37,7 +37,7 @@ impl Stint {
             ) {
                 return Poll::Ready(());
             }
-            self.round = Some(millrace_runtime::turn());
+            self.round = Some(millrace_runtime::yield_to_all());
         }
         if let Some(round) = &mut self.round {
             ready!(Pin::new(round).poll(cx));

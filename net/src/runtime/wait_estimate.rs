@@ -23,7 +23,7 @@ pub struct WaitEstimate {
 }
 
 impl WaitEstimate {
-    /// Patience of an executor that spins for so long after anything has happened. It begins with that.
+    /// The estimate of an executor that spins for so long after anything has happened. It begins with that.
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self {

@@ -13,7 +13,7 @@ use super::connection::{Room, TcpAcceptor};
 use crate::runtime::Spinner;
 
 /// Nobody gives a TCP connection up for being silent.
-const PATIENCE: Duration = Duration::MAX;
+const IDLE_TIMEOUT: Duration = Duration::MAX;
 
 /// The two directions of a connection. Clones are of the same one.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) async fn connect(to: SocketAddr) -> io::Result<Streams> {
         shard: None,
         transport: Transport::Tcp,
         name: None,
-        patience: PATIENCE,
+        timeout: IDLE_TIMEOUT,
     });
     let connection = call.await.map_err(|_| ErrorKind::ConnectionRefused)?;
     let streams = connection

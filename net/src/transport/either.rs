@@ -56,14 +56,14 @@ pub async fn call(
     to: SocketAddr,
     shard: ShardId,
     name: Option<&str>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Connection, ConnectionError> {
     let call = network::Call {
         to,
         shard: Some(simulated::ShardId(shard.0.into())),
         transport: network::Transport::Quic,
         name: name.map(Into::into),
-        patience,
+        timeout,
     };
     let connected = network::connect(call).await;
     connected

@@ -28,7 +28,7 @@ pub struct ReplicaOpen {
     /// The follower's broker.
     pub broker: BrokerId,
     /// Its present uptime.
-    pub life: BrokerEpoch,
+    pub broker_epoch: BrokerEpoch,
     /// The shard that follows.
     pub shard: ShardId,
     /// The first subscriptions. More may come as [`FollowerSaid::Subscribe`].
@@ -41,7 +41,7 @@ pub struct ReplicaOpened {
     /// The leader's broker.
     pub broker: BrokerId,
     /// Its present uptime.
-    pub life: BrokerEpoch,
+    pub broker_epoch: BrokerEpoch,
     /// The shard that serves the stream.
     pub shard: ShardId,
 }

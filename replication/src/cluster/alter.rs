@@ -36,7 +36,7 @@ impl Cluster {
                     partition: None,
                 },
                 Ok(next) => {
-                    let changed = self.settle(alter.log, next, Wish::Stay);
+                    let changed = self.complete_change(alter.log, next, Wish::Stay);
                     changes.extend(changed.or_else(|| self.renew(alter.log)));
                     self.outcome_for(broker, alter.log)
                 }
@@ -70,7 +70,7 @@ impl Cluster {
             let code = match self.check_resignation(broker, resignation) {
                 Err(code) => code,
                 Ok(next) => {
-                    changes.extend(self.settle(resignation.log, next, Wish::Stay));
+                    changes.extend(self.complete_change(resignation.log, next, Wish::Stay));
                     ErrorCode::None
                 }
             };
@@ -188,11 +188,11 @@ impl Cluster {
         }
         for member in &alter.in_sync {
             let is_in = partition.in_sync.contains(&member.broker);
-            let life = self.broker(member.broker).map(|broker| broker.epoch);
+            let broker_epoch = self.broker(member.broker).map(|broker| broker.epoch);
             // A member that is going away may stay until it is gone, but not come in.
             let may_be = is_in || self.is_active(member.broker);
             let may_be = may_be || is_planted(Planted::FencedInSync);
-            if life != Some(member.epoch) || !may_be {
+            if broker_epoch != Some(member.epoch) || !may_be {
                 return Err(ErrorCode::IneligibleReplica);
             }
         }

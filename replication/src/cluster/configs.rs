@@ -96,7 +96,7 @@ impl Cluster {
         applied.changes.extend(self.forget_eligible(before));
         applied
             .changes
-            .extend(self.settle_all(Wish::Stay, |_, partition| {
+            .extend(self.complete_changes(Wish::Stay, |_, partition| {
                 partition.leader.is_none().then(|| partition.clone())
             }));
         applied
@@ -122,14 +122,14 @@ impl Cluster {
             .filter(|(_, partition)| !partition.eligible.is_empty())
             .map(|(log, partition)| (log, partition.clone()))
             .collect();
-        let settle = |(log, partition)| {
+        let complete_change = |(log, partition)| {
             let next = Partition {
                 eligible: Vec::new(),
                 ..partition
             };
-            self.settle(log, next, Wish::Stay)
+            self.complete_change(log, next, Wish::Stay)
         };
-        logs.into_iter().filter_map(settle).collect()
+        logs.into_iter().filter_map(complete_change).collect()
     }
 }
 

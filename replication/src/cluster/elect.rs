@@ -1,6 +1,6 @@
 //! Who leads a partition, and what follows from a change of it.
 //!
-//! Every change of a partition goes through [`Cluster::settle`]: the caller says what replicas
+//! Every change of a partition goes through [`Cluster::complete_change`]: the caller says what replicas
 //! and in-sync set it wants, this completes what hangs on them (a reassignment that can end,
 //! a leader that cannot stay, eligible replicas, epochs) and puts the result into the state.
 
@@ -36,7 +36,7 @@ struct Rules {
 
 impl Cluster {
     /// Completes a partition's change and puts it into the state. Returns what is new, if anything is.
-    pub(super) fn settle(
+    pub(super) fn complete_change(
         &mut self,
         log: LogId,
         mut next: Partition,
@@ -73,8 +73,8 @@ impl Cluster {
         Some(changed)
     }
 
-    /// Settles every partition that `change` says something about.
-    pub(super) fn settle_all(
+    /// Completes the change of every partition that `change` says something about.
+    pub(super) fn complete_changes(
         &mut self,
         wish: Wish,
         change: impl Fn(LogId, &Partition) -> Option<Partition>,
@@ -86,7 +86,7 @@ impl Cluster {
         }
         wanted
             .into_iter()
-            .filter_map(|(log, next)| self.settle(log, next, wish))
+            .filter_map(|(log, next)| self.complete_change(log, next, wish))
             .collect()
     }
 
@@ -216,7 +216,7 @@ impl Cluster {
                 return (ErrorCode::PreferredLeaderNotAvailable, None);
             }
         }
-        match self.settle(log, partition, wish) {
+        match self.complete_change(log, partition, wish) {
             Some(changed) => (ErrorCode::None, Some(changed)),
             None => (ErrorCode::EligibleLeadersNotAvailable, None),
         }

@@ -79,7 +79,7 @@ impl Cluster {
         let has_logs = registration.clean_from != Some(NO_LOGS);
         let caching = self.topics().filter(|topic| self.caches_writes(topic));
         let caching: BTreeSet<TopicId> = caching.map(|topic| topic.id).collect();
-        changes.extend(self.settle_all(Wish::Stay, |log, partition| {
+        changes.extend(self.complete_changes(Wish::Stay, |log, partition| {
             let keeps = knows_logs && has_logs && !caching.contains(&log.topic);
             let is_struck = partition.eligible.contains(&id) && !keeps;
             let has_others = partition.replicas.len() > 1;
@@ -155,7 +155,7 @@ impl Cluster {
         let mut changes = self.enter_state(broker, BrokerState::Active);
         if !changes.is_empty() {
             // Who waits for a leader may find one now.
-            changes.extend(self.settle_all(Wish::Stay, |_, partition| {
+            changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
                 partition.leader.is_none().then(|| partition.clone())
             }));
         }
@@ -193,7 +193,7 @@ impl Cluster {
             .map(|known| known.id)
             .collect();
         // It leaves where somebody else can lead; elsewhere it goes on until it is gone.
-        changes.extend(self.settle_all(Wish::Stay, |_, partition| {
+        changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
             let others = without(&partition.in_sync, &[broker]);
             let is_in = others.len() < partition.in_sync.len();
             let can_leave = others.iter().any(|other| active.contains(other));
@@ -334,7 +334,7 @@ impl Cluster {
 
     /// Takes a broker that does not serve out of every in-sync set, and out of every lead.
     fn leave_in_sync_sets(&mut self, broker: BrokerId) -> Vec<Changed> {
-        self.settle_all(Wish::Stay, |_, partition| {
+        self.complete_changes(Wish::Stay, |_, partition| {
             let is_in = partition.in_sync.contains(&broker);
             is_in.then(|| Partition {
                 in_sync: without(&partition.in_sync, &[broker]),

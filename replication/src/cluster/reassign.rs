@@ -52,7 +52,7 @@ impl Cluster {
             in_sync: remaining,
             ..next
         };
-        let changed = self.settle(log, next, Wish::Stay);
+        let changed = self.complete_change(log, next, Wish::Stay);
         Ok(Applied::done(changed.into_iter().collect()))
     }
 

@@ -118,7 +118,7 @@ impl Voters {
         cluster: &Cluster,
         status: &QuorumStatus,
     ) -> Option<VoterStep> {
-        if status.role != RoleName::Leader || !status.membership_is_settled {
+        if status.role != RoleName::Leader || !status.membership_is_committed {
             return None;
         }
         let view = View {
@@ -214,8 +214,8 @@ impl Voters {
     }
 
     fn is_lost(&self, view: &View<'_>, voter: BrokerId) -> bool {
-        let patience = self.settings.replace_after_ms;
-        patience > 0 && view.cluster.broker(voter).is_some() && view.silence_ms(voter) >= patience
+        let timeout = self.settings.replace_after_ms;
+        timeout > 0 && view.cluster.broker(voter).is_some() && view.silence_ms(voter) >= timeout
     }
 }
 

@@ -97,7 +97,7 @@ impl Follower {
         if is_planted(Planted::TruncateToHighWatermark) && follower.high_watermark > ends.start {
             follower.cut(Effect::Truncate(follower.high_watermark), effects);
         }
-        follower.subscribe_if_settled(now, effects);
+        follower.subscribe_if_log_is_idle(now, effects);
         follower
     }
 
@@ -211,7 +211,7 @@ impl Follower {
         }
         self.follow_watermark(effects);
         if self.state == State::Settling {
-            self.subscribe_if_settled(now, effects);
+            self.subscribe_if_log_is_idle(now, effects);
         }
     }
 
@@ -296,7 +296,7 @@ impl Follower {
         self.mark = None;
         self.know(self.high_watermark.min(ends.durable), effects);
         self.state = State::Settling;
-        self.subscribe_if_settled(now, effects);
+        self.subscribe_if_log_is_idle(now, effects);
     }
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
@@ -310,14 +310,14 @@ impl Follower {
             }
             State::Pausing { .. } => {
                 self.state = State::Settling;
-                self.subscribe_if_settled(now, effects);
+                self.subscribe_if_log_is_idle(now, effects);
             }
             State::Settling | State::Pulling | State::Cutting => {}
         }
     }
 
-    fn subscribe_if_settled(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if self.state != State::Settling || !self.log.ends().are_settled() {
+    fn subscribe_if_log_is_idle(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if self.state != State::Settling || !self.log.ends().all_accepted_counts() {
             return;
         }
         self.session.number += 1;
@@ -410,7 +410,10 @@ impl Follower {
 
 /// The session before the first of an uptime.
 impl From<BrokerEpoch> for SessionId {
-    fn from(life: BrokerEpoch) -> Self {
-        Self { life, number: 0 }
+    fn from(broker_epoch: BrokerEpoch) -> Self {
+        Self {
+            broker_epoch,
+            number: 0,
+        }
     }
 }

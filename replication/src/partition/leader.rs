@@ -26,7 +26,7 @@ pub struct Leadership {
     /// This broker.
     pub broker: BrokerId,
     /// Its present uptime.
-    pub life: BrokerEpoch,
+    pub broker_epoch: BrokerEpoch,
     /// The epoch of this leadership.
     pub epoch: LeaderEpoch,
     /// Every replica, the leader among them.
@@ -123,7 +123,7 @@ pub enum Admission {
 #[derive(Clone, Debug)]
 pub struct Leader {
     broker: BrokerId,
-    life: BrokerEpoch,
+    broker_epoch: BrokerEpoch,
     epoch: LeaderEpoch,
     epoch_start: Offset,
     log: LogView,
@@ -158,7 +158,7 @@ impl Leader {
         assert!(in_sync.is_subset(replicas), "only replicas are in sync");
         let ends = log.ends();
         assert!(
-            ends.are_settled(),
+            ends.all_accepted_counts(),
             "an epoch begins where the log is sure to end"
         );
         let standing = |replica| leadership.standings.get(replica).copied();
@@ -169,7 +169,7 @@ impl Leader {
                 .collect(),
             broker,
             standings: leadership.standings,
-            life: leadership.life,
+            broker_epoch: leadership.broker_epoch,
             epoch: leadership.epoch,
             epoch_start: ends.durable,
             in_sync: InSync::new(leadership.in_sync),
@@ -186,7 +186,7 @@ impl Leader {
         let replicas = BTreeSet::from([broker]);
         let leadership = Leadership {
             broker,
-            life: BrokerEpoch::default(),
+            broker_epoch: BrokerEpoch::default(),
             epoch,
             in_sync: InSyncState {
                 in_sync: replicas.clone(),
@@ -612,16 +612,19 @@ impl Leader {
     }
 
     fn send_proposal(&self, id: ProposalId, effects: &mut Vec<Effect>) {
-        let life = |replica: &BrokerId| {
+        let broker_epoch = |replica: &BrokerId| {
             let member = self.members.get(replica);
-            (*replica, member.map_or(self.life, Member::life))
+            (
+                *replica,
+                member.map_or(self.broker_epoch, Member::broker_epoch),
+            )
         };
         let wanted = self.in_sync.wanted().expect("a proposal is under way");
         effects.push(Effect::Propose(Proposal {
             id,
             leader_epoch: self.epoch,
             partition_epoch: self.in_sync.partition_epoch(),
-            in_sync: wanted.iter().map(life).collect(),
+            in_sync: wanted.iter().map(broker_epoch).collect(),
         }));
     }
 

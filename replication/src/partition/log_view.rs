@@ -24,7 +24,7 @@ pub struct LogEnds {
 impl LogEnds {
     /// Whether all that was accepted counts.
     #[must_use]
-    pub fn are_settled(&self) -> bool {
+    pub fn all_accepted_counts(&self) -> bool {
         self.durable == self.accepted
     }
 }
@@ -63,7 +63,7 @@ impl LogView {
     #[must_use]
     pub fn position(&self) -> Position {
         assert!(
-            self.ends.are_settled(),
+            self.ends.all_accepted_counts(),
             "a position is stated when it is durable"
         );
         Position {

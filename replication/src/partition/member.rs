@@ -9,7 +9,7 @@ use super::{SessionId, Watermark};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// Its present uptime.
-    pub life: BrokerEpoch,
+    pub broker_epoch: BrokerEpoch,
     /// Whether its replicas may be in sync: it is neither fenced nor shutting down.
     pub eligible: bool,
 }
@@ -63,8 +63,8 @@ impl Member {
 
     /// Whether this subscription is older than what is known.
     pub(super) fn is_past(&self, session: SessionId) -> bool {
-        let registered = self.standing.map(|standing| standing.life);
-        registered.is_some_and(|life| session.life < life)
+        let registered = self.standing.map(|standing| standing.broker_epoch);
+        registered.is_some_and(|broker_epoch| session.broker_epoch < broker_epoch)
     }
 
     /// Whether this subscription came already.
@@ -146,10 +146,10 @@ impl Member {
     /// Whether it may join: eligible in the uptime in which it subscribed (KIP-903), and has
     /// what it must have.
     pub(super) fn may_join(&self, least: Offset) -> bool {
-        let life = self.session.map(|session| session.life);
-        let eligible = self
-            .standing
-            .is_some_and(|standing| standing.eligible && Some(standing.life) == life);
+        let broker_epoch = self.session.map(|session| session.broker_epoch);
+        let eligible = self.standing.is_some_and(|standing| {
+            standing.eligible && Some(standing.broker_epoch) == broker_epoch
+        });
         eligible && self.end.is_some_and(|end| end >= least)
     }
 
@@ -175,9 +175,9 @@ impl Member {
     }
 
     /// The uptime in which it is known.
-    pub(super) fn life(&self) -> BrokerEpoch {
-        let subscribed = self.session.map(|session| session.life);
-        let registered = self.standing.map(|standing| standing.life);
+    pub(super) fn broker_epoch(&self) -> BrokerEpoch {
+        let subscribed = self.session.map(|session| session.broker_epoch);
+        let registered = self.standing.map(|standing| standing.broker_epoch);
         subscribed.or(registered).unwrap_or_default()
     }
 

@@ -12,14 +12,14 @@ use millrace_model::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
     /// The uptime of the follower's broker.
-    pub life: BrokerEpoch,
+    pub broker_epoch: BrokerEpoch,
     /// Counts this replica's subscriptions in that uptime, from 1.
     pub number: u64,
 }
 
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.life, self.number)
+        write!(f, "{}.{}", self.broker_epoch, self.number)
     }
 }
 

@@ -294,7 +294,7 @@ impl Replica {
         let Some(assignment) = &self.assignment else {
             return;
         };
-        let quiet = idle.awaits == Awaits::Nothing && idle.log.ends().are_settled();
+        let quiet = idle.awaits == Awaits::Nothing && idle.log.ends().all_accepted_counts();
         let is_replica = assignment.replicas.contains(&self.broker);
         let Some(leader) = assignment
             .leader
@@ -328,7 +328,7 @@ impl Replica {
         }
         let leadership = Leadership {
             broker: self.broker,
-            life: self.session.life,
+            broker_epoch: self.session.broker_epoch,
             epoch,
             replicas: assignment.replicas.clone(),
             in_sync: assignment.in_sync_state(),

@@ -14,7 +14,7 @@ pub(crate) const SESSION_MS: i64 = 400;
 struct Broker {
     /// Which start of its process registered.
     boot: u64,
-    life: u64,
+    broker_epoch: u64,
     registered_at: u64,
     fenced: bool,
     last_seen: i64,
@@ -67,7 +67,7 @@ impl Controller {
         let brokers = |set: &BTreeSet<u32>| set.iter().copied().map(BrokerId).collect();
         let everyone: BTreeSet<u32> = (0..).take(self.brokers.len()).collect();
         let standing = |broker: &Broker| Standing {
-            life: BrokerEpoch(broker.life),
+            broker_epoch: BrokerEpoch(broker.broker_epoch),
             eligible: !broker.fenced,
         };
         Image {
@@ -102,19 +102,19 @@ impl Controller {
             self.version += 1;
             self.brokers[id as usize] = Broker {
                 boot,
-                life: self.last_life,
+                broker_epoch: self.last_life,
                 registered_at: self.version,
                 fenced: true,
                 last_seen: now,
             };
         }
-        (boot >= known).then(|| self.brokers[id as usize].life)
+        (boot >= known).then(|| self.brokers[id as usize].broker_epoch)
     }
 
     /// A broker says that it lives and how much it has heard.
-    pub(crate) fn heartbeat(&mut self, id: u32, life: u64, heard: u64, now: i64) {
+    pub(crate) fn heartbeat(&mut self, id: u32, broker_epoch: u64, heard: u64, now: i64) {
         let broker = &mut self.brokers[id as usize];
-        if broker.life != life {
+        if broker.broker_epoch != broker_epoch {
             return;
         }
         broker.last_seen = now;
@@ -149,8 +149,13 @@ impl Controller {
         next.is_some()
     }
 
-    pub(crate) fn alter(&mut self, from: u32, life: u64, proposal: &Proposal) -> AlterAnswer {
-        match self.check(from, life, proposal) {
+    pub(crate) fn alter(
+        &mut self,
+        from: u32,
+        broker_epoch: u64,
+        proposal: &Proposal,
+    ) -> AlterAnswer {
+        match self.check(from, broker_epoch, proposal) {
             Err(code) => AlterAnswer::from_error(code),
             Ok(()) => {
                 let set: BTreeSet<u32> = proposal.in_sync.keys().map(|id| id.0).collect();
@@ -165,8 +170,8 @@ impl Controller {
         }
     }
 
-    fn check(&self, from: u32, life: u64, proposal: &Proposal) -> Result<(), ErrorCode> {
-        if self.brokers[from as usize].life != life {
+    fn check(&self, from: u32, broker_epoch: u64, proposal: &Proposal) -> Result<(), ErrorCode> {
+        if self.brokers[from as usize].broker_epoch != broker_epoch {
             return Err(ErrorCode::StaleBrokerEpoch);
         }
         if self.leader != Some(from) || self.leader_epoch != proposal.leader_epoch.0 {
@@ -178,9 +183,9 @@ impl Controller {
         if !proposal.in_sync.contains_key(&BrokerId(from)) {
             return Err(ErrorCode::InvalidRequest);
         }
-        for (id, life) in &proposal.in_sync {
+        for (id, broker_epoch) in &proposal.in_sync {
             let broker = &self.brokers[id.0 as usize];
-            if broker.fenced || broker.life != life.0 {
+            if broker.fenced || broker.broker_epoch != broker_epoch.0 {
                 return Err(ErrorCode::IneligibleReplica);
             }
         }

@@ -26,7 +26,7 @@ pub(crate) struct Node {
     /// Its clock differs from the world's by this.
     pub(crate) skew_ms: i64,
     /// Its uptime, once registered.
-    pub(crate) life: Option<u64>,
+    pub(crate) broker_epoch: Option<u64>,
     pub(crate) heard: u64,
     pub(crate) replica: Option<Replica>,
     pub(crate) waiting: Vec<Waiting>,
@@ -54,7 +54,7 @@ impl Node {
             clean: false,
             paused_until: 0,
             skew_ms,
-            life: None,
+            broker_epoch: None,
             heard: 0,
             replica: None,
             waiting: Vec::new(),
@@ -83,7 +83,7 @@ impl Node {
         self.up = false;
         self.clean = clean;
         self.boot += 1;
-        self.life = None;
+        self.broker_epoch = None;
         self.heard = 0;
         self.replica = None;
         self.waiting.clear();
@@ -95,10 +95,10 @@ impl Node {
     }
 
     /// It is registered.
-    pub(crate) fn begin(&mut self, life: u64, heard: u64, settings: ReplicaSettings) {
-        self.life = Some(life);
+    pub(crate) fn begin(&mut self, broker_epoch: u64, heard: u64, settings: ReplicaSettings) {
+        self.broker_epoch = Some(broker_epoch);
         self.heard = heard;
-        let identity = (BrokerId(self.id), BrokerEpoch(life).into());
+        let identity = (BrokerId(self.id), BrokerEpoch(broker_epoch).into());
         self.replica = Some(Replica::new(identity, self.log.view(), settings));
     }
 }

@@ -43,16 +43,16 @@ enum Payload {
     },
     Registered {
         boot: u64,
-        life: u64,
+        broker_epoch: u64,
     },
     Heartbeat {
-        life: u64,
+        broker_epoch: u64,
         heard: u64,
     },
     Image(Image),
     Alter {
         boot: u64,
-        life: u64,
+        broker_epoch: u64,
         proposal: Proposal,
     },
     Altered {
@@ -361,13 +361,14 @@ impl World {
                 inputs.push_back(Input::Log(self.node(id).log.ends()));
             }
             Effect::Propose(proposal) => {
-                let (proposed, life) = (proposal.id, self.node(id).life.expect("registered"));
+                let (proposed, broker_epoch) =
+                    (proposal.id, self.node(id).broker_epoch.expect("registered"));
                 self.send(
                     id,
                     CONTROLLER,
                     &Payload::Alter {
                         boot,
-                        life,
+                        broker_epoch,
                         proposal,
                     },
                 );
@@ -569,9 +570,9 @@ impl World {
         self.after(HEARTBEAT_MS, Event::Beat(id));
         let node = self.node(id);
         if node.up {
-            let payload = match node.life {
-                Some(life) => Payload::Heartbeat {
-                    life,
+            let payload = match node.broker_epoch {
+                Some(broker_epoch) => Payload::Heartbeat {
+                    broker_epoch,
                     heard: node.heard,
                 },
                 None => Payload::Register {
@@ -643,14 +644,18 @@ impl World {
             return Ok(());
         }
         match payload {
-            Payload::Registered { boot, life } if boot == node.boot && node.life.is_none() => {
+            Payload::Registered { boot, broker_epoch }
+                if boot == node.boot && node.broker_epoch.is_none() =>
+            {
                 // Part of a torn write may be there.
                 self.checker.became_durable(to, 0, &node.log)?;
-                node.begin(life, 0, self.settings.clone());
+                node.begin(broker_epoch, 0, self.settings.clone());
             }
             Payload::Image(image) => {
-                let known = node.life.zip(image.standings.get(&BrokerId(to)));
-                let mine = known.is_some_and(|(life, standing)| standing.life.0 == life);
+                let known = node.broker_epoch.zip(image.standings.get(&BrokerId(to)));
+                let mine = known.is_some_and(|(broker_epoch, standing)| {
+                    standing.broker_epoch.0 == broker_epoch
+                });
                 if mine && image.version > node.heard {
                     node.heard = image.version;
                     self.input(to, Input::Standings(image.standings))?;
@@ -689,12 +694,20 @@ impl World {
         match payload {
             Payload::Register { boot, clean } => {
                 let registered = self.controller.register(from, boot, clean, self.now);
-                if let Some(life) = registered {
-                    self.send(CONTROLLER, from, &Payload::Registered { boot, life });
+                if let Some(broker_epoch) = registered {
+                    self.send(
+                        CONTROLLER,
+                        from,
+                        &Payload::Registered { boot, broker_epoch },
+                    );
                 }
             }
-            Payload::Heartbeat { life, heard } => {
-                self.controller.heartbeat(from, life, heard, self.now);
+            Payload::Heartbeat {
+                broker_epoch,
+                heard,
+            } => {
+                self.controller
+                    .heartbeat(from, broker_epoch, heard, self.now);
                 if heard < self.controller.version {
                     let image = self.controller.image();
                     self.send(CONTROLLER, from, &Payload::Image(image));
@@ -702,10 +715,10 @@ impl World {
             }
             Payload::Alter {
                 boot,
-                life,
+                broker_epoch,
                 proposal,
             } => {
-                let answer = self.controller.alter(from, life, &proposal);
+                let answer = self.controller.alter(from, broker_epoch, &proposal);
                 self.note(|| format!("controller: {proposal:?} of {from}: {answer:?}"));
                 let id = proposal.id;
                 self.send(CONTROLLER, from, &Payload::Altered { boot, id, answer });

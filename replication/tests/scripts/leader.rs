@@ -2,8 +2,8 @@
 //! below.
 //!
 //! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2`, `alone END`, `local END`,
-//! `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [life=N] [anew]` (subscribes at first, when
-//! told `anew` and in another life; else reports progress), `stand BROKER life=N [fenced]`,
+//! `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]` (subscribes at first, when
+//! told `anew` and in another life; else reports progress), `stand BROKER broker_epoch=N [fenced]`,
 //! `tick TIME`, `committed ISR version=N`, `answer ID refused|unknown|outdated at=TIME`,
 //! `answer ID ISR version=N`, `delete START`, `lost BROKER`, `min N`. Frames that are to be sent
 //! are sent at once.
@@ -68,13 +68,13 @@ impl Machine {
         self.sessions.clear();
         self.now = Timestamp(0);
         let standing = Standing {
-            life: BrokerEpoch(1),
+            broker_epoch: BrokerEpoch(1),
             eligible: true,
         };
         self.standings = self.replicas.iter().map(|id| (*id, standing)).collect();
         let leadership = Leadership {
             broker: BrokerId(1),
-            life: BrokerEpoch(1),
+            broker_epoch: BrokerEpoch(1),
             epoch: LeaderEpoch(5),
             replicas: self.replicas.clone(),
             in_sync: InSyncState {
@@ -161,7 +161,7 @@ impl Machine {
             },
             ["stand", broker, ..] => {
                 let standing = Standing {
-                    life: BrokerEpoch(number(value(words, "life").unwrap())),
+                    broker_epoch: BrokerEpoch(number(value(words, "life").unwrap())),
                     eligible: !words.contains(&"fenced"),
                 };
                 self.standings
@@ -210,10 +210,11 @@ impl Machine {
     fn fetch(&mut self, broker: BrokerId, end: Offset, words: &[&str]) -> FollowerMessage {
         let epoch = value(words, "epoch").map_or(5, |epoch| epoch.parse().unwrap());
         let known = self.sessions.get(&broker).copied();
-        let life = value(words, "life").map(|life| BrokerEpoch(life.parse().unwrap()));
-        let life = life.or(known.map(|session| session.life));
-        let life = life.unwrap_or(BrokerEpoch(1));
-        let same = known.filter(|session| session.life == life && !words.contains(&"anew"));
+        let broker_epoch = value(words, "life").map(|text| BrokerEpoch(text.parse().unwrap()));
+        let broker_epoch = broker_epoch.or(known.map(|session| session.broker_epoch));
+        let broker_epoch = broker_epoch.unwrap_or(BrokerEpoch(1));
+        let same = known
+            .filter(|session| session.broker_epoch == broker_epoch && !words.contains(&"anew"));
         if let Some(session) = same {
             return FollowerMessage::Progress {
                 session,
@@ -222,7 +223,10 @@ impl Machine {
             };
         }
         let number = known.map_or(1, |session| session.number + 1);
-        let session = SessionId { life, number };
+        let session = SessionId {
+            broker_epoch,
+            number,
+        };
         self.sessions.insert(broker, session);
         let start = self
             .leader

@@ -131,7 +131,10 @@ impl Machine {
             _ => return self.other_input(words),
         };
         let number = named("session").unwrap_or(self.session);
-        let session = SessionId { life: LIFE, number };
+        let session = SessionId {
+            broker_epoch: LIFE,
+            number,
+        };
         Input::Follower(FollowerInput::Message { session, message })
     }
 
@@ -163,7 +166,7 @@ impl Machine {
                 accepted: Offset(number(end)),
             }),
             ["lost"] => Input::Follower(FollowerInput::StreamLost(SessionId {
-                life: LIFE,
+                broker_epoch: LIFE,
                 number: self.session,
             })),
             ["append_failed"] => {
@@ -174,7 +177,7 @@ impl Machine {
                 from: broker.parse().unwrap(),
                 message: FollowerMessage::Subscribe {
                     session: SessionId {
-                        life: BrokerEpoch(9),
+                        broker_epoch: BrokerEpoch(9),
                         number: 1,
                     },
                     epoch: value(words, "epoch").unwrap().parse().unwrap(),

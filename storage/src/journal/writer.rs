@@ -117,7 +117,7 @@ impl<D: Disk> Journal<D> {
 
     /// Waits until no write is in flight that has something of the log `id`. Whether that was open before in this life of
     /// the broker: then a write that failed may have left frames of it, whose offsets it would give to others.
-    pub(crate) async fn settled(&self, id: LogId) -> bool {
+    pub(crate) async fn quiesced(&self, id: LogId) -> bool {
         while self.flying.borrow().contains(&id) {
             self.landed.changed().await;
         }

@@ -2,7 +2,7 @@
 
 use super::Log;
 use super::load::{Place, STRETCH_LEN};
-use crate::cache::{Ahead, Loading, Turn};
+use crate::cache::{Ahead, LoadOrWait, Loading};
 use crate::disk::Disk;
 use crate::storage::Spawner;
 use millrace_model::Offset;
@@ -44,7 +44,7 @@ impl<D: Disk> Log<D> {
                 let Some(leave) = cache.reserve_ahead(place.len()) else {
                     return;
                 };
-                let Turn::Load(loading) = cache.turn(place.key, place.end()) else {
+                let LoadOrWait::Load(loading) = cache.turn(place.key, place.end()) else {
                     return;
                 };
                 let log = self.clone();

@@ -189,7 +189,7 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
         let (id, life) = (self.shared.id, self.life());
-        journal.settled(id).await;
+        journal.quiesced(id).await;
         let _reading = journal.reading(id);
         let has_lost_life = self.shared.state.borrow().has_lost_life;
         if has_lost_life && !self.is_latched() && journal.has(id) {
@@ -256,7 +256,7 @@ impl<D: Disk> Log<D> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
-        let was_open = journal.settled(self.shared.id).await;
+        let was_open = journal.quiesced(self.shared.id).await;
         self.replay(false).await?;
         if was_open && self.life() != 0 && !self.is_latched() {
             let _alone = self.shared.device.enter().await;
@@ -365,7 +365,7 @@ impl<D: Disk> State<D> {
     /// Everything below `end` is durable in the journal.
     fn journaled(&mut self, end: Offset) {
         self.appender.advance_durable(end);
-        self.producers.settle(self.appender.durable());
+        self.producers.confirm_below(self.appender.durable());
         self.commit_again();
     }
 

@@ -3,7 +3,7 @@
 
 use super::Log;
 use crate::ReadError;
-use crate::cache::{BlockKey, Stretch, Turn};
+use crate::cache::{BlockKey, LoadOrWait, Stretch};
 use crate::disk::{Disk, File};
 use crate::footer::Footer;
 use crate::frames::Run;
@@ -122,8 +122,8 @@ impl<D: Disk> Log<D> {
             }
             let place = self.extended(block, bytes);
             match cache.turn(place.key, place.end()) {
-                Turn::Wait(changed) => changed.await,
-                Turn::Load(loading) => {
+                LoadOrWait::Wait(changed) => changed.await,
+                LoadOrWait::Load(loading) => {
                     let loaded = match self.load(&place).await {
                         // What is behind the block may be damaged without any harm to it.
                         Err(_) if place.blocks > 1 => self.load(&block).await,

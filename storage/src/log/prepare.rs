@@ -90,7 +90,7 @@ impl<D: Disk> Log<D> {
         let Prepare::Zero { from, to, .. } = plan else {
             return Ok(());
         };
-        let _turn = Turn::begin(&self.shared.storage.zeroing);
+        let _turn = ZeroingGuard::begin(&self.shared.storage.zeroing);
         let zeros = self.shared.storage.zeros();
         let mut at = from;
         while at < to {
@@ -111,16 +111,16 @@ impl<D: Disk> Log<D> {
 }
 
 /// Counts a log among those that write zeros, until it is dropped.
-struct Turn<'a>(&'a Cell<u32>);
+struct ZeroingGuard<'a>(&'a Cell<u32>);
 
-impl<'a> Turn<'a> {
+impl<'a> ZeroingGuard<'a> {
     fn begin(zeroing: &'a Cell<u32>) -> Self {
         zeroing.set(zeroing.get() + 1);
         Self(zeroing)
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ZeroingGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }

@@ -235,7 +235,7 @@ impl<D: Disk> Recovery<'_, D> {
                     if let Some(aborted) = producers.follow(frame) {
                         segment.add_aborted(aborted);
                     }
-                    producers.settle(frame.next);
+                    producers.confirm_below(frame.next);
                 }
             })
             .await?;
@@ -421,13 +421,13 @@ impl<D: Disk> Recovery<'_, D> {
             self.storage.disk.remove_file(&path).await?;
         }
         self.storage.disk.sync_dir(self.dir).await?;
-        self.settle_start_file().await
+        self.repair_start_file().await
     }
 
     /// Takes a truncation back that is done, and sees to it that no copy of the log-start file
     /// brings one back, by rot or because the process that wrote the other copy was killed
     /// before that was durable.
-    async fn settle_start_file(&mut self) -> Result<(), DiskError> {
+    async fn repair_start_file(&mut self) -> Result<(), DiskError> {
         let is_done = self.start.truncate_to.take().is_some();
         match self.start_agrees {
             None => Ok(()),

@@ -551,7 +551,7 @@ impl<D: Disk> State<D> {
     /// Everything below `end` is durable in the log's files.
     pub(crate) fn synced(&mut self, end: Offset) {
         self.appender.advance_in_log(end);
-        self.producers.settle(self.appender.durable());
+        self.producers.confirm_below(self.appender.durable());
         if let Some(mark) = &self.mark {
             mark.reached(end);
         }

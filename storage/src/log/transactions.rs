@@ -246,7 +246,7 @@ impl<D: Disk> Log<D> {
                 if let Some(aborted) = producers.follow(frame) {
                     transactions.push(aborted);
                 }
-                producers.settle(frame.next);
+                producers.confirm_below(frame.next);
             }
         });
         scanned.await?;

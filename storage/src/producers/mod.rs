@@ -10,7 +10,7 @@
 //! | `snapshot` | all of it as bytes |
 //!
 //! Pure. Changes that are not durable yet can be taken back exactly: each keeps what it
-//! replaced until [`Producers::settle`].
+//! replaced until [`Producers::confirm_below`].
 //!
 //! **Invariant:** a producer whose transaction is open is never forgotten: where that begins is the last stable offset.
 
@@ -318,7 +318,7 @@ impl Producers {
     }
 
     /// Nothing below `end` will be taken back by a write that fails.
-    pub(crate) fn settle(&mut self, end: Offset) {
+    pub(crate) fn confirm_below(&mut self, end: Offset) {
         while self.undo.front().is_some_and(|undo| undo.base < end) {
             self.undo.pop_front();
         }

@@ -114,10 +114,10 @@ fn sequences_wrap() {
 }
 
 #[test]
-fn what_is_not_settled_is_taken_back_exactly() {
+fn what_is_not_confirmed_is_taken_back_exactly() {
     let mut producers = after(6);
     let before = producers.known.clone();
-    producers.settle(Offset(60));
+    producers.confirm_below(Offset(60));
     for n in 6..13 {
         let base = Offset(n as u64 * 10);
         producers.record(

@@ -220,7 +220,7 @@ fn what_is_taken_back_was_neither_begun_nor_ended() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
     leader.produce(&batch(8, 0, 0), Tv1);
-    leader.producers.settle(Offset(20));
+    leader.producers.confirm_below(Offset(20));
     let before = leader.producers.known.clone();
     let unstable = leader.producers.unstable.clone();
     leader.mark(&marker(7, 0, Abort, 1), Tv1).unwrap();

@@ -26,7 +26,7 @@ const BROKER_VARIABLE: &str = "MILLRACE_BROKER";
 const CA_VARIABLE: &str = "MILLRACE_CA";
 
 /// How long it is tried whether something else listens where no broker answers.
-const TCP_PATIENCE: Duration = Duration::from_millis(200);
+const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Ports that are taken for that of the native protocol, and what they are.
 const OTHER_PORTS: [(u16, &str); 2] = [(9092, "Kafka's port"), (9645, "the port of metrics")];
@@ -181,7 +181,7 @@ impl BrokerOptions {
                 let native = SocketAddr::new(broker.ip(), millrace_wire::DEFAULT_PORT);
                 format!(" {port} is {what}; the native one is 9644, as in --broker {native}.")
             }
-            None if TcpStream::connect_timeout(broker, TCP_PATIENCE).is_ok() => {
+            None if TcpStream::connect_timeout(broker, TCP_PROBE_TIMEOUT).is_ok() => {
                 " Something listens there over TCP, as a broker does for Kafka's clients and for metrics: its native address \
                  is the one after `quic=` in the line that it prints at its start."
                     .to_owned()

@@ -36,7 +36,7 @@ use super::topic;
 const MAX_DELIVERIES: usize = 256 << 10;
 
 /// For how long something goes wrong before it is worth a line: several times what a cluster takes to elect.
-const TROUBLE_PATIENCE: Duration = Duration::from_secs(3);
+const TROUBLE_WARNING_DELAY: Duration = Duration::from_secs(3);
 
 /// Without trouble for so long, the next one is another.
 const EPISODE_GAP: Duration = Duration::from_secs(5);
@@ -340,14 +340,14 @@ async fn next_delivered(deliveries: &mut VecDeque<Sent>) -> Delivered {
 
 /// Says why nothing moves: the records themselves are given up only after the delivery timeout. A full disk is told at
 /// once; what else goes wrong is mostly mended before a person would read of it, as when another broker takes over.
-async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, patience: Duration) {
+async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: Duration) {
     let mut episode = Episode::default();
     loop {
         let trouble = troubles.next().await;
         if !episode.is_to_tell(trouble.code(), Instant::now()) {
             continue;
         }
-        let line = format!("warning: {trouble}. Trying again for up to {patience:?}");
+        let line = format!("warning: {trouble}. Trying again for up to {timeout:?}");
         progress.suspend(|| note(&line));
     }
 }
@@ -366,7 +366,7 @@ impl Episode {
             *self = Self::default();
         }
         self.last = Some(now);
-        let lasts = now - *self.since.get_or_insert(now) >= TROUBLE_PATIENCE;
+        let lasts = now - *self.since.get_or_insert(now) >= TROUBLE_WARNING_DELAY;
         let is_new = self.told != Some(code);
         if is_new && (lasts || code == ErrorCode::KafkaStorageError) {
             self.told = Some(code);

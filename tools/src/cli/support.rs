@@ -47,7 +47,7 @@ const OF_BROKER: [(&str, &[&str]); 5] = [
 ];
 
 /// How long one command may take at most, whatever it waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the sizes of logs are asked for, one partition after the other.
 const SIZES_TIME: Duration = Duration::from_secs(30);
@@ -216,7 +216,7 @@ fn millctl(address: &str, broker: &BrokerOptions, command: &[&str]) -> Result<Ve
     let address: [OsString; 2] = ["--broker".into(), address.into()];
     let mut running = Command::new(program);
     running.args(address).args(arguments).args(command);
-    output_of(&mut running, PATIENCE)
+    output_of(&mut running, COMMAND_TIMEOUT)
 }
 
 /// Where each log begins and ends, and how large it is.

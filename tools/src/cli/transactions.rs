@@ -20,7 +20,7 @@ use super::time::now_ms;
 const SHOWN: usize = 60;
 
 /// How long a broker has to say whom its partitions wait for.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TransactionsCommand {
@@ -235,10 +235,10 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
         let late = |_| {
             Err(ClientError::TimedOut {
                 what: "the request",
-                after: PATIENCE,
+                after: ANSWER_TIMEOUT,
             })
         };
-        let told = tokio::time::timeout(PATIENCE, telling).await;
+        let told = tokio::time::timeout(ANSWER_TIMEOUT, telling).await;
         let told = told.unwrap_or_else(late).map_err(|error| {
             let Failure { exit, message } = failure(&error);
             let message = format!("broker {} does not tell: {message}", broker.id);

@@ -22,7 +22,7 @@ use super::client::{Kafka, metadata};
 use super::support;
 
 /// How long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Brokers of two tests at a time would choose ports at the same time.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -34,7 +34,7 @@ pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) 
         if let Some(done) = attempt() {
             return done;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what} never happens");
+        assert!(begun.elapsed() < TIMEOUT, "{what} never happens");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -240,7 +240,7 @@ impl Cluster {
     /// A metric of a broker, over its shards.
     pub(crate) fn metric(&self, broker: usize, name: &str) -> u64 {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let request = "GET /metrics HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).unwrap();
         let mut text = String::new();
@@ -256,7 +256,7 @@ impl Cluster {
     /// Asks a broker's console for something, or to change it: `GET topics`. The status, and the answer.
     pub(crate) fn api(&self, broker: usize, asked: &str, body: &Value) -> (u16, Value) {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let (method, path) = asked.split_once(' ').unwrap();
         let body = if method == "GET" {
             String::new()

@@ -4,9 +4,9 @@ use millrace_model::Timestamp;
 
 use super::hold::Hold;
 use super::{ClassicGroup, Member, State};
+use crate::context::GroupContext;
 use crate::record::{ClassicGroupValue, ClassicMemberValue};
 use crate::size::most_bytes_of_member;
-use crate::turn::Turn;
 use crate::{DescribedGroup, DescribedMember, GroupRecord, GroupType};
 
 impl ClassicGroup {
@@ -42,16 +42,16 @@ impl ClassicGroup {
     }
 
     /// The log has been replayed: sessions start anew, for nothing was heard while nobody listened.
-    pub(crate) fn loaded(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.touch(turn.now, id);
+            self.touch(context.now, id);
         }
-        let max_size = usize::try_from(turn.settings.max_size).unwrap_or(usize::MAX);
+        let max_size = usize::try_from(context.settings.max_size).unwrap_or(usize::MAX);
         // A group without a leader has come from the broker-driven protocol and was not led yet.
         let is_leaderless = self.leader.is_none() && !self.members.is_empty();
         if is_leaderless || self.members.len() > max_size {
-            self.begin_again(turn);
+            self.begin_again(context);
         }
     }
 
@@ -94,17 +94,17 @@ impl ClassicGroup {
     }
 
     /// Hands the group as it stands to the log.
-    pub(super) fn write(&mut self, turn: &mut Turn<'_>) {
-        let value = self.value(turn.now);
+    pub(super) fn write(&mut self, context: &mut GroupContext<'_>) {
+        let value = self.value(context.now);
         self.written = Some(value.clone());
-        turn.records.push(GroupRecord::ClassicGroup {
+        context.records.push(GroupRecord::ClassicGroup {
             group: self.name.clone(),
             value: Some(value),
         });
     }
 
     /// Whether the log takes the group as it stands.
-    pub(super) fn can_be_written(&self, turn: &Turn<'_>) -> bool {
+    pub(super) fn can_be_written(&self, context: &GroupContext<'_>) -> bool {
         let protocol = self.protocol.as_deref();
         let members = self.members.iter().map(|(id, member)| {
             let blobs = [member.metadata(protocol).len(), member.assignment.len()];
@@ -117,7 +117,7 @@ impl ClassicGroup {
             self.leader.as_ref(),
         ];
         let names = names.into_iter().flatten().map(String::len);
-        turn.settings.fits(members.chain(names).sum())
+        context.settings.fits(members.chain(names).sum())
     }
 
     fn value(&self, now: Timestamp) -> ClassicGroupValue {

@@ -14,8 +14,8 @@
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::{ClassicGroup, State, Timer};
+use crate::context::GroupContext;
 use crate::deadlines::after;
-use crate::turn::Turn;
 use crate::{Heartbeat, Response, Ticket};
 
 /// How much of a session may pass between a sign of life and the answer to the heartbeat after it. What is left is for the
@@ -41,32 +41,37 @@ impl Hold {
 }
 
 impl ClassicGroup {
-    pub(crate) fn heartbeat(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &Heartbeat) {
-        match self.try_heartbeat(turn, request) {
-            Err(code) => turn.fail(ticket, code),
-            Ok(()) => self.answer_heartbeat(turn, ticket, request),
+    pub(crate) fn heartbeat(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: &Heartbeat,
+    ) {
+        match self.try_heartbeat(context, request) {
+            Err(code) => context.fail(ticket, code),
+            Ok(()) => self.answer_heartbeat(context, ticket, request),
         }
     }
 
     /// The client wants the answer now.
-    pub(crate) fn hurry(&mut self, turn: &mut Turn<'_>, ticket: Ticket) {
+    pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         if let Some(id) = self.waiting.get(&ticket).cloned() {
-            self.release(turn, &id, |member| *member == Some(ticket));
+            self.release(context, &id, |member| *member == Some(ticket));
         }
     }
 
     /// A heartbeat has waited for as long as it may.
-    pub(super) fn hold_is_over(&mut self, turn: &mut Turn<'_>, id: &str) {
-        self.release(turn, id, |_| true);
+    pub(super) fn hold_is_over(&mut self, context: &mut GroupContext<'_>, id: &str) {
+        self.release(context, id, |_| true);
     }
 
     /// The group begins to rebalance: the members whose heartbeats wait are told so.
-    pub(super) fn tell_waiting_heartbeats(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn tell_waiting_heartbeats(&mut self, context: &mut GroupContext<'_>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.hold.ticket.take() {
                 self.waiting.remove(&ticket);
                 self.deadlines.cancel(&Timer::Heartbeat(id.clone()));
-                turn.fail(ticket, ErrorCode::RebalanceInProgress);
+                context.fail(ticket, ErrorCode::RebalanceInProgress);
             }
         }
     }
@@ -85,10 +90,14 @@ impl ClassicGroup {
         true
     }
 
-    fn try_heartbeat(&mut self, turn: &mut Turn<'_>, request: &Heartbeat) -> Result<(), ErrorCode> {
+    fn try_heartbeat(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        request: &Heartbeat,
+    ) -> Result<(), ErrorCode> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        self.touch(turn.now, &request.member);
+        self.touch(context.now, &request.member);
         match self.state {
             State::Empty => Err(ErrorCode::UnknownMemberId),
             State::Preparing(_) => Err(ErrorCode::RebalanceInProgress),
@@ -97,24 +106,29 @@ impl ClassicGroup {
         }
     }
 
-    fn answer_heartbeat(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &Heartbeat) {
+    fn answer_heartbeat(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: &Heartbeat,
+    ) {
         let id = &request.member;
-        self.release(turn, id, |_| true);
+        self.release(context, id, |_| true);
         let is_stable = self.state == State::Stable;
         let Some(member) = self.members.get_mut(id) else {
-            return turn.fail(ticket, ErrorCode::UnknownMemberId);
+            return context.fail(ticket, ErrorCode::UnknownMemberId);
         };
-        let before = member.hold.since.replace(turn.now);
+        let before = member.hold.since.replace(context.now);
         let may_wait =
             is_stable && request.can_wait && member.instance.is_none() && !member.hold.has_hung_up;
         let until = before.filter(|_| may_wait).map(|before| {
             let (share, of) = SHARE_OF_SESSION;
             let by_session = i64::from(member.session_timeout_ms) * share / of;
-            let by_setting = i64::from(turn.settings.heartbeat_hold_max_ms);
-            after(before, by_session).min(after(turn.now, by_setting))
+            let by_setting = i64::from(context.settings.heartbeat_hold_max_ms);
+            after(before, by_session).min(after(context.now, by_setting))
         });
-        match until.filter(|until| *until > turn.now) {
-            None => turn.answer(ticket, Response::Done),
+        match until.filter(|until| *until > context.now) {
+            None => context.answer(ticket, Response::Done),
             Some(until) => {
                 member.hold.ticket = Some(ticket);
                 self.waiting.insert(ticket, id.clone());
@@ -126,7 +140,7 @@ impl ClassicGroup {
     /// Answers the member's heartbeat that waits, where it is one that is meant.
     fn release(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         id: &str,
         is_meant: impl FnOnce(&Option<Ticket>) -> bool,
     ) {
@@ -138,7 +152,7 @@ impl ClassicGroup {
         {
             self.waiting.remove(&ticket);
             self.deadlines.cancel(&Timer::Heartbeat(id.to_owned()));
-            turn.answer(ticket, Response::Done);
+            context.answer(ticket, Response::Done);
         }
     }
 }

@@ -3,34 +3,34 @@
 use millrace_model::ErrorCode;
 
 use super::{ClassicGroup, Member, Preparing, State, Timer};
+use crate::context::GroupContext;
 use crate::deadlines::after;
-use crate::turn::Turn;
 use crate::{Client, JoinGroup, JoinedGroup, JoinedMember, Response, Ticket};
 
 impl ClassicGroup {
     /// Handles a join whose own fields have been checked.
     pub(crate) fn join(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: JoinGroup,
     ) {
-        let result = if !self.has_room_for(&request, turn.settings.max_size) {
-            self.turn_away(turn, &request.member);
+        let result = if !self.has_room_for(&request, context.settings.max_size) {
+            self.turn_away(context, &request.member);
             Err(ErrorCode::GroupMaxSizeReached)
         } else if !self.can_agree(&request) {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if request.member.is_empty() {
-            self.join_anew(turn, ticket, client, &request);
+            self.join_anew(context, ticket, client, &request);
             Ok(())
         } else if self.pending.contains(&request.member) {
-            self.join_as_promised(turn, ticket, client, &request)
+            self.join_as_promised(context, ticket, client, &request)
         } else {
-            self.join_again(turn, ticket, client, &request)
+            self.join_again(context, ticket, client, &request)
         };
         if let Err(code) = result {
-            turn.fail(ticket, code);
+            context.fail(ticket, code);
         }
     }
 
@@ -50,10 +50,10 @@ impl ClassicGroup {
             || self.members.len() + self.pending.len() < max_size
     }
 
-    fn turn_away(&mut self, turn: &mut Turn<'_>, id: &str) {
+    fn turn_away(&mut self, context: &mut GroupContext<'_>, id: &str) {
         if self.members.contains_key(id) {
-            self.remove_member(turn, id, ErrorCode::GroupMaxSizeReached);
-            self.after_removal(turn);
+            self.remove_member(context, id, ErrorCode::GroupMaxSizeReached);
+            self.after_removal(context);
         }
     }
 
@@ -70,29 +70,29 @@ impl ClassicGroup {
 
     fn join_anew(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: &JoinGroup,
     ) {
         match &request.instance {
             Some(instance) => {
-                let id = turn.ids.named(instance);
+                let id = context.ids.named(instance);
                 match self.instances.get(instance).cloned() {
-                    Some(old) => self.replace_static(turn, ticket, client, request, &old, id),
-                    None => self.add(turn, ticket, client, request, id),
+                    Some(old) => self.replace_static(context, ticket, client, request, &old, id),
+                    None => self.add(context, ticket, client, request, id),
                 }
             }
             None if request.needs_member_id => {
-                let id = turn.ids.named(&client.id);
+                let id = context.ids.named(&client.id);
                 self.pending.insert(id.clone());
-                let due = after(turn.now, request.session_timeout_ms.into());
+                let due = after(context.now, request.session_timeout_ms.into());
                 self.deadlines.set(Timer::Session(id.clone()), due);
-                turn.answer(ticket, Response::MemberIdRequired { member: id });
+                context.answer(ticket, Response::MemberIdRequired { member: id });
             }
             None => {
-                let id = turn.ids.named(&client.id);
-                self.add(turn, ticket, client, request, id);
+                let id = context.ids.named(&client.id);
+                self.add(context, ticket, client, request, id);
             }
         }
     }
@@ -100,7 +100,7 @@ impl ClassicGroup {
     /// A member comes with the id that it was told to come with.
     fn join_as_promised(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: &JoinGroup,
@@ -112,13 +112,13 @@ impl ClassicGroup {
         self.pending.remove(&request.member);
         self.deadlines
             .cancel(&Timer::Session(request.member.clone()));
-        self.add(turn, ticket, client, request, request.member.clone());
+        self.add(context, ticket, client, request, request.member.clone());
         Ok(())
     }
 
     fn join_again(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: &JoinGroup,
@@ -132,15 +132,15 @@ impl ClassicGroup {
         match self.state {
             State::Empty => return Err(ErrorCode::UnknownMemberId),
             // The answer to its join may have been lost.
-            State::Completing if same => self.answer_current(turn, ticket, &request.member),
+            State::Completing if same => self.answer_current(context, ticket, &request.member),
             // A leader that joins again asks for a rebalance: it has seen the topics change.
             State::Stable if same && !is_leader => {
-                self.answer_current(turn, ticket, &request.member);
+                self.answer_current(context, ticket, &request.member);
             }
             State::Preparing(_) | State::Completing | State::Stable => {
                 self.update_member(&request.member, client, request);
-                self.await_join(turn, &request.member, ticket);
-                self.rebalance(turn);
+                self.await_join(context, &request.member, ticket);
+                self.rebalance(context);
             }
         }
         Ok(())
@@ -148,7 +148,7 @@ impl ClassicGroup {
 
     fn add(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: &JoinGroup,
@@ -161,17 +161,22 @@ impl ClassicGroup {
         if let State::Preparing(Preparing::First { has_grown, .. }) = &mut self.state {
             *has_grown = true;
         }
-        self.await_join(turn, &id, ticket);
-        self.rebalance(turn);
+        self.await_join(context, &id, ticket);
+        self.rebalance(context);
     }
 
     /// The generation as it stands, to a member of it.
-    pub(super) fn answer_current(&mut self, turn: &mut Turn<'_>, ticket: Ticket, id: &str) {
-        self.touch(turn.now, id);
+    pub(super) fn answer_current(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        id: &str,
+    ) {
+        self.touch(context.now, id);
         if let Some(member) = self.members.get_mut(id) {
-            member.hold.session_begins(turn.now);
+            member.hold.session_begins(context.now);
         }
-        turn.answer(ticket, Response::Joined(self.joined(id)));
+        context.answer(ticket, Response::Joined(self.joined(id)));
     }
 
     pub(super) fn joined(&self, id: &str) -> JoinedGroup {
@@ -239,14 +244,14 @@ impl ClassicGroup {
     }
 
     /// The member waits for the generation. Where it waited already, the request before was given up.
-    pub(super) fn await_join(&mut self, turn: &mut Turn<'_>, id: &str, ticket: Ticket) {
+    pub(super) fn await_join(&mut self, context: &mut GroupContext<'_>, id: &str, ticket: Ticket) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         match member.joining.replace(ticket) {
             Some(before) => {
                 self.waiting.remove(&before);
-                turn.fail(before, ErrorCode::RebalanceInProgress);
+                context.fail(before, ErrorCode::RebalanceInProgress);
             }
             None => self.joining += 1,
         }

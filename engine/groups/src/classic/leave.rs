@@ -4,31 +4,35 @@ use millrace_model::ErrorCode;
 
 use super::{ClassicGroup, Timer};
 use crate::LeavingMember;
-use crate::turn::Turn;
+use crate::context::GroupContext;
 
 impl ClassicGroup {
     /// Removes members, and tells each one's fate. However many leave, there is one rebalance.
     pub(crate) fn leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         leaving: &[LeavingMember],
     ) -> Vec<ErrorCode> {
         let members_before = self.members.len();
         let fates = leaving
             .iter()
-            .map(|member| match self.leave_one(turn, member) {
+            .map(|member| match self.leave_one(context, member) {
                 Ok(()) => ErrorCode::None,
                 Err(code) => code,
             })
             .collect();
         match self.members.len() == members_before {
-            true => self.complete_if_all_joined(turn),
-            false => self.after_removal(turn),
+            true => self.complete_if_all_joined(context),
+            false => self.after_removal(context),
         }
         fates
     }
 
-    fn leave_one(&mut self, turn: &mut Turn<'_>, leaving: &LeavingMember) -> Result<(), ErrorCode> {
+    fn leave_one(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        leaving: &LeavingMember,
+    ) -> Result<(), ErrorCode> {
         let id = match (&leaving.instance, leaving.member.as_str()) {
             // An administrator names static members by their instance alone.
             (Some(instance), "") => {
@@ -44,7 +48,7 @@ impl ClassicGroup {
                 id.to_owned()
             }
         };
-        self.remove_member(turn, &id, ErrorCode::UnknownMemberId);
+        self.remove_member(context, &id, ErrorCode::UnknownMemberId);
         Ok(())
     }
 }

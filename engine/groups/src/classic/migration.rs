@@ -10,7 +10,7 @@ use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State};
 use crate::consumer::{
     ClassicMemberPlain, ClassicPlain, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
 };
-use crate::turn::Turn;
+use crate::context::GroupContext;
 
 impl ClassicGroup {
     /// The group with its members and all that each of them may read: what it was last assigned, and what it said
@@ -29,8 +29,12 @@ impl ClassicGroup {
 
     /// A group that comes back from the broker-driven protocol. It has to rebalance: what the last member of that read
     /// is nobody's. The log says so by naming no leader, for the case that the coordinator starts again meanwhile.
-    pub(crate) fn from_plain(name: &str, plain: ClassicPlain, turn: &mut Turn<'_>) -> Self {
-        let mut group = Self::new(name, turn.now);
+    pub(crate) fn from_plain(
+        name: &str,
+        plain: ClassicPlain,
+        context: &mut GroupContext<'_>,
+    ) -> Self {
+        let mut group = Self::new(name, context.now);
         group.state = State::Stable;
         group.generation = plain.generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
@@ -51,19 +55,19 @@ impl ClassicGroup {
             );
         }
         group.protocol = group.choose_protocol();
-        group.write(turn);
+        group.write(context);
         let ids: Vec<String> = group.members.keys().cloned().collect();
         for id in &ids {
-            group.touch(turn.now, id);
+            group.touch(context.now, id);
         }
-        group.begin_again(turn);
+        group.begin_again(context);
         group
     }
 
     /// Everybody who waits has to join again.
-    pub(crate) fn send_back(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn send_back(&mut self, context: &mut GroupContext<'_>) {
         for ticket in std::mem::take(&mut self.waiting).into_keys() {
-            turn.fail(ticket, ErrorCode::RebalanceInProgress);
+            context.fail(ticket, ErrorCode::RebalanceInProgress);
         }
     }
 }

@@ -31,10 +31,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{ErrorCode, Timestamp};
 
 use crate::consumer::ConsumerProtocolSubscription;
+use crate::context::GroupContext;
 use crate::deadlines::{Deadlines, after};
 use crate::offsets::Expiry;
 use crate::record::ClassicGroupValue;
-use crate::turn::Turn;
 use crate::{GroupState, Ticket};
 use member::Member;
 
@@ -127,13 +127,13 @@ impl ClassicGroup {
     }
 
     /// Everything that is due.
-    pub(crate) fn tick(&mut self, turn: &mut Turn<'_>) {
-        while let Some(timer) = self.deadlines.pop_due(turn.now) {
+    pub(crate) fn tick(&mut self, context: &mut GroupContext<'_>) {
+        while let Some(timer) = self.deadlines.pop_due(context.now) {
             match timer {
-                Timer::Joins => self.joins_are_over(turn),
-                Timer::Syncs => self.syncs_are_over(turn),
-                Timer::Session(member) => self.session_is_over(turn, &member),
-                Timer::Heartbeat(member) => self.hold_is_over(turn, &member),
+                Timer::Joins => self.joins_are_over(context),
+                Timer::Syncs => self.syncs_are_over(context),
+                Timer::Session(member) => self.session_is_over(context, &member),
+                Timer::Heartbeat(member) => self.hold_is_over(context, &member),
             }
         }
     }

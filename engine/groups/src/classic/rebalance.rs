@@ -7,8 +7,8 @@ use millrace_model::ErrorCode;
 
 use super::{ClassicGroup, Preparing, State, Timer};
 use crate::Response;
+use crate::context::GroupContext;
 use crate::deadlines::after;
-use crate::turn::Turn;
 
 /// A wait of no time at all would come to its end within the tick that began it.
 const MIN_WAIT_MS: i32 = 1;
@@ -19,64 +19,70 @@ const MIN_WAIT_FOR_ABSENT_MS: i64 = 1_000;
 impl ClassicGroup {
     /// A member came, or came again with other wishes: begin a rebalance, or see whether the one under way
     /// is complete.
-    pub(super) fn rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn rebalance(&mut self, context: &mut GroupContext<'_>) {
         match self.state {
-            State::Preparing(_) => self.complete_if_all_joined(turn),
-            State::Empty => self.begin_first(turn),
-            State::Completing | State::Stable => self.begin_again(turn),
+            State::Preparing(_) => self.complete_if_all_joined(context),
+            State::Empty => self.begin_first(context),
+            State::Completing | State::Stable => self.begin_again(context),
         }
     }
 
     /// A member is gone.
-    pub(super) fn after_removal(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn after_removal(&mut self, context: &mut GroupContext<'_>) {
         match self.state {
             State::Empty => {}
-            State::Preparing(_) => self.complete_if_all_joined(turn),
-            State::Completing | State::Stable => self.begin_again(turn),
+            State::Preparing(_) => self.complete_if_all_joined(context),
+            State::Completing | State::Stable => self.begin_again(context),
         }
     }
 
     /// The timer of the joins.
-    pub(super) fn joins_are_over(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn joins_are_over(&mut self, context: &mut GroupContext<'_>) {
         match &mut self.state {
             State::Preparing(Preparing::First {
                 remaining_ms,
                 has_grown,
             }) if *has_grown && *remaining_ms > 0 => {
                 let delay_ms =
-                    i64::from(turn.settings.initial_rebalance_delay_ms).min(*remaining_ms);
+                    i64::from(context.settings.initial_rebalance_delay_ms).min(*remaining_ms);
                 *remaining_ms -= delay_ms;
                 *has_grown = false;
-                self.deadlines.set(Timer::Joins, after(turn.now, delay_ms));
+                self.deadlines
+                    .set(Timer::Joins, after(context.now, delay_ms));
             }
-            State::Preparing(_) => self.complete_joins(turn),
+            State::Preparing(_) => self.complete_joins(context),
             State::Empty | State::Completing | State::Stable => {}
         }
     }
 
     /// The timer of the syncs: members that have not synced do not read, so their partitions must go to
     /// others.
-    pub(super) fn syncs_are_over(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn syncs_are_over(&mut self, context: &mut GroupContext<'_>) {
         let unsynced = std::mem::take(&mut self.unsynced);
         for id in &unsynced {
-            self.remove_member(turn, id, ErrorCode::UnknownMemberId);
+            self.remove_member(context, id, ErrorCode::UnknownMemberId);
         }
         if !unsynced.is_empty() {
-            self.after_removal(turn);
+            self.after_removal(context);
         }
     }
 
-    pub(super) fn session_is_over(&mut self, turn: &mut Turn<'_>, id: &str) {
+    pub(super) fn session_is_over(&mut self, context: &mut GroupContext<'_>, id: &str) {
         if self.pending.remove(id) {
-            self.complete_if_all_joined(turn);
+            self.complete_if_all_joined(context);
         } else {
-            self.remove_member(turn, id, ErrorCode::UnknownMemberId);
-            self.after_removal(turn);
+            self.remove_member(context, id, ErrorCode::UnknownMemberId);
+            self.after_removal(context);
         }
     }
 
     /// Forgets a member and tells it why, where it waits.
-    pub(super) fn remove_member(&mut self, turn: &mut Turn<'_>, id: &str, why: ErrorCode) {
+    pub(super) fn remove_member(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        id: &str,
+        why: ErrorCode,
+    ) {
         self.forget_timers(id);
         self.unsynced.remove(id);
         let Some(member) = self.members.remove(id) else {
@@ -91,55 +97,57 @@ impl ClassicGroup {
         }
         for ticket in member.tickets() {
             self.waiting.remove(&ticket);
-            turn.fail(ticket, why);
+            context.fail(ticket, why);
         }
         if self.leader.as_deref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
         }
     }
 
-    fn begin_first(&mut self, turn: &mut Turn<'_>) {
-        let delay_ms = i64::from(turn.settings.initial_rebalance_delay_ms);
+    fn begin_first(&mut self, context: &mut GroupContext<'_>) {
+        let delay_ms = i64::from(context.settings.initial_rebalance_delay_ms);
         let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
         self.enter(
             State::Preparing(Preparing::First {
                 remaining_ms,
                 has_grown: false,
             }),
-            turn.now,
+            context.now,
         );
         match delay_ms {
-            0 => self.complete_joins(turn),
-            _ => self.deadlines.set(Timer::Joins, after(turn.now, delay_ms)),
+            0 => self.complete_joins(context),
+            _ => self
+                .deadlines
+                .set(Timer::Joins, after(context.now, delay_ms)),
         }
     }
 
-    pub(super) fn begin_again(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn begin_again(&mut self, context: &mut GroupContext<'_>) {
         self.unsynced.clear();
         self.deadlines.cancel(&Timer::Syncs);
         match self.state {
-            State::Completing => self.give_up_syncs(turn),
-            _ => self.tell_waiting_heartbeats(turn),
+            State::Completing => self.give_up_syncs(context),
+            _ => self.tell_waiting_heartbeats(context),
         }
-        self.enter(State::Preparing(Preparing::Again), turn.now);
-        let due = after(turn.now, self.rebalance_timeout_ms());
+        self.enter(State::Preparing(Preparing::Again), context.now);
+        let due = after(context.now, self.rebalance_timeout_ms());
         self.deadlines.set(Timer::Joins, due);
-        self.complete_if_all_joined(turn);
+        self.complete_if_all_joined(context);
     }
 
     /// A rebalance that was waiting for the last of the members, pending ones too, goes on.
-    pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn complete_if_all_joined(&mut self, context: &mut GroupContext<'_>) {
         if self.state == State::Preparing(Preparing::Again)
             && self.joining == self.members.len()
             && self.pending.is_empty()
         {
-            self.complete_joins(turn);
+            self.complete_joins(context);
         }
     }
 
     /// Ends the wait for joins: dynamic members that did not come are dropped. Static ones keep their
     /// places until their sessions end, or until they fail to sync in time.
-    fn complete_joins(&mut self, turn: &mut Turn<'_>) {
+    fn complete_joins(&mut self, context: &mut GroupContext<'_>) {
         self.deadlines.cancel(&Timer::Joins);
         let absent: Vec<String> = self
             .members
@@ -148,22 +156,23 @@ impl ClassicGroup {
             .map(|(id, _)| id.clone())
             .collect();
         for id in &absent {
-            self.remove_member(turn, id, ErrorCode::UnknownMemberId);
+            self.remove_member(context, id, ErrorCode::UnknownMemberId);
         }
         if self.members.is_empty() {
-            self.become_empty(turn);
+            self.become_empty(context);
         } else if self.elect_leader() {
-            self.begin_generation(turn);
+            self.begin_generation(context);
         } else {
             // Only static members that are away: none of them could lead.
-            self.enter(State::Preparing(Preparing::Again), turn.now);
+            self.enter(State::Preparing(Preparing::Again), context.now);
             let wait_ms = self.rebalance_timeout_ms().max(MIN_WAIT_FOR_ABSENT_MS);
-            self.deadlines.set(Timer::Joins, after(turn.now, wait_ms));
+            self.deadlines
+                .set(Timer::Joins, after(context.now, wait_ms));
         }
     }
 
-    fn become_empty(&mut self, turn: &mut Turn<'_>) {
-        self.enter(State::Empty, turn.now);
+    fn become_empty(&mut self, context: &mut GroupContext<'_>) {
+        self.enter(State::Empty, context.now);
         self.protocol = None;
         self.leader = None;
         if self.generation == 0 && self.written.is_none() {
@@ -172,16 +181,16 @@ impl ClassicGroup {
             return;
         }
         self.generation = next_generation(self.generation);
-        self.write(turn);
+        self.write(context);
     }
 
-    fn begin_generation(&mut self, turn: &mut Turn<'_>) {
+    fn begin_generation(&mut self, context: &mut GroupContext<'_>) {
         self.generation = next_generation(self.generation);
         self.protocol = self.choose_protocol();
-        self.enter(State::Completing, turn.now);
+        self.enter(State::Completing, context.now);
         self.joining = 0;
         self.unsynced = self.members.keys().cloned().collect();
-        let due = after(turn.now, self.rebalance_timeout_ms());
+        let due = after(context.now, self.rebalance_timeout_ms());
         self.deadlines.set(Timer::Syncs, due);
         for id in self.unsynced.clone() {
             let Some(member) = self.members.get_mut(&id) else {
@@ -189,7 +198,7 @@ impl ClassicGroup {
             };
             if let Some(ticket) = member.joining.take() {
                 self.waiting.remove(&ticket);
-                self.answer_current(turn, ticket, &id);
+                self.answer_current(context, ticket, &id);
             }
         }
     }
@@ -221,17 +230,17 @@ impl ClassicGroup {
     }
 
     /// Everybody who waits for an assignment is sent back to join.
-    fn give_up_syncs(&mut self, turn: &mut Turn<'_>) {
+    fn give_up_syncs(&mut self, context: &mut GroupContext<'_>) {
         let mut given_up = Vec::new();
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.syncing.take() {
                 self.waiting.remove(&ticket);
-                turn.answer(ticket, Response::failed(ErrorCode::RebalanceInProgress));
+                context.answer(ticket, Response::failed(ErrorCode::RebalanceInProgress));
                 given_up.push(id.clone());
             }
         }
         for id in given_up {
-            self.touch(turn.now, &id);
+            self.touch(context.now, &id);
         }
     }
 

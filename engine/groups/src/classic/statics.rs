@@ -3,7 +3,7 @@
 use millrace_model::ErrorCode;
 
 use super::{ClassicGroup, State};
-use crate::turn::Turn;
+use crate::context::GroupContext;
 use crate::{Client, JoinGroup, JoinedGroup, Response, Ticket};
 
 impl ClassicGroup {
@@ -11,7 +11,7 @@ impl ClassicGroup {
     /// assignment still holds there is no rebalance.
     pub(super) fn replace_static(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         client: Client,
         request: &JoinGroup,
@@ -26,20 +26,20 @@ impl ClassicGroup {
                 .is_some_and(|(name, metadata)| member.wants_the_same(Some(name), metadata))
         });
         let leader_before = self.leader.clone();
-        self.rename(turn, old, &new);
+        self.rename(context, old, &new);
         self.update_member(&new, client, request);
         if self.state == State::Stable
             && wants_the_same
             && self.choose_protocol() == protocol
-            && self.can_be_written(turn)
+            && self.can_be_written(context)
         {
-            self.write(turn);
-            self.touch(turn.now, &new);
+            self.write(context);
+            self.touch(context.now, &new);
             let joined = self.joined_again(request, leader_before, new);
-            turn.answer(ticket, Response::Joined(joined));
+            context.answer(ticket, Response::Joined(joined));
         } else {
-            self.await_join(turn, &new, ticket);
-            self.rebalance(turn);
+            self.await_join(context, &new, ticket);
+            self.rebalance(context);
         }
     }
 
@@ -65,7 +65,7 @@ impl ClassicGroup {
         }
     }
 
-    fn rename(&mut self, turn: &mut Turn<'_>, old: &str, new: &str) {
+    fn rename(&mut self, context: &mut GroupContext<'_>, old: &str, new: &str) {
         let Some(mut member) = self.members.remove(old) else {
             return;
         };
@@ -75,7 +75,7 @@ impl ClassicGroup {
         }
         for ticket in member.tickets() {
             self.waiting.remove(&ticket);
-            turn.fail(ticket, ErrorCode::FencedInstanceId);
+            context.fail(ticket, ErrorCode::FencedInstanceId);
         }
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), new.to_owned());

@@ -6,19 +6,24 @@ use bytes::Bytes;
 use millrace_model::ErrorCode;
 
 use super::{ClassicGroup, State, Timer};
-use crate::turn::Turn;
+use crate::context::GroupContext;
 use crate::{Response, SyncGroup, Ticket};
 
 impl ClassicGroup {
-    pub(crate) fn sync(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: SyncGroup) {
-        if let Err(code) = self.try_sync(turn, ticket, request) {
-            turn.fail(ticket, code);
+    pub(crate) fn sync(
+        &mut self,
+        context: &mut GroupContext<'_>,
+        ticket: Ticket,
+        request: SyncGroup,
+    ) {
+        if let Err(code) = self.try_sync(context, ticket, request) {
+            context.fail(ticket, code);
         }
     }
 
     fn try_sync(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut GroupContext<'_>,
         ticket: Ticket,
         request: SyncGroup,
     ) -> Result<(), ErrorCode> {
@@ -35,14 +40,14 @@ impl ClassicGroup {
             State::Preparing(_) => return Err(ErrorCode::RebalanceInProgress),
             State::Completing => {
                 let is_leader = self.leader.as_ref() == Some(&request.member);
-                self.await_sync(turn, &request.member, ticket);
+                self.await_sync(context, &request.member, ticket);
                 if is_leader {
-                    self.assign(turn, request.assignments);
+                    self.assign(context, request.assignments);
                 }
             }
             State::Stable => {
-                self.touch(turn.now, &request.member);
-                self.answer_sync(turn, ticket, &request.member);
+                self.touch(context.now, &request.member);
+                self.answer_sync(context, ticket, &request.member);
             }
         }
         self.unsynced.remove(&request.member);
@@ -59,29 +64,29 @@ impl ClassicGroup {
         }
     }
 
-    fn await_sync(&mut self, turn: &mut Turn<'_>, id: &str, ticket: Ticket) {
+    fn await_sync(&mut self, context: &mut GroupContext<'_>, id: &str, ticket: Ticket) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         if let Some(before) = member.syncing.replace(ticket) {
             self.waiting.remove(&before);
-            turn.fail(before, ErrorCode::RebalanceInProgress);
+            context.fail(before, ErrorCode::RebalanceInProgress);
         }
         self.waiting.insert(ticket, id.to_owned());
         self.deadlines.cancel(&Timer::Session(id.to_owned()));
     }
 
     /// The leader has decided. Members that it left out have nothing to read.
-    fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(String, Bytes)>) {
+    fn assign(&mut self, context: &mut GroupContext<'_>, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
-        if !self.can_be_written(turn) {
-            return self.refuse_assignment(turn);
+        if !self.can_be_written(context) {
+            return self.refuse_assignment(context);
         }
-        self.enter(State::Stable, turn.now);
-        self.write(turn);
+        self.enter(State::Stable, context.now);
+        self.write(context);
         let waiting: Vec<(String, Ticket)> = self
             .members
             .iter_mut()
@@ -89,32 +94,32 @@ impl ClassicGroup {
             .collect();
         for (id, ticket) in waiting {
             self.waiting.remove(&ticket);
-            self.touch(turn.now, &id);
-            self.answer_sync(turn, ticket, &id);
+            self.touch(context.now, &id);
+            self.answer_sync(context, ticket, &id);
         }
     }
 
     /// The group with these assignments is larger than what the log takes: as in Kafka nobody is assigned anything, all are
     /// told so, and may try again.
-    fn refuse_assignment(&mut self, turn: &mut Turn<'_>) {
+    fn refuse_assignment(&mut self, context: &mut GroupContext<'_>) {
         let mut refused = Vec::new();
         for (id, member) in &mut self.members {
             member.assignment = Bytes::new();
             if let Some(ticket) = member.syncing.take() {
                 self.waiting.remove(&ticket);
-                turn.fail(ticket, ErrorCode::UnknownServerError);
+                context.fail(ticket, ErrorCode::UnknownServerError);
                 refused.push(id.clone());
             }
         }
         for id in refused {
-            self.touch(turn.now, &id);
+            self.touch(context.now, &id);
         }
-        self.begin_again(turn);
+        self.begin_again(context);
     }
 
-    fn answer_sync(&self, turn: &mut Turn<'_>, ticket: Ticket, id: &str) {
+    fn answer_sync(&self, context: &mut GroupContext<'_>, ticket: Ticket, id: &str) {
         let assignment = self.members.get(id).map(|member| member.assignment.clone());
-        turn.answer(
+        context.answer(
             ticket,
             Response::Synced {
                 protocol_type: self.protocol_type.clone(),

@@ -68,7 +68,7 @@ impl ConsumerGroup {
             regex: None,
             owned: Some(by_id(&subscription.owned, moment.topics)),
         };
-        self.settle(moment, arrival, &mut records);
+        self.admit_and_reconcile(moment, arrival, &mut records);
         self.timers.clear(id, Duty::Join);
         let wait = moment.after(i64::from(request.rebalance_timeout_ms));
         self.timers.set(id, Duty::Sync, wait);

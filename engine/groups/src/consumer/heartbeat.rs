@@ -117,7 +117,7 @@ impl ConsumerGroup {
             regex,
             owned,
         };
-        self.settle(moment, arrival, &mut records);
+        self.admit_and_reconcile(moment, arrival, &mut records);
         if before.is_classic() {
             self.timers.clear(id, Duty::Join);
             self.timers.clear(id, Duty::Sync);
@@ -138,7 +138,7 @@ impl ConsumerGroup {
 
     /// Takes the member in, raises the epoch if need be, computes the target if need be, and leads the
     /// member one step towards it. Sets its timers.
-    pub(super) fn settle(
+    pub(super) fn admit_and_reconcile(
         &mut self,
         moment: &Moment<'_>,
         arrival: Arrival,

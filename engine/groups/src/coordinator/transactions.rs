@@ -54,10 +54,10 @@ impl Coordinator {
         if let Err(code) = self.create_for_commit(now, &request.commit) {
             return self.fail(&name, ticket, code, effects);
         }
-        self.turn(now, &name, effects, |group, turn| {
-            match group.commit_in_transaction(turn, request) {
-                Ok(fates) => turn.answer(ticket, Response::Committed(fates)),
-                Err(failure) => turn.answer(ticket, Response::Failed(failure)),
+        self.context(now, &name, effects, |group, context| {
+            match group.commit_in_transaction(context, request) {
+                Ok(fates) => context.answer(ticket, Response::Committed(fates)),
+                Err(failure) => context.answer(ticket, Response::Failed(failure)),
             }
         });
     }
@@ -72,7 +72,7 @@ impl Coordinator {
     ) {
         let groups = self.end_in_groups(&marker);
         let marker = LogBatch::Marker(marker, flow);
-        self.outbox.append_marker(groups, marker, ticket, effects);
+        self.answers.append_marker(groups, marker, ticket, effects);
     }
 
     /// What is pending in all groups, as the log has it. Of two offsets of one partition, the one that was staged first is in
@@ -101,7 +101,7 @@ impl Coordinator {
         for name in &names {
             if let Some(group) = self.groups.get_mut(name) {
                 group.offsets.end(marker.producer, marker.result);
-                self.settle(name);
+                self.forget_if_empty(name);
             }
         }
         names

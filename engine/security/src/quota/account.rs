@@ -40,7 +40,7 @@ pub struct Allowance {
 
 /// How a shard settles: what it gives back, and what it wants.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Settlement {
+pub struct Renewal {
     /// What is left of the last allowance; below zero, what was spent beyond it.
     pub back: f64,
     /// What it will need, as far as it knows.
@@ -67,12 +67,12 @@ impl Account {
         self.balance = self.balance.min(self.savings());
     }
 
-    /// Settles with a shard, and gives it a new allowance: at most what 100 ms earn, so that one shard does not take what others need.
-    pub fn settle(&mut self, now_ms: u64, settlement: Settlement) -> Grant {
+    /// Takes back what a shard has left, and gives it a new allowance: at most what 100 ms earn, so that one shard does not take what others need.
+    pub fn grant(&mut self, now_ms: u64, renewal: Renewal) -> Grant {
         self.earn(now_ms);
-        self.balance += settlement.back;
+        self.balance += renewal.back;
         let share = self.amount * seconds(ALLOWANCE_MS);
-        let amount = self.balance.min(share).min(settlement.wanted.max(0.0));
+        let amount = self.balance.min(share).min(renewal.wanted.max(0.0));
         if amount > 0.0 {
             self.balance -= amount;
             return Grant { amount, wait_ms: 0 };
@@ -134,9 +134,9 @@ impl Allowance {
 
     /// How to settle before more is spent, if that is due. A shard that spends nothing has nothing to settle but what it gives back.
     #[must_use]
-    pub fn due(&self, now_ms: u64) -> Option<Settlement> {
+    pub fn due(&self, now_ms: u64) -> Option<Renewal> {
         let is_due = self.left <= 0.0 || now_ms >= self.ends_ms;
-        is_due.then_some(Settlement {
+        is_due.then_some(Renewal {
             back: self.left,
             // As much again and half as much more, so that a shard that grows is not held up; at least something.
             wanted: (self.spent * 1.5).max(1.0),
@@ -175,8 +175,8 @@ mod tests {
                 if now < *muted_until || now % 7 != 0 {
                     continue;
                 }
-                if let Some(settlement) = allowance.due(now) {
-                    let grant = account.settle(now, settlement);
+                if let Some(renewal) = allowance.due(now) {
+                    let grant = account.grant(now, renewal);
                     allowance.renew(now, grant);
                     *muted_until = now + grant.wait_ms;
                     if grant.wait_ms > 0 {

@@ -13,7 +13,7 @@ mod entity;
 mod filter;
 mod limits;
 
-pub use account::{ALLOWANCE_MS, Account, Allowance, Grant, Settlement};
+pub use account::{ALLOWANCE_MS, Account, Allowance, Grant, Renewal};
 pub use entity::{altered_quotas, quota_entity, told_entity};
 pub use filter::QuotaFilter;
 pub use limits::{Limit, Quota, Quotas, SharedBy};

@@ -57,7 +57,7 @@ impl Machine for GroupMachine {
     type Input = Input;
     type Effect = GroupEffect;
     type Response = Response;
-    type Errand = Infallible;
+    type Action = Infallible;
     type Shared = Shared;
 
     const TOPIC: CoordinatorTopic = CoordinatorTopic {
@@ -181,8 +181,8 @@ impl Machine for GroupMachine {
         Err((*ticket, Response::Failed(Failure { code, message })))
     }
 
-    fn carry_out(_: &Rc<Coordinator<Self>>, _: &Rc<Shard>, errand: Infallible) {
-        match errand {}
+    fn carry_out(_: &Rc<Coordinator<Self>>, _: &Rc<Shard>, action: Infallible) {
+        match action {}
     }
 
     fn cluster_changed(coordinators: &Coordinators<Self>, shard: &Rc<Shard>, changes: &[Changed]) {

@@ -18,10 +18,10 @@ use crate::peers::strange;
 use crate::shard::Shard;
 
 /// How long a coordinator on another broker may take. What waits for the end of a transaction waits there for a tenth of a second.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a producer waits for its id, and between two looks.
-const PATIENCE_FOR_IDS: Duration = Duration::from_secs(1);
+const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_FOR_IDS: Duration = Duration::from_millis(5);
 
 /// Who asks about a transactional id.
@@ -78,7 +78,7 @@ impl<'a> Transactions<'a> {
 
     /// A coordinator that was just loaded has no producer ids for a moment. Clients that are told so come again after half a second.
     async fn ask_patiently(self, log: LogId, request: Request) -> Result<Response, Refusal> {
-        let until = millrace_runtime::now() + PATIENCE_FOR_IDS;
+        let until = millrace_runtime::now() + PRODUCER_ID_TIMEOUT;
         loop {
             let response = self.ask_log(log, request.clone()).await?;
             let is_early = matches!(request, Request::Init(_))
@@ -181,7 +181,7 @@ impl<'a> Transactions<'a> {
         let request = protocol::Request::Transaction(Box::new(request));
         let peers = self.shard.peers().ok_or_else(missing)?;
         let late = async {
-            sleep(PATIENCE).await;
+            sleep(ANSWER_TIMEOUT).await;
             let message = format!("broker {broker} did not answer in time");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };

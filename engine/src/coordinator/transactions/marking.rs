@@ -24,13 +24,13 @@ use crate::coordinator::groups;
 use crate::join::Together;
 use crate::lane::{Outcome, Place, Settle};
 use crate::notice::Signal;
-use crate::partition::{Partition, Produced, Sent};
+use crate::partition::{Partition, ProducedBatch, Sent};
 use crate::planted::{Planted, is_planted};
 use crate::shard::{Shard, partition_count};
 
 /// How long markers are waited for before the coordinator is told of those that are written. It asks again for the rest, which hold
 /// nobody else back then.
-const PATIENCE: Duration = Duration::from_millis(100);
+const MARKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Who wants to have markers written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ async fn write_here(shard: Rc<Shard>, asker: Asker, endings: Vec<Ending>) -> Vec
         }
     };
     match asker {
-        Asker::Coordinator => or(all, sleep(PATIENCE)).await,
+        Asker::Coordinator => or(all, sleep(MARKERS_TIMEOUT)).await,
         Asker::Person => all.await,
     }
     let fates = begun.iter().map(|begun| begun.marker.fate.raised());
@@ -235,7 +235,7 @@ impl Underway {
             return;
         };
         let now = millrace_runtime::now();
-        let produced = Produced {
+        let produced = ProducedBatch {
             sent: Sent::Marker(&self.ending.marker, self.ending.flow),
             memory: None,
             growth: None,

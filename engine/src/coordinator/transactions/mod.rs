@@ -60,7 +60,7 @@ pub(crate) struct Shared {
 }
 
 /// What it wants to have done beside appends and answers.
-pub(crate) enum Errand {
+pub(crate) enum TransactionAction {
     SendMarkers {
         to: millrace_model::BrokerId,
         markers: Vec<Marker>,
@@ -76,7 +76,7 @@ impl Machine for TransactionMachine {
     type Input = Input;
     type Effect = TransactionEffect;
     type Response = Response;
-    type Errand = Errand;
+    type Action = TransactionAction;
     type Shared = Shared;
 
     const TOPIC: CoordinatorTopic = CoordinatorTopic {
@@ -147,13 +147,15 @@ impl Machine for TransactionMachine {
             TransactionEffect::Respond { ticket, response } => Effect::Respond { ticket, response },
             TransactionEffect::WakeAt(due) => Effect::WakeAt(due),
             TransactionEffect::SendMarkers { to, markers } => {
-                Effect::Errand(Errand::SendMarkers { to, markers })
+                Effect::Action(TransactionAction::SendMarkers { to, markers })
             }
-            TransactionEffect::AllocateProducerIds => Effect::Errand(Errand::AllocateProducerIds),
+            TransactionEffect::AllocateProducerIds => {
+                Effect::Action(TransactionAction::AllocateProducerIds)
+            }
             TransactionEffect::GaveUp {
                 transactional_id,
                 code,
-            } => Effect::Errand(Errand::GaveUp {
+            } => Effect::Action(TransactionAction::GaveUp {
                 transactional_id,
                 code,
             }),
@@ -164,14 +166,18 @@ impl Machine for TransactionMachine {
         Response::Failed(ErrorCode::NotCoordinator)
     }
 
-    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, errand: Errand) {
-        match errand {
-            Errand::SendMarkers { to, markers } => {
+    fn carry_out(
+        coordinator: &Rc<Coordinator<Self>>,
+        shard: &Rc<Shard>,
+        action: TransactionAction,
+    ) {
+        match action {
+            TransactionAction::SendMarkers { to, markers } => {
                 let senders = &shard.coordinators::<Self>().shared.senders;
                 senders.send(shard, coordinator, to, markers);
             }
-            Errand::AllocateProducerIds => allocate_producer_ids(coordinator, shard),
-            Errand::GaveUp {
+            TransactionAction::AllocateProducerIds => allocate_producer_ids(coordinator, shard),
+            TransactionAction::GaveUp {
                 transactional_id,
                 code,
             } => {
@@ -185,9 +191,9 @@ impl Machine for TransactionMachine {
         }
     }
 
-    async fn settled(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) {
+    async fn quiesced(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) {
         let senders = &shard.coordinators::<Self>().shared.senders;
-        senders.settled((log, epoch)).await;
+        senders.quiesced((log, epoch)).await;
     }
 
     fn cluster_changed(coordinators: &Coordinators<Self>, shard: &Rc<Shard>, changes: &[Changed]) {

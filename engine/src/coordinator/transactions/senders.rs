@@ -29,10 +29,10 @@ const CARRIERS: usize = 2;
 const MOST_MARKERS: usize = 500;
 
 /// How long a broker may take to answer. It does so before markers are written that take long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After a request whose fate nobody knows: by then a broker that is still there has read it, and has written what it will write.
-const SETTLED_AFTER: Duration = Duration::from_secs(1);
+const QUIESCED_AFTER: Duration = Duration::from_secs(1);
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl Senders {
     }
 
     /// Returns when no marker of this leadership is on its way.
-    pub(super) async fn settled(&self, of: Leadership) {
+    pub(super) async fn quiesced(&self, of: Leadership) {
         loop {
             let answered = self.answered.notified();
             if !self.unanswered.borrow().contains_key(&of) {
@@ -142,7 +142,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
             Err(refusal) => {
                 tracing::debug!(broker = %to, %refusal, "markers of transactions are to be sent again");
                 if refusal.code != ErrorCode::BrokerNotAvailable {
-                    sleep(SETTLED_AFTER).await;
+                    sleep(QUIESCED_AFTER).await;
                 }
                 Vec::new()
             }
@@ -171,7 +171,7 @@ async fn write(
     let request = Request::Transaction(Box::new(TransactionRequest::WriteMarkers(markers)));
     let asked = peers.ask(to, ShardId(0), &request);
     let late = async {
-        sleep(PATIENCE).await;
+        sleep(ANSWER_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use millrace_console::answers::{Done, Produced, Reset, ResetRow};
+use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long, unhex};
 use millrace_console::time;
@@ -253,7 +253,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
         Intent::Rehearse => None,
         Intent::Make => Some(neighbours.produce(&request.caller(), log, &record).await?),
     };
-    Ok(json(&Produced {
+    Ok(json(&ProducedRecord {
         done: done(request, command.flatten()),
         partition: Some(partition),
         offset: offset.map(|offset| Long(offset.0)),

@@ -21,7 +21,7 @@ use super::problem::Problem;
 use super::{Answer, Request, json};
 use crate::clock;
 use crate::join;
-use crate::operations::browse::{From, Stretch, Wanted, Way};
+use crate::operations::browse::{From, RecordRange, Stretch, Way};
 use crate::operations::topics;
 
 /// The type of a file that no browser opens.
@@ -114,7 +114,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
         if looked_at.bytes >= MAX_READ {
             break;
         }
-        let wanted = Wanted {
+        let wanted = RecordRange {
             way: course.way,
             from: heads[at].from,
             since: None,
@@ -386,7 +386,7 @@ pub(super) async fn next_record(
     (way, from): (Way, From),
     shown: usize,
 ) -> Result<Option<Record>, Refusal> {
-    let wanted = Wanted {
+    let wanted = RecordRange {
         way,
         from,
         since: None,

@@ -31,7 +31,7 @@ use crate::budget::Permit;
 use crate::clock;
 use crate::http::console::Console;
 use crate::http::visitors::Visitor;
-use crate::operations::browse::{From, Wanted, Way};
+use crate::operations::browse::{From, RecordRange, Way};
 use crate::operations::topics;
 
 /// Hits of one search.
@@ -188,7 +188,7 @@ impl Search {
         };
         let hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
         let watch = &mut self.watch;
-        let wanted = Wanted {
+        let wanted = RecordRange {
             way: Way::Back,
             from: watch.heads[at].from,
             since: self.since,
@@ -315,7 +315,7 @@ impl Follow {
         let neighbours = &watch.console.neighbours;
         let caller = watch.visitor.caller(&watch.console.shard);
         for head in &mut watch.heads {
-            let wanted = Wanted {
+            let wanted = RecordRange {
                 way: Way::Forward,
                 from: head.from,
                 since: None,

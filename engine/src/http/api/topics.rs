@@ -14,7 +14,7 @@ use crate::http::console::TopicRates;
 use crate::neighbours::Unheard;
 use crate::observe::count_partition;
 use crate::operations::figures;
-use crate::operations::listing::{self, Wanted};
+use crate::operations::listing::{self, TopicFilter};
 use crate::operations::{topic_settings, topics};
 use crate::shard::{Shard, partition_count, topic_settings_of};
 
@@ -51,7 +51,7 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
         };
         rates.of.iter().map(weight).collect()
     });
-    let wanted = Wanted {
+    let wanted = TopicFilter {
         word: request.query.value("match").unwrap_or_default(),
         after: request.query.value("after"),
         limit,

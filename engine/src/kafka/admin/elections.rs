@@ -21,7 +21,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// A partition that shall have another leader.
-struct Wanted {
+struct PartitionElection {
     topic: String,
     partition: i32,
     log: Result<LogId, Refusal>,
@@ -56,7 +56,7 @@ pub(in crate::kafka) async fn elect_leaders(
     let elected = cluster::elect(shard, &context.caller(), kind, &logs).await;
     let mut elected = elected.into_iter();
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
-    for Wanted {
+    for PartitionElection {
         topic,
         partition,
         log,
@@ -88,12 +88,12 @@ pub(in crate::kafka) async fn elect_leaders(
     }
 }
 
-fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<Wanted> {
+fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<PartitionElection> {
     let mut wanted = Vec::new();
     for topic in topics {
         let named = names::find(shard, Asked::Name(&topic.topic));
         wanted.extend(topic.partitions.iter().map(|index| {
-            Wanted {
+            PartitionElection {
                 topic: topic.topic.clone(),
                 partition: *index,
                 log: named
@@ -107,16 +107,16 @@ fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<Wanted>
 }
 
 /// The partitions that have something to elect, as far as this broker knows.
-fn needed(shard: &Shard, kind: ElectionKind) -> Vec<Wanted> {
+fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
     let is_needed = |partition: &Partition| match kind {
         ElectionKind::Preferred => partition.leader != partition.target().first().copied(),
         ElectionKind::Unclean => partition.leader.is_none(),
     };
     let cluster = shard.metadata().cluster();
-    let needed = |topic: &ClusterTopic| -> Vec<Wanted> {
+    let needed = |topic: &ClusterTopic| -> Vec<PartitionElection> {
         let logs = (0..).zip(topic.logs());
         let logs = logs.filter(|(_, (_, partition))| is_needed(partition));
-        logs.map(|(index, (log, _))| Wanted {
+        logs.map(|(index, (log, _))| PartitionElection {
             topic: topic.name.to_string(),
             partition: index,
             log: Ok(log),

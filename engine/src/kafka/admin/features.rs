@@ -123,8 +123,10 @@ async fn set(
     let wanted = wanted(&shard.metadata().cluster(), update)?;
     let caller = context.caller();
     match wanted {
-        Wanted::FeatureLevel(level) => cluster::set_feature_level(shard, &caller, level).await,
-        Wanted::TransactionVersion(level) => {
+        Finalization::FeatureLevel(level) => {
+            cluster::set_feature_level(shard, &caller, level).await
+        }
+        Finalization::TransactionVersion(level) => {
             cluster::set_transaction_version(shard, &caller, level).await
         }
     }
@@ -132,14 +134,14 @@ async fn set(
 
 /// What a client wants to have finalized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum Finalization {
     FeatureLevel(u16),
     TransactionVersion(u8),
 }
 
-fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Wanted, Refusal> {
+fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, Refusal> {
     if update.feature != TRANSACTION_VERSION {
-        return wanted_level(cluster, update).map(Wanted::FeatureLevel);
+        return wanted_level(cluster, update).map(Finalization::FeatureLevel);
     }
     let level = u8::try_from(update.max_version_level).ok();
     let level = level.filter(|level| *level <= LAST_TRANSACTION_VERSION);
@@ -148,7 +150,7 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Wanted, Refusa
         Refusal::new(ErrorCode::InvalidUpdateVersion, message)
     })?;
     cluster.check_feature_level(cluster.feature_level().max(TRANSACTIONS))?;
-    Ok(Wanted::TransactionVersion(level))
+    Ok(Finalization::TransactionVersion(level))
 }
 
 /// The level that is asked for, if the cluster could work at it.

@@ -37,7 +37,7 @@ pub(in crate::kafka) async fn metadata(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    shard.settled().await;
+    shard.doubts_resolved().await;
     let caller = context.caller();
     let tells_operations = request.include_topic_authorized_operations;
     let asks_for_all = match &request.topics {

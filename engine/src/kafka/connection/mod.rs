@@ -62,7 +62,7 @@ use throttle::Throttle;
 const MAX_IN_FLIGHT: usize = 64;
 
 /// The longest request that a connection takes along to another shard: on the way nobody pays for it. Batches of up to 1 MiB are common.
-const MAX_LUGGAGE: usize = 2 << 20;
+const MAX_HANDOFF_LEN: usize = 2 << 20;
 
 /// Bytes of responses that wait to be written before another request is begun: the client does not read them.
 const MAX_UNWRITTEN: usize = 8 << 20;
@@ -303,7 +303,7 @@ impl Connection {
         }
         let len = bytes.len();
         let may_move = self.is_between_exchanges()
-            && bytes.len() <= MAX_LUGGAGE
+            && bytes.len() <= MAX_HANDOFF_LEN
             && self.handoff.borrow().may_move();
         let whole_frame = may_move.then(|| bytes.clone());
         let (header, request) = match dispatch::decode(bytes) {
@@ -385,7 +385,7 @@ impl Connection {
             if let Some(charge) = &charged {
                 connection.tell_wait(charge, &mut reply);
             }
-            let len = connection.settle(api, version, correlation_id, place, &reply);
+            let len = connection.finish_request(api, version, correlation_id, place, &reply);
             if let Some(charge) = charged.filter(|_| is_fetch) {
                 charge.fetched(len);
             }
@@ -415,7 +415,7 @@ impl Connection {
     }
 
     /// A request has come to its end. Returns how long the answer is.
-    fn settle(
+    fn finish_request(
         &self,
         api: ApiKey,
         version: i16,

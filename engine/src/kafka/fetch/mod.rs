@@ -38,11 +38,11 @@ use crate::join::{First, Together};
 use crate::metrics::Counter;
 use crate::operations::Caller;
 use crate::operations::names::{self, Operation};
-use crate::operations::readers::{Isolation, Reads};
+use crate::operations::readers::{Isolation, ReadSource};
 use crate::partition::reader_id;
 use crate::shard::Shard;
 pub(super) use read::signed;
-use read::{Found, Terms, Wanted, read_changed, read_changed_for};
+use read::{Found, PartitionRead, Terms, read_changed, read_changed_for};
 use session::{Asked, Item, TopicKey};
 pub(crate) use session::{Sessions, is_in_session, names_all};
 
@@ -146,9 +146,9 @@ fn known_code(code: ErrorCode, version: i16) -> ErrorCode {
 /// A request on its way to enough records.
 struct Gathering<'a> {
     shard: &'a Rc<Shard>,
-    wanted: BTreeMap<ShardId, Vec<Wanted>>,
+    wanted: BTreeMap<ShardId, Vec<PartitionRead>>,
     found: Vec<Option<Found>>,
-    reads: Reads,
+    reads: ReadSource,
     isolation: Isolation,
     rack: Option<Arc<str>>,
     max_bytes: usize,
@@ -164,7 +164,7 @@ impl<'a> Gathering<'a> {
         request: &FetchRequest,
         asked: &Asked,
     ) -> Self {
-        let mut wanted: BTreeMap<ShardId, Vec<Wanted>> = BTreeMap::new();
+        let mut wanted: BTreeMap<ShardId, Vec<PartitionRead>> = BTreeMap::new();
         let mut found = Vec::with_capacity(asked.items.len());
         let mut named = HashSet::with_capacity_and_hasher(asked.items.len(), Default::default());
         for (at, item) in asked.items.iter().enumerate() {
@@ -197,8 +197,8 @@ impl<'a> Gathering<'a> {
             wanted,
             found,
             reads: match context.version >= FIRST_WITH_RACK {
-                true => Reads::InSync,
-                false => Reads::Leader,
+                true => ReadSource::InSync,
+                false => ReadSource::Leader,
             },
             isolation: isolation(request.isolation_level),
             rack: rack(shard, context.version, &request.rack_id),
@@ -271,7 +271,7 @@ impl<'a> Gathering<'a> {
     async fn wait(&self) -> Vec<Found> {
         let terms = self.terms(true);
         let waits = self.wanted.iter().map(|(owner, wanted)| {
-            let seen = wanted.iter().map(|wanted| Wanted {
+            let seen = wanted.iter().map(|wanted| PartitionRead {
                 seen: self.found[wanted.at].as_ref().map(|found| found.seen),
                 ..*wanted
             });
@@ -280,7 +280,7 @@ impl<'a> Gathering<'a> {
         First::new(waits).await
     }
 
-    async fn ask(&self, owner: ShardId, wanted: Vec<Wanted>, terms: Terms) -> Vec<Found> {
+    async fn ask(&self, owner: ShardId, wanted: Vec<PartitionRead>, terms: Terms) -> Vec<Found> {
         if owner == self.shard.id() {
             return read_changed(Rc::clone(self.shard), wanted, terms).await;
         }
@@ -358,14 +358,14 @@ fn locate(
     (shard, caller): (&Shard, &Caller<'_>),
     item: &Item,
     at: usize,
-) -> Result<Wanted, ErrorCode> {
+) -> Result<PartitionRead, ErrorCode> {
     let wanted = &item.wanted;
     let named =
         names::find_for(shard, caller, Operation::Read, item.topic.asked()).and_then(|named| {
             faults::strike(faults::Refused::Fetch, &named.name)?;
             named.partition(wanted.partition)
         });
-    Ok(Wanted {
+    Ok(PartitionRead {
         at,
         log: named.map_err(|refusal| refusal.code)?,
         offset: wanted.fetch_offset,

@@ -20,7 +20,7 @@ use super::records;
 use crate::join::Relay;
 use crate::kafka::cluster::epoch;
 use crate::metrics::{Counter, Stage};
-use crate::operations::readers::{self, Isolation, Reads};
+use crate::operations::readers::{self, Isolation, ReadSource};
 use crate::operations::records as operations;
 use crate::pages::{Run, count_out};
 use crate::partition::{Partition, nanos};
@@ -28,7 +28,7 @@ use crate::shard::Shard;
 
 /// What is wanted of one partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
+pub(super) struct PartitionRead {
     /// Its place in the request.
     pub(super) at: usize,
     pub(super) log: LogId,
@@ -94,7 +94,7 @@ pub(super) struct Terms {
     pub(super) at_least_one: bool,
     /// Whether to wait until there is something that was not seen.
     pub(super) waits: bool,
-    pub(super) reads: Reads,
+    pub(super) reads: ReadSource,
     pub(super) isolation: Isolation,
     /// The leader sends the client to a replica in this rack.
     pub(super) rack: Option<Arc<str>>,
@@ -103,7 +103,7 @@ pub(super) struct Terms {
 /// Reads of each partition what the client has not seen, on the shard that owns all of them.
 pub(super) async fn read_changed(
     shard: Rc<Shard>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PartitionRead>,
     terms: Terms,
 ) -> Vec<Found> {
     let mut partitions = Vec::with_capacity(wanted.len());
@@ -156,7 +156,7 @@ pub(super) async fn read_changed(
 /// nobody waits for it.
 pub(super) async fn read_changed_for(
     shard: Rc<Shard>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PartitionRead>,
     terms: Terms,
     asker: flume::Receiver<Infallible>,
 ) -> Vec<Found> {
@@ -209,7 +209,7 @@ fn check_epoch(partition: &Partition, claimed: i32) -> Result<(), ErrorCode> {
 async fn read_one(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    wanted: &Wanted,
+    wanted: &PartitionRead,
     terms: &Terms,
     limits: (usize, bool),
 ) -> Found {
@@ -222,7 +222,7 @@ async fn read_one(
 async fn try_read_one(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    wanted: &Wanted,
+    wanted: &PartitionRead,
     terms: &Terms,
     (limit, at_least_one): (usize, bool),
 ) -> Result<Found, ErrorCode> {

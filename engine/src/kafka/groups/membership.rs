@@ -136,11 +136,11 @@ pub(in super::super) async fn sync_group(
 ///
 /// Not `kafkajs`, which reads nothing while it waits for the answer; nor `librdkafka`, which sends no heartbeat while one is
 /// in flight, so that one which waits too long makes the next come late.
-const PATIENT_CLIENTS: [&str; 1] = ["apache-kafka-java"];
+const HELD_HEARTBEAT_CLIENTS: [&str; 1] = ["apache-kafka-java"];
 
 /// Whether the client that says this of itself lets a heartbeat wait. Clients that say nothing are taken for those that do not.
 pub(in super::super) fn is_patient(hello: &ApiVersionsRequest) -> bool {
-    PATIENT_CLIENTS.contains(&hello.client_software_name.as_str())
+    HELD_HEARTBEAT_CLIENTS.contains(&hello.client_software_name.as_str())
 }
 
 /// Heartbeat: the answer may come with the next news of the group.

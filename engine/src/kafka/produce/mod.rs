@@ -10,7 +10,7 @@
 //! against the budget of the shard that received it; and as long as a batch of it waits in line, whether anybody waits for the response
 //! or not.
 
-mod gather;
+mod batch_fates;
 mod transaction;
 mod unplaced;
 
@@ -50,8 +50,8 @@ use crate::operations::names::{self, Asked};
 use crate::operations::records;
 use crate::partition::{Scrutiny, nanos};
 use crate::shard::Shard;
-use gather::Last;
-pub(crate) use gather::{Fate, Gather};
+use batch_fates::Last;
+pub(crate) use batch_fates::{BatchFates, Fate};
 
 /// The first version whose clients read zstd, by KIP-110.
 const FIRST_WITH_ZSTD: i16 = 7;
@@ -72,7 +72,7 @@ enum Acks {
 }
 
 /// How a Produce request ends.
-pub(super) enum Produced {
+pub(super) enum ProduceReply {
     Answer(ProduceResponse),
     /// The client wants no answer.
     Silence,
@@ -86,7 +86,7 @@ pub(super) async fn produce(
     context: &RequestContext,
     mut request: ProduceRequest,
     memory: Rc<Memory>,
-) -> Produced {
+) -> ProduceReply {
     let arrival = Arrival {
         receive_nanos: nanos(context.whole - context.begun),
         whole: context.whole,
@@ -106,14 +106,14 @@ pub(super) async fn produce(
     let transaction = transaction::of(&request, context.version);
     let refused = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
-    let gather = Rc::new(Gather::new(count(&request)));
+    let batch_fates = Rc::new(BatchFates::new(count(&request)));
     let mut plan = Plan::default();
     let terms = match &refused {
         None => Ok(transaction.as_ref()),
         Some(refusal) => Err(refusal),
     };
-    plan.fill(shard, context, &request, &gather, terms);
-    let forwarded = plan.begin(shard, arrival, &gather, &memory);
+    plan.fill(shard, context, &request, &batch_fates, terms);
+    let forwarded = plan.begin(shard, arrival, &batch_fates, &memory);
     // What is appended is copied by now. The rest belongs to who will do it.
     let topics = request.topic_data.iter_mut();
     topics
@@ -126,20 +126,20 @@ pub(super) async fn produce(
             shard.spawn(forwarded);
         }
     }
-    let complete = gather.complete();
+    let complete = batch_fates.complete();
     match arrival.acks {
         partition::Acks::All => or(complete, sleep(timeout(&request))).await,
         // Told of a timeout, the client would send again what may be stored by then.
         partition::Acks::Leader => complete.await,
     }
-    let mut fates = gather.fates();
+    let mut fates = batch_fates.fates();
     explain(shard, &mut fates, &plan.placed).await;
     doubt(shard, &mut fates, &plan.placed).await;
     let mut known = fates.iter().flatten();
     if known.any(|fate| fate.code == ErrorCode::InvalidRecord) {
         context.acquaintance.begin_anew();
     }
-    if let Some(last) = gather.last() {
+    if let Some(last) = batch_fates.last() {
         plan.account(shard, context, last);
     }
     match acks {
@@ -149,15 +149,15 @@ pub(super) async fn produce(
                     .is_some_and(|fate| fate.code == ErrorCode::None)
             };
             match fates.iter().all(is_stored) {
-                true => Produced::Silence,
+                true => ProduceReply::Silence,
                 false => {
                     let (peer, client) = (context.peer, context.client_id.as_deref());
                     tracing::debug!(%peer, client, "batches without acknowledgement were refused");
-                    Produced::Close
+                    ProduceReply::Close
                 }
             }
         }
-        _ => Produced::Answer(response(shard, context, request, fates, &plan.placed)),
+        _ => ProduceReply::Answer(response(shard, context, request, fates, &plan.placed)),
     }
 }
 
@@ -258,7 +258,7 @@ impl Plan {
         shard: &Rc<Shard>,
         context: &RequestContext,
         request: &ProduceRequest,
-        gather: &Gather,
+        batch_fates: &BatchFates,
         terms: Result<Option<&InTransaction>, &Refusal>,
     ) {
         let caller = context.caller();
@@ -297,7 +297,7 @@ impl Plan {
                     Err(refusal) => {
                         unplaced::note_refused(shard, topic, partition, refusal.code);
                         shard.metrics().refused(refusal.code);
-                        gather.refuse(place, refusal);
+                        batch_fates.refuse(place, refusal);
                     }
                 }
             }
@@ -342,20 +342,20 @@ impl Plan {
         &mut self,
         shard: &Rc<Shard>,
         arrival: Arrival,
-        gather: &Rc<Gather>,
+        batch_fates: &Rc<BatchFates>,
         memory: &Rc<Memory>,
     ) -> Option<impl Future<Output = ()> + use<>> {
         for Forward { place, placed } in self.here.drain(..) {
             let memory = Some(Rc::clone(memory));
-            append_one(shard, placed, (arrival, memory), (gather, place));
+            append_one(shard, placed, (arrival, memory), (batch_fates, place));
         }
         if self.elsewhere.is_empty() {
             return None;
         }
         let forwards = std::mem::take(&mut self.elsewhere).into_iter();
         let forwarded = Together::new(forwards.map(|(owner, batches)| {
-            let (shard, gather) = (Rc::clone(shard), Rc::clone(gather));
-            async move { forward(&shard, owner, batches, arrival, &gather).await }
+            let (shard, batch_fates) = (Rc::clone(shard), Rc::clone(batch_fates));
+            async move { forward(&shard, owner, batches, arrival, &batch_fates).await }
         }));
         let memory = Rc::clone(memory);
         Some(async move {
@@ -371,7 +371,7 @@ async fn forward(
     owner: ShardId,
     batches: Vec<Forward>,
     arrival: Arrival,
-    gather: &Gather,
+    batch_fates: &BatchFates,
 ) {
     let places: Vec<Place> = batches.iter().map(|batch| batch.place).collect();
     let batches: Vec<PlacedBatch> = batches.into_iter().map(|forward| forward.placed).collect();
@@ -381,11 +381,11 @@ async fn forward(
     match fates {
         Ok(fates) => {
             let fates = places.into_iter().zip(fates);
-            fates.for_each(|(place, fate)| gather.set(place, fate));
+            fates.for_each(|(place, fate)| batch_fates.set(place, fate));
         }
         Err(refusal) => {
             let places = places.into_iter();
-            places.for_each(|place| gather.refuse(place, refusal.clone()));
+            places.for_each(|place| batch_fates.refuse(place, refusal.clone()));
         }
     }
 }
@@ -396,13 +396,13 @@ fn append_all(
     batches: Vec<PlacedBatch>,
     arrival: Arrival,
 ) -> impl Future<Output = Vec<Fate>> + use<> {
-    let gather = Rc::new(Gather::new(batches.len()));
+    let batch_fates = Rc::new(BatchFates::new(batches.len()));
     for (place, placed) in (0..).map(Place).zip(batches) {
-        append_one(shard, placed, (arrival, None), (&gather, place));
+        append_one(shard, placed, (arrival, None), (&batch_fates, place));
     }
     async move {
-        gather.complete().await;
-        gather.fates().into_iter().flatten().collect()
+        batch_fates.complete().await;
+        batch_fates.fates().into_iter().flatten().collect()
     }
 }
 
@@ -410,9 +410,9 @@ fn append_one(
     shard: &Rc<Shard>,
     placed: PlacedBatch,
     (arrival, memory): (Arrival, Option<Rc<Memory>>),
-    (gather, place): (&Rc<Gather>, Place),
+    (batch_fates, place): (&Rc<BatchFates>, Place),
 ) {
-    let gather = Rc::clone(gather);
+    let batch_fates = Rc::clone(batch_fates);
     let one = Append {
         log: placed.log,
         batch: placed.batch,
@@ -421,7 +421,7 @@ fn append_one(
         guard: None,
         behind: placed.behind,
         arrival,
-        gather,
+        batch_fates,
         place,
         growth: None,
         _memory: memory,

@@ -26,7 +26,7 @@ use millrace_runtime::{blocking, elapsed, now, random_bits};
 
 use super::context::RequestContext;
 use crate::shard::Shard;
-use subscriptions::{Subject, Wanted};
+use subscriptions::{RequestedMetrics, Subject};
 
 /// The longest message of a client, as it is sent: Kafka's default.
 const MAX_MESSAGE: usize = 1 << 20;
@@ -219,7 +219,7 @@ fn unpacked(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetri
     read_metrics(message).map_err(|_| ErrorCode::InvalidRecord)
 }
 
-fn wanted(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> Wanted {
+fn wanted(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> RequestedMetrics {
     let software = context.software.as_deref();
     let client = Subject {
         id,
@@ -227,7 +227,7 @@ fn wanted(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> Want
         software: software.map(|(name, version)| (name.as_str(), version.as_str())),
         peer: context.peer,
     };
-    Wanted::of(&shard.metadata().cluster(), &client)
+    RequestedMetrics::of(&shard.metadata().cluster(), &client)
 }
 
 #[cfg(test)]

@@ -24,13 +24,13 @@ pub(super) struct Subject<'a> {
 
 /// What a client is asked for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct RequestedMetrics {
     /// The beginnings of names. Empty where nothing is wanted.
     pub(super) metrics: Vec<String>,
     pub(super) interval_ms: i32,
 }
 
-impl Wanted {
+impl RequestedMetrics {
     /// What all subscriptions that are about this client want.
     pub(super) fn of(cluster: &Cluster, client: &Subject<'_>) -> Self {
         let owners = cluster.named_owners();
@@ -141,7 +141,8 @@ mod tests {
             software: Some(("apache-kafka-java", "4.3.1")),
             peer: "[::ffff:10.0.0.7]:4711".parse().expect("an address"),
         };
-        let wanted = |all: &[Vec<Override>]| Wanted::sum(all.iter().map(Vec::as_slice), &client);
+        let wanted =
+            |all: &[Vec<Override>]| RequestedMetrics::sum(all.iter().map(Vec::as_slice), &client);
         let java = subscription(&[
             ("metrics", "b, a"),
             (

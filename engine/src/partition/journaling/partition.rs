@@ -31,14 +31,14 @@ enum Standing {
 }
 
 /// A log may write for itself.
-pub(in crate::partition) struct Turn {
+pub(in crate::partition) struct WritePermit {
     /// It has waited for that, and others wait.
     permit: Option<Permit>,
     /// It is to ask again after one write.
     pub(in crate::partition) is_for_one_write: bool,
 }
 
-impl Turn {
+impl WritePermit {
     pub(in crate::partition) const fn was_awaited(&self) -> bool {
         self.permit.is_some()
     }
@@ -71,16 +71,16 @@ impl Partition {
     }
 
     /// Waits for the log's turn to write for itself. `None`: there may be a better way by now, or nothing to write.
-    pub(in crate::partition) async fn turn(&self) -> Option<Turn> {
+    pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
         let journaling = &self.context.journaling;
         if !journaling.has_turns() {
-            return Some(Turn {
+            return Some(WritePermit {
                 permit: None,
                 is_for_one_write: journaling.is_crowded(),
             });
         }
         let turn = async {
-            Some(Turn {
+            Some(WritePermit {
                 permit: journaling.turns.acquire(1).await.ok(),
                 is_for_one_write: true,
             })

@@ -182,8 +182,8 @@ impl ReplicaContext {
     /// Gives up leading a partition in this epoch, for its log has failed.
     pub(crate) fn resign(&self, partition: &Weak<Partition>, log: LogId, epoch: LeaderEpoch) {
         let from = (partition, log);
-        let life = self.broker_epoch.get();
-        self.resignations.add(from, epoch, life);
+        let broker_epoch = self.broker_epoch.get();
+        self.resignations.add(from, epoch, broker_epoch);
     }
 
     /// Says something to a leader as a follower. Where there is no way to it, the partition hears that
@@ -207,9 +207,12 @@ impl ReplicaContext {
 
     /// The session that a replica goes on from. Leaders may remember one that was here before, has gone and comes back, and
     /// would take what it says for old.
-    pub(crate) fn session(&self, life: BrokerEpoch) -> SessionId {
+    pub(crate) fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
         let number = self.sessions.get();
-        SessionId { life, number }
+        SessionId {
+            broker_epoch,
+            number,
+        }
     }
 
     /// A partition is gone, whose replica has used this session last.

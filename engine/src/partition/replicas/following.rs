@@ -60,7 +60,7 @@ async fn follow_on(
     let open = ReplicaOpen {
         cluster: context.cluster,
         broker: context.broker,
-        life: context.broker_epoch.get(),
+        broker_epoch: context.broker_epoch.get(),
         shard: context.shard,
         partitions: Vec::new(),
     };

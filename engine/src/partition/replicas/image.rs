@@ -24,7 +24,7 @@ pub(crate) fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<Br
         .iter()
         .filter_map(|id| cluster.broker(*id));
     let standing = |broker: &millrace_replication::cluster::Broker| Standing {
-        life: broker.epoch,
+        broker_epoch: broker.epoch,
         eligible: broker.state == BrokerState::Active,
     };
     brokers

@@ -41,7 +41,7 @@ struct Queued {
     partition: Weak<Partition>,
     log: LogId,
     /// This broker's uptime.
-    life: BrokerEpoch,
+    broker_epoch: BrokerEpoch,
     proposal: Proposal,
 }
 
@@ -76,11 +76,11 @@ impl Proposals {
         (partition, log): (&Weak<Partition>, LogId),
         proposal: Proposal,
     ) {
-        let life = proposal.in_sync.get(&self.broker).copied();
+        let broker_epoch = proposal.in_sync.get(&self.broker).copied();
         self.queue.borrow_mut().push_back(Queued {
             partition: Weak::clone(partition),
             log,
-            life: life.unwrap_or_default(),
+            broker_epoch: broker_epoch.unwrap_or_default(),
             proposal,
         });
         if self.runs.replace(true) {
@@ -101,7 +101,7 @@ impl Proposals {
             let Some(first) = batch.first() else { break };
             let command = Command::AlterPartitions {
                 broker: self.broker,
-                epoch: first.life,
+                epoch: first.broker_epoch,
                 partitions: batch.iter().map(alter).collect(),
             };
             let answer = (self.propose)(command).await;

@@ -30,11 +30,11 @@ const PARTITIONS_A_COMMAND: usize = 1000;
 /// See the module's documentation.
 pub(super) struct Resignations {
     proposals: Rc<Proposals>,
-    wanted: RefCell<BTreeMap<LogId, Wanted>>,
+    wanted: RefCell<BTreeMap<LogId, PendingResignation>>,
     runs: Cell<bool>,
 }
 
-struct Wanted {
+struct PendingResignation {
     partition: Weak<Partition>,
     epoch: LeaderEpoch,
     /// When it is asked for.
@@ -52,14 +52,14 @@ impl Resignations {
         }
     }
 
-    /// Gives up leading a partition in this epoch. `life` is the broker's.
+    /// Gives up leading a partition in this epoch. `broker_epoch` is the broker's.
     pub(super) fn add(
         self: &Rc<Self>,
         (partition, log): (&Weak<Partition>, LogId),
         epoch: LeaderEpoch,
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
     ) {
-        let wanted = Wanted {
+        let wanted = PendingResignation {
             partition: Weak::clone(partition),
             epoch,
             at: millrace_runtime::now(),
@@ -70,11 +70,11 @@ impl Resignations {
             return;
         }
         let resignations = Rc::clone(self);
-        let running = async move { resignations.run(life).await };
+        let running = async move { resignations.run(broker_epoch).await };
         spawn(Class::Foreground, named(Work::Foreground, running)).detach();
     }
 
-    async fn run(&self, life: BrokerEpoch) {
+    async fn run(&self, broker_epoch: BrokerEpoch) {
         loop {
             let batch = self.due();
             if self.wanted.borrow().is_empty() {
@@ -84,7 +84,7 @@ impl Resignations {
                 sleep(AGAIN).await;
                 continue;
             }
-            match self.proposals.resign(life, batch.clone()).await {
+            match self.proposals.resign(broker_epoch, batch.clone()).await {
                 Ok(Answer::Partitions(outcomes)) => {
                     for (resignation, outcome) in batch.iter().zip(outcomes) {
                         self.decided(*resignation, outcome.code);
@@ -110,7 +110,7 @@ impl Resignations {
             let partition = wanted.partition.upgrade();
             partition.is_some_and(|partition| partition.leader_epoch() == wanted.epoch)
         });
-        let resignation = |(log, wanted): (&LogId, &Wanted)| Resignation {
+        let resignation = |(log, wanted): (&LogId, &PendingResignation)| Resignation {
             log: *log,
             leader_epoch: wanted.epoch,
         };

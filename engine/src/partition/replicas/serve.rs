@@ -68,7 +68,7 @@ pub(crate) async fn serve_replica_stream(
     let stream = FollowerStream::new(from);
     let reader = Rc::new(Reader {
         from,
-        life: open.life,
+        broker_epoch: open.broker_epoch,
         stream: Rc::clone(&stream),
         partitions,
         opening: RefCell::default(),
@@ -111,7 +111,7 @@ fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result
 fn opened(context: &ReplicaContext) -> Bytes {
     let opened = ReplicaOpened {
         broker: context.broker,
-        life: context.broker_epoch.get(),
+        broker_epoch: context.broker_epoch.get(),
         shard: context.shard,
     };
     encode(StreamKind::Replicate, &opened).expect("a few numbers are below the limit")
@@ -119,7 +119,7 @@ fn opened(context: &ReplicaContext) -> Bytes {
 
 struct Reader<P> {
     from: BrokerId,
-    life: BrokerEpoch,
+    broker_epoch: BrokerEpoch,
     stream: Rc<FollowerStream>,
     partitions: P,
     /// What was said last of partitions that are being opened.
@@ -184,7 +184,7 @@ impl<P: FindPartition> Reader<P> {
             Ok(partition) => self.pass_on(&partition, &record),
             Err(refusal) => {
                 let session = SessionId {
-                    life: self.life,
+                    broker_epoch: self.broker_epoch,
                     number: record.session,
                 };
                 let refused = LeaderMessage::Refused(refusal.code);
@@ -198,7 +198,7 @@ impl<P: FindPartition> Reader<P> {
             return;
         }
         self.stream.concerns(partition);
-        let message = follower_message(self.life, record);
+        let message = follower_message(self.broker_epoch, record);
         partition.hear_follower((self.from, &self.stream), message);
     }
 }

@@ -40,9 +40,9 @@ pub fn follower_record(log: LogId, message: FollowerMessage) -> FollowerRecord {
 
 /// A record as the message of a follower in this uptime of its broker.
 #[must_use]
-pub fn follower_message(life: BrokerEpoch, record: &FollowerRecord) -> FollowerMessage {
+pub fn follower_message(broker_epoch: BrokerEpoch, record: &FollowerRecord) -> FollowerMessage {
     let session = SessionId {
-        life,
+        broker_epoch,
         number: record.session,
     };
     let epoch = record.epoch;

@@ -13,12 +13,12 @@ use crate::client::Kafka;
 use crate::rig::Rig;
 
 /// Longer than anything here takes: only a hang reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn wait_until(is_true: &mut dyn FnMut() -> bool) {
     let began = Instant::now();
     while !is_true() {
-        assert!(began.elapsed() < PATIENCE, "it does not come");
+        assert!(began.elapsed() < TIMEOUT, "it does not come");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -3,7 +3,7 @@
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::Coordinator;
-use super::requests::Patience;
+use super::requests::Waiting;
 use crate::{Effect, MarkerId, Partitions};
 
 impl Coordinator {
@@ -74,7 +74,7 @@ impl Coordinator {
         }
         self.write(id, effects);
         for (ticket, request) in self.held.release(id) {
-            self.serve(now, ticket, request, Patience::HasWaited, effects);
+            self.serve(now, ticket, request, Waiting::HasWaited, effects);
         }
     }
 }

@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use millrace_model::coordinator::{Record, RecordError, Ticket, WriteId, code_of_failed_write};
 use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 
+use crate::answers::TransactionAnswers;
 use crate::held::Held;
 use crate::markers::Markers;
-use crate::outbox::Outbox;
 use crate::planted::{Planted, is_planted};
 use crate::producer::ProducerIds;
 use crate::timers::Timers;
 use crate::transaction::Transaction;
 use crate::{Effect, Input, Leaders, Response, TransactionRecord, TransactionSettings};
-use requests::Patience;
+use requests::Waiting;
 
 /// The coordinator of the transactional ids of one partition of `__transaction_state`.
 ///
@@ -30,7 +30,7 @@ pub struct Coordinator {
     epoch: LeaderEpoch,
     transactions: BTreeMap<String, Transaction>,
     ids: ProducerIds,
-    outbox: Outbox,
+    answers: TransactionAnswers,
     markers: Markers,
     held: Held,
     timers: Timers,
@@ -56,7 +56,7 @@ impl Coordinator {
             epoch,
             transactions: BTreeMap::new(),
             ids: ProducerIds::default(),
-            outbox: Outbox::default(),
+            answers: TransactionAnswers::default(),
             markers: Markers::default(),
             held: Held::default(),
             timers: Timers::default(),
@@ -137,24 +137,24 @@ impl Coordinator {
         );
         match input {
             Input::Request { ticket, request } => {
-                self.outbox.open(ticket);
+                self.answers.open(ticket);
                 match request.check(&self.settings) {
-                    Ok(()) => self.serve(now, ticket, request, Patience::MayWait, effects),
+                    Ok(()) => self.serve(now, ticket, request, Waiting::MayWait, effects),
                     Err(code) => self.fail(None, ticket, code, effects),
                 }
             }
             Input::Withdrawn(ticket) => {
                 self.held.withdraw(ticket);
-                self.outbox.withdraw(ticket);
+                self.answers.withdraw(ticket);
             }
             Input::Written(write) => {
-                for (id, write) in self.outbox.written(write, effects) {
+                for (id, write) in self.answers.written(write, effects) {
                     self.written(now, &id, write, effects);
                 }
             }
             Input::WriteFailed(_, code) => {
                 self.phase = Phase::Dead;
-                self.outbox.fail_all(code_of_failed_write(code), effects);
+                self.answers.fail_all(code_of_failed_write(code), effects);
                 return;
             }
             Input::MarkerAnswered { marker, codes } => {
@@ -186,7 +186,7 @@ impl Coordinator {
     fn write(&mut self, id: &str, effects: &mut Vec<Effect>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             let record = transaction.record(id).encode(self.settings.version);
-            let write = self.outbox.append(Some(id), vec![record], effects);
+            let write = self.answers.append(Some(id), vec![record], effects);
             transaction.write = Some(write);
             if is_planted(Planted::MarkerBeforeWritten) && transaction.state().is_ending() {
                 self.markers.need(id, transaction.partitions());
@@ -238,7 +238,7 @@ impl Coordinator {
     /// Answers when what is known of the id is durable.
     fn answer(&mut self, id: &str, ticket: Ticket, response: Response, effects: &mut Vec<Effect>) {
         let write = self.transactions.get(id).and_then(|known| known.write);
-        self.outbox.answer(write, ticket, response, effects);
+        self.answers.answer(write, ticket, response, effects);
     }
 
     /// Refuses. What is only to be repeated promises nothing, and waits for no write.
@@ -251,7 +251,7 @@ impl Coordinator {
     ) {
         let id = id.filter(|_| !code.is_retriable());
         let write = id.and_then(|id| self.transactions.get(id)?.write);
-        self.outbox
+        self.answers
             .answer(write, ticket, Response::Failed(code), effects);
     }
 }

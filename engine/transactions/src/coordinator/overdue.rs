@@ -46,7 +46,7 @@ impl Coordinator {
                 || bytes + more > self.settings.max_write_bytes;
             if is_full && !tombstones.is_empty() {
                 let full = std::mem::take(&mut tombstones);
-                self.outbox.append(None, full, effects);
+                self.answers.append(None, full, effects);
                 bytes = 0;
             }
             bytes += more;
@@ -57,7 +57,7 @@ impl Coordinator {
             tombstones.push(record.encode(self.settings.version));
         }
         if !tombstones.is_empty() {
-            self.outbox.append(None, tombstones, effects);
+            self.answers.append(None, tombstones, effects);
         }
     }
 }

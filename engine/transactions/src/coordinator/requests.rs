@@ -13,7 +13,7 @@ use crate::{
 
 /// Whether a request may wait for the end of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Patience {
+pub(super) enum Waiting {
     MayWait,
     HasWaited,
 }
@@ -24,14 +24,14 @@ impl Coordinator {
         now: Timestamp,
         ticket: Ticket,
         request: Request,
-        patience: Patience,
+        waiting: Waiting,
         effects: &mut Vec<Effect>,
     ) {
-        if patience == Patience::MayWait && self.has_to_wait(&request) {
+        if waiting == Waiting::MayWait && self.has_to_wait(&request) {
             return self.hold(now, ticket, request);
         }
         match request {
-            Request::Init(init) => self.init(now, ticket, init, patience, effects),
+            Request::Init(init) => self.init(now, ticket, init, waiting, effects),
             Request::Add(add) => self.add(now, ticket, &add, effects),
             Request::Verify(verify) => self.verify(ticket, &verify, effects),
             Request::End(end) => self.end(now, ticket, &end, effects),
@@ -67,7 +67,7 @@ impl Coordinator {
         now: Timestamp,
         ticket: Ticket,
         init: InitProducer,
-        patience: Patience,
+        waiting: Waiting,
         effects: &mut Vec<Effect>,
     ) {
         let Some(id) = init.transactional_id.clone() else {
@@ -75,7 +75,7 @@ impl Coordinator {
                 Some(id) => Response::Initialized(Producer::first(id)),
                 None => Response::Failed(ErrorCode::CoordinatorLoadInProgress),
             };
-            return self.outbox.answer(None, ticket, response, effects);
+            return self.answers.answer(None, ticket, response, effects);
         };
         let given = Some(init.producer).filter(|given| *given != Producer::NONE);
         let timeout_ms = u32::try_from(init.timeout_ms).expect("it was checked");
@@ -91,7 +91,7 @@ impl Coordinator {
             }
             Ok(Initialized::Aborts) => {
                 self.write(&id, effects);
-                if patience == Patience::MayWait && self.settings.hold_max_ms > 0 {
+                if waiting == Waiting::MayWait && self.settings.hold_max_ms > 0 {
                     return self.hold(now, ticket, Request::Init(init));
                 }
                 self.fail(
@@ -204,7 +204,7 @@ impl Coordinator {
         let all = self.transactions.iter();
         let listed = all.filter_map(|(id, transaction)| filter.list(now, id, transaction));
         let response = Response::Listed(listed.collect());
-        self.outbox.answer_after_all(ticket, response, effects);
+        self.answers.answer_after_all(ticket, response, effects);
     }
 
     fn describe(&mut self, ticket: Ticket, id: &str, effects: &mut Vec<Effect>) {

@@ -25,7 +25,7 @@ const ATTEMPTS_IN_TRANSACTION: u32 = 100;
 
 /// How hard a commit is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Patience {
+pub(super) enum CommitRetries {
     /// Once: there is a next time.
     Short,
     /// A few times: the partitions are about to go to others.
@@ -48,7 +48,7 @@ impl Committer {
     pub(super) async fn commit(
         &self,
         offsets: &[CommitOffset],
-        patience: Patience,
+        retries: CommitRetries,
     ) -> Result<(), ClientError> {
         let mut attempt = 1;
         loop {
@@ -57,7 +57,7 @@ impl Committer {
                 Err(error) => error,
             };
             let again = error.is_retriable() || error.code() == ErrorCode::StaleMemberEpoch;
-            if patience == Patience::Short || !again || attempt == ATTEMPTS {
+            if retries == CommitRetries::Short || !again || attempt == ATTEMPTS {
                 return Err(error);
             }
             attempt += 1;

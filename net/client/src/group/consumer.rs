@@ -11,7 +11,7 @@ use millrace_wire::{CommitOffset, TopicPartitions};
 use rustls::crypto::ring;
 use tokio::sync::watch;
 
-use super::commit::{Committer, Patience, processed_of, to_commit};
+use super::commit::{CommitRetries, Committer, processed_of, to_commit};
 use super::driver::{Activity, Command, Driver, Event};
 use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
@@ -101,7 +101,7 @@ impl GroupConsumer {
             events,
             epoch,
             activity: Arc::clone(&activity),
-            patience: options.rebalance_timeout,
+            processing_timeout: options.rebalance_timeout,
         };
         shared.runtime.spawn(driver.run());
         let committer = Committer {
@@ -196,8 +196,8 @@ impl GroupConsumer {
     /// others meanwhile.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let _call = self.begin_call();
-        self.reader.settle();
-        self.commit_processed(Patience::Long).await
+        self.reader.mark_processed();
+        self.commit_processed(CommitRetries::Long).await
     }
 
     /// Commits these offsets: in each partition the next one to read.
@@ -210,7 +210,7 @@ impl GroupConsumer {
     ) -> Result<(), ClientError> {
         let _call = self.begin_call();
         let wanted = to_commit(offsets);
-        self.committer.commit(&wanted, Patience::Long).await?;
+        self.committer.commit(&wanted, CommitRetries::Long).await?;
         let offsets: Vec<_> = offsets
             .iter()
             .map(|(partition, offset)| (partition.log, *offset))
@@ -233,7 +233,7 @@ impl GroupConsumer {
             });
         }
         let _call = self.begin_call();
-        self.reader.settle();
+        self.reader.mark_processed();
         let offsets: Vec<_> = self.reader.uncommitted().map(processed_of).collect();
         let uncommitted = self.reader.uncommitted();
         let logs: Vec<_> = uncommitted
@@ -268,11 +268,11 @@ impl GroupConsumer {
     /// # Errors
     /// What became of the commit. The member has left all the same.
     pub async fn close(mut self) -> Result<(), ClientError> {
-        self.reader.settle();
+        self.reader.mark_processed();
         let all: Vec<_> = self.assignment().cloned().collect();
         self.reader.stop(&all);
         let committed = match self.options.commit {
-            CommitMode::Every(_) if !self.over => self.commit_processed(Patience::Long).await,
+            CommitMode::Every(_) if !self.over => self.commit_processed(CommitRetries::Long).await,
             _ => Ok(()),
         };
         // Without its task the member has left already.
@@ -291,7 +291,7 @@ impl GroupConsumer {
 
     async fn next_until(&mut self, until: Until) -> Result<Option<GroupRecord>, ClientError> {
         let _call = self.begin_call();
-        self.reader.settle();
+        self.reader.mark_processed();
         loop {
             self.take_events()?;
             if !self.steps.is_empty() {
@@ -323,7 +323,7 @@ impl GroupConsumer {
             && self.reader.uncommitted().next().is_some();
         if is_due && runtime.now() >= self.commit_at {
             // What fails is tried again in the next interval, and before partitions are given up.
-            if let Err(error) = self.commit_processed(Patience::Short).await {
+            if let Err(error) = self.commit_processed(CommitRetries::Short).await {
                 tracing::debug!(group = %self.options.group, %error, "a commit failed");
             }
             self.commit_at = runtime.now() + commit_interval(&self.options);
@@ -472,7 +472,7 @@ impl GroupConsumer {
             offsets.extend(own);
         }
         if !offsets.is_empty()
-            && let Err(error) = self.committer.commit(&offsets, Patience::Long).await
+            && let Err(error) = self.committer.commit(&offsets, CommitRetries::Long).await
         {
             // Whoever reads on gets records that were read here, as after a crash.
             tracing::warn!(group = %self.options.group, %error, "partitions are given up without a commit");
@@ -501,7 +501,7 @@ impl GroupConsumer {
         listener.unwrap_or_else(PoisonError::into_inner).as_mut()
     }
 
-    async fn commit_processed(&mut self, patience: Patience) -> Result<(), ClientError> {
+    async fn commit_processed(&mut self, retries: CommitRetries) -> Result<(), ClientError> {
         let offsets: Vec<_> = self.reader.uncommitted().map(processed_of).collect();
         let logs: Vec<_> = self
             .reader
@@ -511,7 +511,7 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return Ok(());
         }
-        self.committer.commit(&offsets, patience).await?;
+        self.committer.commit(&offsets, retries).await?;
         self.reader.committed(&logs);
         Ok(())
     }

@@ -76,7 +76,7 @@ pub(super) struct Driver {
     pub(super) epoch: watch::Sender<Option<i32>>,
     pub(super) activity: Arc<Activity>,
     /// How long the application may take between two calls.
-    pub(super) patience: Duration,
+    pub(super) processing_timeout: Duration,
 }
 
 type Answer = Pin<Box<dyn Future<Output = Result<GroupAssignment, ClientError>> + Send>>;
@@ -178,12 +178,12 @@ impl Driver {
             *seen = Seen { calls, since: now };
         }
         let due = self.membership.wake_at();
-        let look = (!away).then(|| seen.since + self.patience);
+        let look = (!away).then(|| seen.since + self.processing_timeout);
         due.into_iter().chain(look).min()
     }
 
     fn has_stalled(&self, seen: &Seen) -> bool {
-        if self.now() < seen.since + self.patience {
+        if self.now() < seen.since + self.processing_timeout {
             return false;
         }
         let is_idle = || {

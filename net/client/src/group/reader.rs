@@ -233,7 +233,7 @@ impl Reader {
     }
 
     /// All that was handed out is processed: the application is back.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn mark_processed(&mut self) {
         // Since it was here last it has got records of one partition.
         if let Some(slot) = self.last.take().and_then(|last| self.slots.get_mut(&last)) {
             slot.processed = slot.position;

@@ -125,7 +125,7 @@ enum Ended {
     /// Nothing is left to do, ever.
     Done,
     /// The broker has read all of it, for somebody wanted to know. The next batch opens another.
-    Settled,
+    Finished,
     /// It broke, or cannot be used.
     Broken(ClientError),
 }
@@ -176,7 +176,7 @@ impl Pump {
                     self.refusals = 0;
                     match self.drive(&link, &mut sender, &mut acks).await {
                         Ended::Done => return,
-                        Ended::Settled => {}
+                        Ended::Finished => {}
                         Ended::Broken(error) => self.broken(&error).await,
                     }
                 }
@@ -253,8 +253,12 @@ impl Pump {
             if self.queue.is_idle() && self.outgoing.is_empty() {
                 let is_done = self.is_done();
                 if is_done || !self.receipts.is_empty() {
-                    self.settle(sender, acks).await;
-                    return if is_done { Ended::Done } else { Ended::Settled };
+                    self.finish_stream(sender, acks).await;
+                    return if is_done {
+                        Ended::Done
+                    } else {
+                        Ended::Finished
+                    };
                 }
             }
             let handled = match self.event(sender, acks, look_at).await {
@@ -277,7 +281,7 @@ impl Pump {
 
     /// Ends the stream. What was sent without acknowledgements is with the transport only, which drops it when
     /// the connection ends: the broker ends its side when it has stored all of it, and that is waited for.
-    async fn settle(&mut self, sender: &mut FrameSender, acks: &mut AckReceiver) {
+    async fn finish_stream(&mut self, sender: &mut FrameSender, acks: &mut AckReceiver) {
         sender.finish();
         if self.options.acks == Acks::None {
             let read = async {

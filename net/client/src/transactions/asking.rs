@@ -13,7 +13,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Kafka's `max.block.ms`: longer than a cluster takes to find another coordinator.
-const PATIENCE: Duration = Duration::from_secs(60);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks once.
 pub(super) async fn ask(
@@ -33,7 +33,7 @@ pub(super) async fn next_producer(
     request: &TransactionRequest,
 ) -> Result<ProducerIdentity, ClientError> {
     let runtime = &client.shared().runtime;
-    let until = runtime.now() + PATIENCE;
+    let until = runtime.now() + COORDINATOR_TIMEOUT;
     let mut pause = FIRST_PAUSE;
     loop {
         match ask(client, request.clone()).await {

@@ -34,13 +34,13 @@ pub(super) fn opens() -> Vec<(String, Bytes)> {
     let open = ReplicaOpen {
         cluster: ClusterId([0xc1; 16]),
         broker: BrokerId(2),
-        life: BrokerEpoch(0x0607),
+        broker_epoch: BrokerEpoch(0x0607),
         shard: ShardId(1),
         partitions: vec![subscription, empty],
     };
     let opened = ReplicaOpened {
         broker: BrokerId(1),
-        life: BrokerEpoch(0x0608),
+        broker_epoch: BrokerEpoch(0x0608),
         shard: ShardId(3),
     };
     let kind = StreamKind::Replicate;

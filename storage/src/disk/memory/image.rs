@@ -118,7 +118,7 @@ impl Image {
             self.commit_lengths_for(end);
             put(&mut self.durable, pos, page.as_ref());
             self.supersede(stamp, pos, end);
-            self.forget_settled();
+            self.forget_durable();
         }
     }
 
@@ -147,7 +147,7 @@ impl Image {
         if let Some(ChangeKind::Write { pending, .. }) = change.map(|change| &mut change.kind) {
             *pending = kept;
         }
-        self.forget_settled();
+        self.forget_durable();
     }
 
     /// Sets the length; what is cut off reads as zero if the file grows again.
@@ -166,8 +166,8 @@ impl Image {
     pub(super) fn sync(&mut self, point: Stamp) {
         let mut kept = Vec::new();
         for change in std::mem::take(&mut self.changes) {
-            let settled = change.stamp < point && !change.in_flight();
-            if settled {
+            let is_durable = change.stamp < point && !change.in_flight();
+            if is_durable {
                 self.make_durable(&change, |_| true);
             } else {
                 kept.push(change);
@@ -321,7 +321,7 @@ impl Image {
         }
     }
 
-    fn forget_settled(&mut self) {
+    fn forget_durable(&mut self) {
         self.changes.retain(|change| match &change.kind {
             ChangeKind::Write {
                 pending, in_flight, ..

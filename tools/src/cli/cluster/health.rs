@@ -15,7 +15,7 @@ use super::describe::{Partitions, mode};
 use super::{copies, listed};
 
 /// How long a broker has to say how its logs are.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize)]
 struct Health {
@@ -56,7 +56,7 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> Vec<String> {
         let (client, broker) = (client.clone(), standing.info.id);
         let asking = async move {
             let telling = client.observe_at(broker, "/troubles?format=json");
-            tokio::time::timeout(PATIENCE, telling).await
+            tokio::time::timeout(ANSWER_TIMEOUT, telling).await
         };
         (broker, tokio::spawn(asking))
     });
@@ -66,7 +66,7 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> Vec<String> {
         let late = |_| {
             Err(ClientError::TimedOut {
                 what: "the request",
-                after: PATIENCE,
+                after: ANSWER_TIMEOUT,
             })
         };
         problems.extend(troubles_of(broker, told.unwrap_or_else(late)));

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::process::find_installed;
 
 /// How long a local program may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often a program is looked at.
 const POLL: Duration = Duration::from_millis(5);
@@ -77,7 +77,7 @@ fn settings(
     subcommand: &[&str],
 ) -> Result<Vec<u8>, String> {
     let (mut command, arguments) = command()?;
-    let printed = output_of(command.args(subcommand).args(arguments), PATIENCE)?;
+    let printed = output_of(command.args(subcommand).args(arguments), COMMAND_TIMEOUT)?;
     Ok(without_secrets(&String::from_utf8_lossy(&printed)).into_bytes())
 }
 
@@ -149,7 +149,7 @@ fn is_secret(name: &str) -> bool {
 
 /// What a program prints. One that fails and prints nothing on standard output has failed with what it says on standard
 /// error; one that takes too long is killed.
-pub(super) fn output_of(command: &mut Command, patience: Duration) -> Result<Vec<u8>, String> {
+pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<u8>, String> {
     let program = command.get_program().to_owned();
     let started = command
         .stdin(Stdio::null())
@@ -163,7 +163,7 @@ pub(super) fn output_of(command: &mut Command, patience: Duration) -> Result<Vec
     let status = loop {
         match child.try_wait().map_err(|error| error.to_string())? {
             Some(status) => break Some(status),
-            None if begun.elapsed() > patience => {
+            None if begun.elapsed() > timeout => {
                 // It may have ended by itself meanwhile.
                 let _ = child.kill();
                 let _ = child.wait();
@@ -175,7 +175,7 @@ pub(super) fn output_of(command: &mut Command, patience: Duration) -> Result<Vec
     let join = |thread: thread::JoinHandle<Vec<u8>>| thread.join().unwrap_or_default();
     let (printed, said) = (join(printed), join(said));
     match status {
-        None => Err(format!("it took more than {patience:?}")),
+        None => Err(format!("it took more than {timeout:?}")),
         Some(status) if status.success() || !printed.is_empty() => Ok(printed),
         Some(status) => {
             let said = String::from_utf8_lossy(&said);
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn what_a_program_says_is_told_and_one_that_hangs_is_killed() {
         let shell =
-            |script: &str, patience| output_of(Command::new("sh").args(["-c", script]), patience);
+            |script: &str, timeout| output_of(Command::new("sh").args(["-c", script]), timeout);
         let long = Duration::from_secs(60);
         assert_eq!(shell("echo yes; exit 1", long), Ok(b"yes\n".to_vec()));
         assert_eq!(

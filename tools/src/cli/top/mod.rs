@@ -25,7 +25,7 @@ use view::View;
 const PATH: &str = "/hist?format=json&per=shard";
 
 /// A broker that has not answered for so long is away.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Show what each core of the broker does, again and again. `q` ends it.
 #[derive(Debug, Args)]
@@ -84,7 +84,7 @@ impl Eye {
     /// What has happened since the last look; nothing to tell at the first.
     async fn look(&mut self, broker: &BrokerOptions) -> Result<Option<View>, Failure> {
         let slow = || Failure::new(Exit::Connection, "it does not answer");
-        let looked = timeout(PATIENCE, self.read(broker)).await;
+        let looked = timeout(ANSWER_TIMEOUT, self.read(broker)).await;
         let now = match looked.map_err(|_| slow()).flatten() {
             Ok(now) => now,
             Err(failure) => {

@@ -57,7 +57,7 @@ impl Link {
                 shard: None,
                 transport: Transport::Tcp,
                 name: None,
-                patience: Duration::MAX,
+                timeout: Duration::MAX,
             });
             let (send, recv) = call.await.ok()?.accept().await.ok()?;
             Some(Self {

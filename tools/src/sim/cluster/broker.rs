@@ -209,7 +209,7 @@ impl Broker {
                 "{} lives as {:?}", self.id, published.broker_epoch
             );
         }
-        let Some(life) = published.broker_epoch else {
+        let Some(broker_epoch) = published.broker_epoch else {
             return;
         };
         let cluster = &published.cluster;
@@ -220,7 +220,7 @@ impl Broker {
                     false => self.let_go(log),
                 }
                 if let Some(partition) = self.open_partition(log) {
-                    partition.assigned(assignment(state), standings(cluster, state), life);
+                    partition.assigned(assignment(state), standings(cluster, state), broker_epoch);
                 }
             }
         }
@@ -314,11 +314,11 @@ impl Broker {
             .borrow_mut()
             .insert(log, Slot::Open(Rc::clone(&partition)));
         let published = self.image();
-        if let (Some(life), Some(state)) =
+        if let (Some(broker_epoch), Some(state)) =
             (published.broker_epoch, published.cluster.partition(log))
         {
             let standings = standings(&published.cluster, state);
-            partition.assigned(assignment(state), standings, life);
+            partition.assigned(assignment(state), standings, broker_epoch);
         }
         Ok(())
     }
@@ -332,9 +332,12 @@ impl Broker {
     }
 
     /// The session that a replica goes on from.
-    pub(super) fn session(&self, life: BrokerEpoch) -> SessionId {
+    pub(super) fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
         let number = self.sessions.get();
-        SessionId { life, number }
+        SessionId {
+            broker_epoch,
+            number,
+        }
     }
 
     /// A replica is gone that has used this session last.
@@ -471,10 +474,10 @@ impl Broker {
 
     /// A producer id that nobody else has.
     pub(super) async fn producer_id(self: Rc<Self>) -> Result<ProducerId, Refusal> {
-        let life = self.image.borrow().broker_epoch.unwrap_or_default();
+        let broker_epoch = self.image.borrow().broker_epoch.unwrap_or_default();
         let command = Command::AllocateProducerIds {
             broker: self.id,
-            epoch: life,
+            epoch: broker_epoch,
         };
         match self.controller.propose(command).await? {
             Answer::ProducerIds { first, .. } => Ok(first),
@@ -591,7 +594,7 @@ fn standings(
 ) -> BTreeMap<BrokerId, Standing> {
     let brokers = state.replicas.iter().filter_map(|id| cluster.broker(*id));
     let standing = |broker: &millrace_replication::cluster::Broker| Standing {
-        life: broker.epoch,
+        broker_epoch: broker.epoch,
         eligible: broker.state == BrokerState::Active,
     };
     brokers
@@ -613,7 +616,7 @@ fn quorum_facts(status: &QuorumStatus) -> QuorumFacts {
         term: status.term.0,
         commit: status.commit.0,
         leads: status.role == RoleName::Leader,
-        is_settled: status.membership_is_settled,
+        is_settled: status.membership_is_committed,
         voters: numbers(&status.membership.voters),
         learners: numbers(&status.membership.learners),
     }

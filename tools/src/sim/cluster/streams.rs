@@ -94,9 +94,9 @@ impl Broker {
         log: LogId,
         message: FollowerMessage,
     ) {
-        let life = message.session().life;
+        let broker_epoch = message.session().broker_epoch;
         let record = bytes_of(&follower_record(log, message), &[]);
-        let said = Said::Follower(life, record);
+        let said = Said::Follower(broker_epoch, record);
         self.world().say((self.id(), to), stream, said);
     }
 
@@ -137,17 +137,17 @@ impl Broker {
             session: session.number,
             said,
         };
-        let said = Said::Leader(session.life, bytes_of(&record, frames));
+        let said = Said::Leader(session.broker_epoch, bytes_of(&record, frames));
         self.world().say((self.id(), to), stream, said);
     }
 
     /// Something has come on a stream.
     fn hear_stream(self: &Rc<Self>, from: (BrokerId, StreamId), said: Said) {
         let heard = match said {
-            Said::Follower(life, bytes) => FollowerRecord::from_bytes(&bytes)
-                .map(|record| self.hear_follower(from, life, &record))
+            Said::Follower(broker_epoch, bytes) => FollowerRecord::from_bytes(&bytes)
+                .map(|record| self.hear_follower(from, broker_epoch, &record))
                 .map_err(not_understood),
-            Said::Leader(life, bytes) => self.hear_leader(from, life, bytes),
+            Said::Leader(broker_epoch, bytes) => self.hear_leader(from, broker_epoch, bytes),
             Said::Lost => {
                 for partition in self.open_partitions() {
                     partition.stream_lost(from.1);
@@ -161,10 +161,10 @@ impl Broker {
     fn hear_follower(
         self: &Rc<Self>,
         from: (BrokerId, StreamId),
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
         record: &FollowerRecord,
     ) {
-        let message = follower_message(life, record);
+        let message = follower_message(broker_epoch, record);
         match self.open_partition(record.log) {
             Some(partition) => partition.hear_follower(from, message),
             None => {
@@ -177,7 +177,7 @@ impl Broker {
     fn hear_leader(
         self: &Rc<Self>,
         from: (BrokerId, StreamId),
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
         mut bytes: Bytes,
     ) -> Result<(), Violation> {
         let cut = self.world().below(bytes.len() as u64);
@@ -188,7 +188,7 @@ impl Broker {
         let record: Option<LeaderRecord> = reader.next_record().map_err(not_understood)?;
         let LeaderRecord { log, session, said } = record.expect("a record is said as a whole");
         let session = SessionId {
-            life,
+            broker_epoch,
             number: session,
         };
         let Some(partition) = self.open_partition(log) else {

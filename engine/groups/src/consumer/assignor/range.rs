@@ -22,11 +22,11 @@ pub(super) fn assign(spec: &Spec) -> Assignment {
     for (id, member) in members {
         let mut target = Partitions::new();
         for topic in &*member.topics {
-            let (turn, start) = progress.entry(*topic).or_insert((0u32, 0u32));
+            let (context, start) = progress.entry(*topic).or_insert((0u32, 0u32));
             let (partitions, of) = (spec.partitions(*topic), subscribers[topic]);
-            let end = *start + partitions / of + u32::from(*turn < partitions % of);
+            let end = *start + partitions / of + u32::from(*context < partitions % of);
             target.extend((*start..end).map(|partition| (*topic, partition)));
-            (*turn, *start) = (*turn + 1, end);
+            (*context, *start) = (*context + 1, end);
         }
         assignment.insert(id.clone(), target);
     }

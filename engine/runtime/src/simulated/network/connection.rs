@@ -48,7 +48,7 @@ pub(super) struct Link {
     pub(super) ends: [End; 2],
     pub(super) transport: Transport,
     /// After so long a silence an end gives it up.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     state: Mutex<State>,
     /// Pieces with data that were sent, by each end.
     sent: [AtomicU64; 2],
@@ -71,7 +71,7 @@ struct Side {
 }
 
 impl Link {
-    pub(super) fn new(ends: [End; 2], transport: Transport, patience: Duration) -> Arc<Self> {
+    pub(super) fn new(ends: [End; 2], transport: Transport, timeout: Duration) -> Arc<Self> {
         let mut state = State::default();
         if transport == Transport::Tcp {
             // Its one stream is there from the start, for both.
@@ -85,7 +85,7 @@ impl Link {
         Arc::new(Self {
             ends,
             transport,
-            patience,
+            timeout,
             state: Mutex::new(state),
             sent: Default::default(),
         })
@@ -139,12 +139,12 @@ impl Link {
         let give_up = move |shared: &Shared| {
             if shared.network.is_cut_since(way, since) && link.state().sides[end].lost.is_none() {
                 link.lose(end, Lost::Silent);
-                link.lose_after(shared, link.patience, 1 - end, Lost::Silent);
+                link.lose_after(shared, link.timeout, 1 - end, Lost::Silent);
             }
         };
         shared
             .network
-            .after(shared, self.patience, Box::new(give_up));
+            .after(shared, self.timeout, Box::new(give_up));
     }
 
     /// A process at one of the ends is gone.
@@ -158,7 +158,7 @@ impl Link {
             self.state().sides[end].is_dead = true;
             match (self.transport, has_power) {
                 (Transport::Quic, _) => {
-                    self.lose_after(shared, self.patience, 1 - end, Lost::Silent);
+                    self.lose_after(shared, self.timeout, 1 - end, Lost::Silent);
                 }
                 (Transport::Tcp, true) => {
                     let link = Arc::clone(self);

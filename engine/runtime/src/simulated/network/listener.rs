@@ -34,7 +34,7 @@ pub struct Call {
     /// Who the caller proves to be.
     pub name: Option<Arc<str>>,
     /// After so long a silence either end gives the connection up.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Why there is no connection.
@@ -284,7 +284,7 @@ impl Request {
             address: call.to,
             name: queue.name.clone(),
         };
-        let link = Link::new([caller, called], transport, call.patience);
+        let link = Link::new([caller, called], transport, call.timeout);
         shared
             .network
             .links
@@ -306,7 +306,7 @@ impl Request {
 ///
 /// # Panics
 /// Outside of a world.
-pub async fn is_refused(at: SocketAddr, transport: Transport, patience: Duration) -> Option<bool> {
+pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration) -> Option<bool> {
     let place = site::place().expect("a process of a world asks");
     let to = process_at(at.ip())?;
     let way = Way {
@@ -322,7 +322,7 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, patience: Duration
         send(shared, way.back(), tell);
     };
     send(&shared(), way, Box::new(ask));
-    answer.heard_within(patience).await
+    answer.heard_within(timeout).await
 }
 
 /// Sends a question to a system, or its answer.

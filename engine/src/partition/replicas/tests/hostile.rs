@@ -16,11 +16,11 @@ use millrace_wire::{
 
 use super::world::{Broker, Fates, LOG, World, run, until};
 
-fn open_as(broker: u32, life: u64) -> ReplicaOpen {
+fn open_as(broker: u32, broker_epoch: u64) -> ReplicaOpen {
     ReplicaOpen {
         cluster: ClusterId([3; 16]),
         broker: BrokerId(broker),
-        life: BrokerEpoch(life),
+        broker_epoch: BrokerEpoch(broker_epoch),
         shard: ShardId(0),
         partitions: Vec::new(),
     }
@@ -131,8 +131,8 @@ fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
         out.send_async(Bytes::from(vec![0xff; 4096])).await.unwrap();
         while from.recv_async().await.is_ok() {}
         // Progress beyond what there is.
-        let life = 10_000;
-        let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, life));
+        let broker_epoch = 10_000;
+        let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, broker_epoch));
         let whole = subscribe(9, epoch, position(10, Some(epoch)));
         out.send_async(bytes(&whole)).await.unwrap();
         let beyond = FollowerRecord {
@@ -222,7 +222,7 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
             let (out, from) = asked.recv_async().await.unwrap();
             let hello = ReplicaOpened {
                 broker: BrokerId(1),
-                life: BrokerEpoch(1),
+                broker_epoch: BrokerEpoch(1),
                 shard: ShardId(0),
             };
             let hello = encode(StreamKind::Replicate, &hello).unwrap();

@@ -38,7 +38,7 @@ use crate::budget::MemoryBudget;
 use crate::config::JournalUse;
 use crate::lane::{Outcome, Place, Settle};
 use crate::metrics::ShardMetrics;
-use crate::partition::{DeviceWatch, Journaling, Partition, Produced as ProducedBatch, Sent};
+use crate::partition::{DeviceWatch, Journaling, Partition, ProducedBatch, Sent};
 
 pub(super) const LOG: LogId = LogId {
     topic: TopicId([9; 16]),
@@ -51,7 +51,7 @@ const CLUSTER: ClusterId = ClusterId([3; 16]);
 pub(super) const BUDGET: usize = 4 << 20;
 
 /// Within this, what must happen has happened, on however busy a machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One half of a stream, in memory.
 pub(super) type Chunks = (flume::Sender<Bytes>, flume::Receiver<Bytes>);
@@ -115,7 +115,7 @@ pub(super) struct Broker {
     pub(super) id: BrokerId,
     pub(super) context: Rc<ReplicaContext>,
     pub(super) partition: Rc<Partition>,
-    life: BrokerEpoch,
+    broker_epoch: BrokerEpoch,
 }
 
 /// Two brokers, and whether the stream between them is cut.
@@ -168,14 +168,14 @@ impl World {
         let founded = world.apply(&Command::Found { cluster, level });
         founded.unwrap();
         for id in (1..=brokers).map(BrokerId) {
-            let life = world.register(id);
+            let broker_epoch = world.register(id);
             let settings = TopicSettings {
                 min_insync_replicas: min_in_sync,
                 segment_bytes: 64 << 10,
                 retention_ms: None,
                 ..TopicSettings::default()
             };
-            let broker = world.start(id, life, settings).await;
+            let broker = world.start(id, broker_epoch, settings).await;
             world.brokers.borrow_mut().push(broker);
         }
         let all = (1..=brokers).map(BrokerId).collect();
@@ -214,7 +214,7 @@ impl World {
     async fn start(
         self: &Rc<Self>,
         id: BrokerId,
-        life: BrokerEpoch,
+        broker_epoch: BrokerEpoch,
         settings: TopicSettings,
     ) -> Rc<Broker> {
         let storage = self.storage(&id.to_string());
@@ -275,7 +275,7 @@ impl World {
             id,
             context,
             partition,
-            life,
+            broker_epoch,
         })
     }
 
@@ -299,7 +299,7 @@ impl World {
             id: before.id,
             context: Rc::clone(&before.context),
             partition: Partition::new(LOG, log, &before.context),
-            life: before.life,
+            broker_epoch: before.broker_epoch,
         };
         self.brokers.borrow_mut()[n - 1] = Rc::new(after);
         self.publish();
@@ -344,7 +344,8 @@ impl World {
                 let assignment = image::assignment(partition);
                 let told = Rc::clone(broker);
                 let telling = async move {
-                    told.partition.assigned(assignment, standings, told.life);
+                    told.partition
+                        .assigned(assignment, standings, told.broker_epoch);
                 };
                 spawn(Class::Foreground, telling).detach();
             }
@@ -363,7 +364,7 @@ impl World {
                 broken.set(true);
             }
         }
-        let (broker, epoch) = (lost.id, lost.life);
+        let (broker, epoch) = (lost.id, lost.broker_epoch);
         self.apply(&Command::Fence { broker, epoch }).unwrap();
         self.publish();
     }
@@ -373,7 +374,7 @@ impl World {
         let found = self.broker(n);
         let concerns = |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
         self.apart.borrow_mut().retain(|pair| !concerns(pair));
-        let (broker, epoch) = (found.id, found.life);
+        let (broker, epoch) = (found.id, found.broker_epoch);
         self.apply(&Command::Unfence { broker, epoch }).unwrap();
         self.publish();
     }
@@ -695,7 +696,7 @@ impl Broker {
 pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "never: {what}");
         sleep(Duration::from_millis(1)).await;
     }
 }

@@ -68,7 +68,7 @@ impl GroupConsumer {
     }
 
     fn number_of(&mut self, topic: &str, partition: PartitionId) -> Result<usize, ClientError> {
-        self.reader.settle();
+        self.reader.mark_processed();
         self.reader.number_of(topic, partition).ok_or_else(|| {
             ClientError::refused(
                 ErrorCode::UnknownTopicOrPartition,

@@ -63,7 +63,7 @@ impl NativeLink {
             shard: None,
             transport: Transport::Quic,
             name: None,
-            patience: SILENCE,
+            timeout: SILENCE,
         };
         let connecting = async { connect(call).await.ok() };
         within(CONNECTING, connecting).await.map(Self)

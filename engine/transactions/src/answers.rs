@@ -20,14 +20,14 @@ struct InFlight {
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub(crate) struct TransactionAnswers {
     /// Tickets that have no answer yet.
     open: BTreeSet<Ticket>,
     next_write: u64,
     in_flight: VecDeque<InFlight>,
 }
 
-impl Outbox {
+impl TransactionAnswers {
     /// A request came in.
     ///
     /// # Panics

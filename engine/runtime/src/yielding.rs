@@ -13,22 +13,22 @@ pub fn stay_awake(time: Duration) {
     current().stay_awake_until(now() + time);
 }
 
-/// See [`turn`].
+/// See [`yield_to_all`].
 #[derive(Debug)]
-pub struct Turn {
+pub struct YieldToAll {
     home: Rc<Home>,
     since: u64,
 }
 
 /// Resolves once all others had their turn, and what has happened meanwhile was looked at.
 #[must_use]
-pub fn turn() -> Turn {
+pub fn yield_to_all() -> YieldToAll {
     let home = current();
     let since = home.turns_taken();
-    Turn { home, since }
+    YieldToAll { home, since }
 }
 
-impl Future for Turn {
+impl Future for YieldToAll {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {

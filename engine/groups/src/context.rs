@@ -8,7 +8,7 @@ use crate::{Failure, GroupRecord, GroupSettings, Response, Ticket, TopicsImage};
 
 /// The surroundings of a group for one step. The coordinator appends `records` as one write, and
 /// lets `answers` go when that and all earlier writes of the group are durable.
-pub(crate) struct Turn<'a> {
+pub(crate) struct GroupContext<'a> {
     pub(crate) now: Timestamp,
     pub(crate) settings: &'a GroupSettings,
     pub(crate) topics: &'a TopicsImage,
@@ -19,7 +19,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) answers: Vec<(Ticket, Response)>,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> GroupContext<'a> {
     /// For the broker-driven protocol.
     pub(crate) const fn moment(&self) -> Moment<'a> {
         Moment {
@@ -30,7 +30,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Answers with what came of a request, and keeps its records.
-    pub(crate) fn settle(
+    pub(crate) fn answer_with_records(
         &mut self,
         ticket: Ticket,
         outcome: Result<(Response, Vec<GroupRecord>), Failure>,

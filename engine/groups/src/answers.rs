@@ -23,7 +23,7 @@ struct InFlight {
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub(crate) struct GroupAnswers {
     /// Tickets that have no answer yet, with the group they ask.
     open: BTreeMap<Ticket, String>,
     next_write: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Outbox {
     newest: BTreeMap<String, WriteId>,
 }
 
-impl Outbox {
+impl GroupAnswers {
     /// A request came in.
     ///
     /// # Panics

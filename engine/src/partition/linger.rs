@@ -24,12 +24,12 @@ const ENOUGH_BYTES: usize = 128 << 10;
 
 /// See the module's documentation.
 #[derive(Default)]
-pub(super) struct Gathering {
+pub(super) struct WriteLinger {
     is_held: Cell<bool>,
     enough: Notice,
 }
 
-impl Gathering {
+impl WriteLinger {
     /// Waits while the next write of the log is better not begun.
     pub(super) async fn hold(&self, log: &PartitionLog) {
         if log.pending_bytes() >= ENOUGH_BYTES {

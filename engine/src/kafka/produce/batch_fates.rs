@@ -68,7 +68,7 @@ impl From<Outcome> for Fate {
 }
 
 /// One place for each batch. See the module's documentation.
-pub(crate) struct Gather {
+pub(crate) struct BatchFates {
     fates: RefCell<Vec<Option<Fate>>>,
     missing: Cell<usize>,
     complete: Signal<()>,
@@ -87,7 +87,7 @@ pub(super) struct Last {
     pub(super) due: Instant,
 }
 
-impl Gather {
+impl BatchFates {
     pub(crate) fn new(count: usize) -> Self {
         let complete = Signal::default();
         if count == 0 {
@@ -138,7 +138,7 @@ impl Gather {
     }
 }
 
-impl Settle for Gather {
+impl Settle for BatchFates {
     fn settle(&self, place: Place, outcome: Outcome) {
         self.set(place, outcome.into());
     }

@@ -13,13 +13,13 @@ use millrace_replication::quorum::Input;
 use super::asks::later;
 use super::core::Core;
 
-/// Between two watches of one broker, of which each takes a moment itself or, where its end shows by itself,
+/// Between two probes of one broker, of which each takes a moment itself or, where its end shows by itself,
 /// a second.
-const KNOCK_MS: u64 = 100;
+const PROBE_INTERVAL_MS: u64 = 100;
 
-/// Where it was knocked.
+/// Whose ports are being probed, and who was found gone.
 #[derive(Debug)]
-pub(super) struct Knocks {
+pub(super) struct PortProbes {
     at: Timestamp,
     /// At most one at each broker.
     under_way: BTreeSet<BrokerId>,
@@ -27,7 +27,7 @@ pub(super) struct Knocks {
     gone: BTreeSet<BrokerId>,
 }
 
-impl Knocks {
+impl PortProbes {
     pub(super) fn new(now: Timestamp) -> Self {
         Self {
             at: now,
@@ -38,38 +38,38 @@ impl Knocks {
 }
 
 impl Core {
-    pub(super) fn tend_knocks(&mut self, now: Timestamp) {
-        if now < self.knocks.at || self.is_alone() {
+    pub(super) fn tend_port_probes(&mut self, now: Timestamp) {
+        if now < self.port_probes.at || self.is_alone() {
             return;
         }
-        self.knocks.at = later(now, KNOCK_MS);
+        self.port_probes.at = later(now, PROBE_INTERVAL_MS);
         for broker in self.missed() {
-            if self.knocks.under_way.insert(broker) {
-                self.wanted.knocks.push(broker);
+            if self.port_probes.under_way.insert(broker) {
+                self.wanted.port_probes.push(broker);
             }
         }
     }
 
-    /// Knocks wherever that is not under way, without waiting for the next time.
-    pub(super) fn knock_at_once(&mut self, now: Timestamp) {
-        self.knocks.at = now;
+    /// Probes wherever that is not under way, without waiting for the next time.
+    pub(super) fn probe_ports_at_once(&mut self, now: Timestamp) {
+        self.port_probes.at = now;
     }
 
-    pub(super) fn knocks_deadline(&self) -> Option<Timestamp> {
-        (!self.is_alone()).then_some(self.knocks.at)
+    pub(super) fn port_probes_deadline(&self) -> Option<Timestamp> {
+        (!self.is_alone()).then_some(self.port_probes.at)
     }
 
     /// What the network says of a broker.
-    pub(super) fn knocked(&mut self, now: Timestamp, broker: BrokerId, is_gone: bool) {
-        self.knocks.under_way.remove(&broker);
+    pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_gone: bool) {
+        self.port_probes.under_way.remove(&broker);
         if !is_gone {
-            self.knocks.gone.remove(&broker);
+            self.port_probes.gone.remove(&broker);
             return;
         }
         if self.failure().is_some() {
             return;
         }
-        if self.knocks.gone.insert(broker) {
+        if self.port_probes.gone.insert(broker) {
             tracing::info!(%broker, "nobody is at the broker's port any more");
         }
         if self.is_ready_leader() {

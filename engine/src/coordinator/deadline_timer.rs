@@ -17,14 +17,14 @@ const LONGEST_SLEEP_MS: u64 = 60 * 60 * 1000;
 
 /// See the module's documentation.
 #[derive(Default)]
-pub(super) struct Alarm {
+pub(super) struct DeadlineTimer {
     /// When the machine wants to be woken.
     due: Cell<Option<Timestamp>>,
     /// The timer that runs, and until when it sleeps.
     running: RefCell<Option<(Timestamp, Task<()>)>>,
 }
 
-impl Alarm {
+impl DeadlineTimer {
     /// The machine is to be woken at `due`, and not when it was to be before.
     pub(super) fn set<M: Machine>(
         &self,
@@ -70,7 +70,7 @@ impl Alarm {
         }
     }
 
-    /// Ends the timer that runs. What is due stays so, and is to be looked at with [`Alarm::rang`].
+    /// Ends the timer that runs. What is due stays so, and is to be looked at with [`DeadlineTimer::rang`].
     pub(super) fn cancel(&self) {
         self.running.borrow_mut().take();
     }
@@ -82,7 +82,7 @@ impl Alarm {
     }
 }
 
-/// See [`Alarm::rang`].
+/// See [`DeadlineTimer::rang`].
 pub(super) enum Rang {
     Due,
     Early(Timestamp),
