@@ -111,13 +111,13 @@ impl Core {
             again,
         };
         if let Some(refusal) = self.refuses_all() {
-            self.answer(now, pending, self.applied, Err(refusal));
+            self.answer(now, pending, self.applied(), Err(refusal));
         } else if self.asks.len() >= MAX_ASKS {
             let refusal = Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "too many changes of the metadata wait; try again",
             );
-            self.answer(now, pending, self.applied, Err(refusal));
+            self.answer(now, pending, self.applied(), Err(refusal));
         } else {
             self.asks.waiting.push_back(pending);
         }
@@ -163,14 +163,14 @@ impl Core {
                     self.welcome(from, &ask);
                     self.ask(now, ask, Asker::Peer(reply), again);
                 }
-                Err(refusal) => tell_peer(&reply, self.applied, Err(refusal)),
+                Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
             },
             Ok(PeerRequest::Status) => match self.report(now) {
                 Some(report) => {
                     let answer = PeerAnswer::Status(report);
                     let _ = reply.try_send(Ok(answer.to_bytes().into()));
                 }
-                None => tell_peer(&reply, self.applied, Err(self.leads_not())),
+                None => tell_peer(&reply, self.applied(), Err(self.leads_not())),
             },
         }
         self.tend_asks(now);
@@ -220,7 +220,7 @@ impl Core {
             }
             pending.not_before = NOW;
             match self.leader_to_ask() {
-                Some(leader) if leader == self.identity.broker => self.judge(now, pending),
+                Some(leader) if leader == self.identity().broker => self.judge(now, pending),
                 leader => self.pass_on(now, pending, leader),
             }
         }
@@ -238,7 +238,7 @@ impl Core {
                 ErrorCode::KafkaStorageError,
                 "no space is left for the metadata; try again",
             );
-            self.answer(now, pending, self.applied, Err(refusal));
+            self.answer(now, pending, self.applied(), Err(refusal));
             return;
         }
         let command = match &pending.ask {
@@ -247,7 +247,7 @@ impl Core {
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
-            Ask::Request(request) => self.cluster.plan(request.clone()),
+            Ask::Request(request) => self.cluster().plan(request.clone()),
             Ask::Voters(change) => {
                 let change = *change;
                 return self.judge_voters(now, pending, change);
@@ -255,7 +255,7 @@ impl Core {
         };
         match command {
             Ok(command) => self.propose(pending, &command),
-            Err(refusal) => self.answer(now, pending, self.applied, Err(refusal)),
+            Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
         }
     }
 
@@ -295,7 +295,7 @@ impl Core {
             (Asker::Own(OwnProposal::Lead), _) => {}
             (Asker::Peer(_), _) => {
                 let refusal = self.leads_not();
-                self.answer(now, pending, self.applied, Err(refusal));
+                self.answer(now, pending, self.applied(), Err(refusal));
             }
             (_, Some(to)) => self.forward(pending, to),
             (_, None) => self.asks.waiting.push_back(pending),
@@ -342,7 +342,7 @@ impl Core {
             ),
             why => {
                 let refusal = Refusal::new(ErrorCode::PolicyViolation, why.to_string());
-                self.answer(now, pending, self.applied, Err(refusal));
+                self.answer(now, pending, self.applied(), Err(refusal));
             }
         }
     }
@@ -389,7 +389,7 @@ impl Core {
             )));
         }
         for pending in expired {
-            self.answer(now, pending, self.applied, Err(timed_out()));
+            self.answer(now, pending, self.applied(), Err(timed_out()));
         }
     }
 
@@ -399,8 +399,8 @@ impl Core {
         } = pending;
         let outcome = match again {
             true => recognize(
-                &self.cluster,
-                &self.quorum.status().membership,
+                self.cluster(),
+                &self.quorum().status().membership,
                 &ask,
                 outcome,
             ),
@@ -444,7 +444,7 @@ impl Core {
         for Pending { from, .. } in pending.chain(called) {
             match from {
                 Asker::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
-                Asker::Peer(reply) => tell_peer(&reply, self.applied, Err(refusal.clone())),
+                Asker::Peer(reply) => tell_peer(&reply, self.applied(), Err(refusal.clone())),
                 Asker::Own(_) => {}
             }
         }

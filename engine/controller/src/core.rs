@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
+use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Acquaintance, Answer, Changed, Cluster, Command, FoundingClaim, LeaseInput, Leases,
-    PeerRequest, Voters,
+    Acquaintance, Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput,
+    Leases, PeerRequest, VoterChange, VoterStep, Voters,
 };
 use millrace_replication::quorum::{
     Effect, Entry, Index, Input, Message, Payload, ProposalId, Quorum, Snapshot, Term, Write,
@@ -24,7 +25,7 @@ use super::leader::Leading;
 use super::leader_discovery::LeaderDiscovery;
 use super::lifecycle::Lifecycle;
 use super::port_probes::PortProbes;
-use super::{ControllerIdentity, ControllerStatus, Published};
+use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// Changes of partitions and the like that are replayed at start before a snapshot of our own is
 /// due: some 20 ms.
@@ -40,11 +41,9 @@ pub(super) struct Call {
     pub(super) timeout: Duration,
 }
 
-/// What the task shall do.
+/// What the task shall do on the network.
 #[derive(Debug, Default)]
-pub(super) struct Effects {
-    /// Make durable, in order; then [`Core::persisted`].
-    pub(super) writes: Vec<Write>,
+pub(super) struct NetworkEffects {
     /// Send.
     pub(super) messages: Vec<Message>,
     /// Ask; then [`Core::called`].
@@ -56,14 +55,16 @@ pub(super) struct Effects {
 }
 
 /// The machines and what belongs to them.
+///
+/// Quorum and cluster change in this file only; the others read them. A field that is open belongs to the module of its type,
+/// which keeps what is in it to itself.
 pub(super) struct Core {
-    pub(super) identity: ControllerIdentity,
-    pub(super) quorum: Quorum,
-    pub(super) cluster: Cluster,
-    pub(super) leases: Leases,
-    pub(super) voters: Voters,
-    /// The last entry of any kind that is applied.
-    pub(super) applied: Index,
+    identity: ControllerIdentity,
+    quorum: Quorum,
+    cluster: Cluster,
+    leases: Leases,
+    voters: Voters,
+    applied: Index,
     pub(super) leading: Option<Leading>,
     pub(super) asks: Asks,
     pub(super) inquiries: Inquiries,
@@ -71,7 +72,9 @@ pub(super) struct Core {
     pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
-    pub(super) wanted: Effects,
+    network: NetworkEffects,
+    /// What is to be made durable, in order.
+    writes: Vec<Write>,
     /// What was changed and is not yet published.
     changes: Vec<Changed>,
     changes_since_snapshot: usize,
@@ -107,7 +110,8 @@ impl Core {
             port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
             foundings,
-            wanted: Effects::default(),
+            network: NetworkEffects::default(),
+            writes: Vec::new(),
             changes: Vec::new(),
             changes_since_snapshot: 0,
             inputs: VecDeque::new(),
@@ -117,8 +121,74 @@ impl Core {
         }
     }
 
+    pub(super) fn identity(&self) -> &ControllerIdentity {
+        &self.identity
+    }
+
+    pub(super) fn quorum(&self) -> &Quorum {
+        &self.quorum
+    }
+
     pub(super) fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// The last entry of any kind that is applied.
+    pub(super) fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Takes what is to be sent, asked and probed.
+    pub(super) fn take_network_effects(&mut self) -> NetworkEffects {
+        std::mem::take(&mut self.network)
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    /// Takes what is to be made durable, in order; then [`Self::persisted`].
+    pub(super) fn take_writes(&mut self) -> Vec<Write> {
+        std::mem::take(&mut self.writes)
+    }
+
+    /// Has the network asked whether a broker is gone; then [`Self::port_probed`].
+    pub(super) fn probe_port(&mut self, broker: BrokerId) {
+        self.network.port_probes.push(broker);
+    }
+
+    /// Has the network told where these brokers are to be found.
+    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = Acquaintance>) {
+        self.network.acquaintances.extend(brokers);
+    }
+
+    /// Takes the settings that may change while the broker runs.
+    pub(super) fn apply_settings(&mut self, settings: ControllerSettings) {
+        self.voters.configure(settings.voter_settings);
+        self.identity = self.identity.clone().with(settings);
+    }
+
+    /// Puts an input into the leases, and returns what follows.
+    pub(super) fn feed_leases(&mut self, now: Timestamp, input: LeaseInput) -> Vec<LeaseEffect> {
+        let mut effects = Vec::new();
+        self.leases.handle(now, &self.cluster, input, &mut effects);
+        effects
+    }
+
+    /// What the leader is to do next about who votes, if anything.
+    pub(super) fn next_voter_step(&mut self, now: Timestamp) -> Option<VoterStep> {
+        let status = self.quorum.status();
+        self.voters.next_step(now, &self.cluster, &status)
+    }
+
+    /// What the leader is to do for a change of the voters that a person asks for.
+    pub(super) fn voter_step_for(
+        &mut self,
+        now: Timestamp,
+        change: VoterChange,
+    ) -> Result<VoterStep, Refusal> {
+        let status = self.quorum.status();
+        self.voters.judge(now, &self.cluster, &status, change)
     }
 
     /// This broker's uptime, once this run of it is registered.
@@ -279,7 +349,7 @@ impl Core {
         self.next_call += 1;
         let id = self.next_call;
         let request = request.to_bytes().into();
-        self.wanted.calls.push(Call {
+        self.network.calls.push(Call {
             id,
             to,
             request,
@@ -292,9 +362,9 @@ impl Core {
         match effect {
             Effect::Persist(write) => {
                 self.log_founding(&write);
-                self.wanted.writes.push(write);
+                self.writes.push(write);
             }
-            Effect::Send(message) => self.wanted.messages.push(message),
+            Effect::Send(message) => self.network.messages.push(message),
             Effect::Committed { entry, proposal } => self.commit(now, &entry, proposal),
             Effect::Restore(snapshot) => self.restore(&snapshot),
             Effect::SnapshotWanted { .. } => self.take_snapshot(),
@@ -391,9 +461,7 @@ impl Core {
             None => tracing::info!(%term, "the metadata quorum has no leader that is known here"),
         }
         if self.leading.take().is_some() {
-            let mut none = Vec::new();
-            self.leases
-                .handle(now, &self.cluster, LeaseInput::Resign, &mut none);
+            self.feed_leases(now, LeaseInput::Resign);
         }
         self.recall_asks(leader);
         self.recall_beat(now);

@@ -170,10 +170,10 @@ impl Core {
 
     /// The state is another.
     pub(super) fn commit_founding(&mut self) {
-        let founding = self.cluster.founding();
+        let founding = self.cluster().founding();
         if founding != self.foundings.committed {
             self.foundings.committed = founding;
-            let at = self.cluster.applied();
+            let at = self.cluster().applied();
             self.foundings.logged = founding.map(|founding| (at, founding));
         }
     }
@@ -184,7 +184,7 @@ impl Core {
         if self.foundings.is_kept || self.foundings.committed.is_none() {
             return;
         }
-        if self.quorum.status().membership.members().count() > 1 {
+        if self.quorum().status().membership.members().count() > 1 {
             self.foundings.is_kept = true;
             self.take_snapshot();
         }
@@ -231,12 +231,12 @@ impl Core {
     }
 
     fn is_unfounded(&self) -> bool {
-        self.cluster.id().is_none() && self.foundings.claim().founding.is_none()
+        self.cluster().id().is_none() && self.foundings.claim().founding.is_none()
     }
 
     /// Until when this node asks for no votes, if it must not now.
     pub(super) fn holds_back(&self, now: Timestamp) -> Option<Timestamp> {
-        if self.is_alone() || !self.is_unfounded() || self.quorum.leader().is_some() {
+        if self.is_alone() || !self.is_unfounded() || self.quorum().leader().is_some() {
             return None;
         }
         if self.is_invited() {
@@ -245,9 +245,9 @@ impl Core {
         let foundings = &self.foundings;
         let has_answered = |voter: &BrokerId| {
             let other = foundings.others.get(voter);
-            *voter == self.identity.broker || other.is_some_and(|it| it.known != Known::Absent)
+            *voter == self.identity().broker || other.is_some_and(|it| it.known != Known::Absent)
         };
-        let is_late = now >= foundings.found_at || self.identity.voters.iter().all(has_answered);
+        let is_late = now >= foundings.found_at || self.identity().voters.iter().all(has_answered);
         (!is_late).then_some(foundings.found_at)
     }
 
@@ -288,8 +288,8 @@ impl Core {
     }
 
     fn summary(&self) -> MetadataSummary {
-        self.cluster
-            .summary(self.foundings.claim(), self.quorum.leader())
+        self.cluster()
+            .summary(self.foundings.claim(), self.quorum().leader())
     }
 
     /// Another broker compares its metadata with this one's.
@@ -341,7 +341,7 @@ impl Core {
     fn learn(&mut self, now: Timestamp, broker: BrokerId, known: Known) {
         let own = self.foundings.claim();
         let is_unfounded = self.is_unfounded();
-        let has_leader = self.quorum.leader().is_some();
+        let has_leader = self.quorum().leader().is_some();
         let other = self.foundings.other(broker, now);
         let wait = match known {
             Known::Absent if is_unfounded => FOUNDER_ABSENT_MS,
@@ -390,10 +390,10 @@ impl Core {
     }
 
     fn estrangement(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
-        let (me, id) = (self.identity.broker, self.identity.cluster);
-        let own = u32::try_from(self.cluster.topics().len()).unwrap_or(u32::MAX);
+        let (me, id) = (self.identity().broker, self.identity().cluster);
+        let own = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
         // Without a leader a broker does not know yet what its log has made.
-        let is_sure = self.quorum.leader().is_some() && copy.leader.is_some();
+        let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
         let advice = match (own, copy.topics) {
             _ if !is_sure => "Decide which one stays. Then stop the brokers of the other, move their data directories away, and keep \
                               these until you are sure that nothing in them is needed; start those brokers again with \
@@ -426,7 +426,7 @@ impl Core {
             let _ = reply.try_send(Err(refusal));
             return;
         }
-        let mut copies = vec![(self.identity.broker, Some(self.summary()))];
+        let mut copies = vec![(self.identity().broker, Some(self.summary()))];
         let others = match self.is_alone() {
             true => BTreeSet::new(),
             false => self.known_brokers(),
@@ -451,22 +451,22 @@ impl Core {
     /// Gives a cluster its founding that has none, as its leader.
     pub(super) fn name_founding(&mut self, now: Timestamp) {
         let is_named = self.foundings.claim().founding.is_some();
-        if self.cluster.id().is_none() || is_named || is_earlier(self.identity.broker) {
+        if self.cluster().id().is_none() || is_named || is_earlier(self.identity().broker) {
             return;
         }
         let knows = |broker: BrokerId| {
-            broker == self.identity.broker || self.foundings.copy_of(broker).is_some()
+            broker == self.identity().broker || self.foundings.copy_of(broker).is_some()
         };
         let is_ready = |it: &Broker| it.state == BrokerState::Fenced || knows(it.id);
-        if self.cluster.brokers().all(is_ready) {
-            let founding = Founding::by(self.identity.incarnation);
+        if self.cluster().brokers().all(is_ready) {
+            let founding = Founding::by(self.identity().incarnation);
             self.ask_myself(now, Ask::Command(Command::name_founding(founding)));
         }
     }
 
     /// The founding that a broker gives which founds alone, unless its log has one.
     pub(super) fn first_founding(&self) -> Option<Command> {
-        let founding = Founding::by(self.identity.incarnation);
+        let founding = Founding::by(self.identity().incarnation);
         let is_named = self.foundings.claim().founding.is_some();
         (!is_named).then(|| Command::name_founding(founding))
     }

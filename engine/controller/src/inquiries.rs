@@ -48,12 +48,12 @@ impl Core {
 
     /// How the quorum stands, if this node leads.
     pub(super) fn report(&self, now: Timestamp) -> Option<QuorumReport> {
-        self.quorum.status().report(self.identity.broker, now)
+        self.quorum().status().report(self.identity().broker, now)
     }
 
     /// What one is told who takes this node for the leader.
     pub(super) fn leads_not(&self) -> Refusal {
-        let message = format!("broker {} does not lead the quorum", self.identity.broker);
+        let message = format!("broker {} does not lead the quorum", self.identity().broker);
         Refusal::new(ErrorCode::NotController, message)
     }
 }

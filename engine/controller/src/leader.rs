@@ -92,12 +92,11 @@ impl Core {
 
     /// Takes up other settings. Where this node leads, what they say of topics becomes true for all brokers.
     pub(super) fn configure(&mut self, settings: ControllerSettings) {
-        let are_others = self.identity.topic_defaults != settings.topic_defaults;
+        let are_others = self.identity().topic_defaults != settings.topic_defaults;
         if let Some(leading) = self.leading.as_mut().filter(|_| are_others) {
             leading.defaults_told = false;
         }
-        self.voters.configure(settings.voter_settings);
-        self.identity = self.identity.clone().with(settings);
+        self.apply_settings(settings);
     }
 
     pub(super) fn tend_leadership(&mut self, now: Timestamp) {
@@ -107,9 +106,9 @@ impl Core {
         if self.is_alone() {
             return;
         }
-        if self.cluster.id().is_none() && !leading.founding {
+        if self.cluster().id().is_none() && !leading.founding {
             let command = Command::Found {
-                cluster: self.identity.cluster,
+                cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             };
             if let Some(leading) = self.leading.as_mut() {
@@ -118,7 +117,7 @@ impl Core {
             self.ask_myself(now, Ask::Command(command));
         }
         self.name_founding(now);
-        if self.cluster.id().is_some() && !leading.defaults_told {
+        if self.cluster().id().is_some() && !leading.defaults_told {
             self.tell_defaults(now);
         }
         if now >= later(leading.looked_at, LOOK_MS) {
@@ -144,8 +143,8 @@ impl Core {
         if let Some(leading) = self.leading.as_mut() {
             leading.defaults_told = true;
         }
-        let present = self.cluster.configs(ConfigOwner::AllBrokers);
-        let wanted = self.identity.topic_defaults.iter();
+        let present = self.cluster().configs(ConfigOwner::AllBrokers);
+        let wanted = self.identity().topic_defaults.iter();
         let new = wanted.filter(|wanted| !present.contains(wanted));
         let changes: Vec<_> = new
             .map(|new| ConfigChange {
@@ -206,8 +205,7 @@ impl Core {
 
     /// Puts an input to the leases, and proposes what they want.
     pub(super) fn handle_lease(&mut self, now: Timestamp, input: LeaseInput) -> Option<PeerAnswer> {
-        let mut effects = Vec::new();
-        self.leases.handle(now, &self.cluster, input, &mut effects);
+        let effects = self.feed_leases(now, input);
         let mut answer = None;
         for effect in effects {
             match effect {
@@ -238,8 +236,8 @@ impl Core {
         let Ask::Command(Command::Register(registration)) = ask else {
             return;
         };
-        let is_registered = self.cluster.is_life_of(from, registration.incarnation);
-        let is_member = || self.quorum.status().membership.contains(from);
+        let is_registered = self.cluster().is_life_of(from, registration.incarnation);
+        let is_member = || self.quorum().status().membership.contains(from);
         if self.is_ready_leader() && is_registered && !is_member() {
             tracing::info!(broker = %from, "joins the metadata quorum as a learner");
             self.change_membership(MembershipChange::AddLearner(from));
@@ -251,8 +249,8 @@ impl Core {
         if let Some(leading) = self.leading.as_mut() {
             leading.balance_at = later(now, BALANCE_INTERVAL_MS);
         }
-        let moves = match self.identity.rebalance.leaders {
-            true => self.cluster.unbalanced_leaders(MOVES_AT_A_TIME),
+        let moves = match self.identity().rebalance.leaders {
+            true => self.cluster().unbalanced_leaders(MOVES_AT_A_TIME),
             false => Vec::new(),
         };
         if !moves.is_empty() {
@@ -272,15 +270,15 @@ impl Core {
     /// Moves a few replicas off cordoned brokers; or gives the brokers' own topics a few more, or brokers that have joined their
     /// share.
     fn balance_replicas(&mut self, now: Timestamp) {
-        let mut moves = self.cluster.drains(COPIES_AT_A_TIME);
+        let mut moves = self.cluster().drains(COPIES_AT_A_TIME);
         if moves.is_empty() {
-            let wanted = self.identity.own_replicas;
-            moves = self.cluster.widenings(wanted, COPIES_AT_A_TIME);
+            let wanted = self.identity().own_replicas;
+            moves = self.cluster().widenings(wanted, COPIES_AT_A_TIME);
         }
-        if moves.is_empty() && self.identity.rebalance.replicas {
-            moves = self.cluster.spreads(COPIES_AT_A_TIME);
+        if moves.is_empty() && self.identity().rebalance.replicas {
+            moves = self.cluster().spreads(COPIES_AT_A_TIME);
         }
-        let interval = match moves.is_empty() && self.cluster.moving() == 0 {
+        let interval = match moves.is_empty() && self.cluster().moving() == 0 {
             true => BALANCE_INTERVAL_MS,
             false => MOVING_INTERVAL_MS,
         };

@@ -83,7 +83,7 @@ impl LeaderDiscovery {
 impl Core {
     /// Who leads: by the quorum, else by the word of another broker.
     pub(super) fn leader_to_ask(&self) -> Option<BrokerId> {
-        self.quorum.leader().or(self.leader_discovery.told)
+        self.quorum().leader().or(self.leader_discovery.told)
     }
 
     /// Who was asked does not lead, or is not reached.
@@ -100,7 +100,7 @@ impl Core {
         if self.is_alone() {
             return;
         }
-        if self.quorum.leader().is_some() {
+        if self.quorum().leader().is_some() {
             self.leader_discovery.leaderless = None;
             self.leader_discovery.mistaken = None;
             self.leader_discovery.told = None;
@@ -125,8 +125,8 @@ impl Core {
         if leader_discovery.asking.is_some() || leader_discovery.told.is_some() {
             return None;
         }
-        let me = self.identity.broker;
-        let is_member = self.quorum.status().membership.contains(me) && !self.is_invited();
+        let me = self.identity().broker;
+        let is_member = self.quorum().status().membership.contains(me) && !self.is_invited();
         let patient = match is_member {
             true => later(since, LOST_MS),
             false => since,
@@ -164,14 +164,14 @@ impl Core {
         self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
         match result {
             Ok(PeerAnswer::Introduction(Introduction { leader, brokers })) => {
-                let me = self.identity.broker;
+                let me = self.identity().broker;
                 self.leader_discovery.told = leader.filter(|leader| *leader != me);
                 let known = &mut self.leader_discovery.acquaintances;
                 known.extend(brokers.iter().map(|broker| broker.broker));
                 while known.len() > MAX_ACQUAINTANCES {
                     known.pop_last();
                 }
-                self.wanted.acquaintances.extend(brokers.iter().cloned());
+                self.introduce(brokers.iter().cloned());
                 self.said_to_lead(now, *leader == Some(me));
             }
             Ok(_) => tracing::debug!("a broker answered another question than who there is"),
@@ -188,7 +188,7 @@ impl Core {
         }
         let since = *self.leader_discovery.mistaken.get_or_insert(now);
         if now >= later(since, MISTAKEN_MS) {
-            let me = self.identity.broker;
+            let me = self.identity().broker;
             self.complain(&Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,
                 format!("another process is broker {me}, and leads the metadata quorum"),
@@ -199,8 +199,8 @@ impl Core {
     /// Who there is, for one who asks.
     pub(super) fn introduction(&self) -> Introduction {
         Introduction {
-            leader: self.quorum.leader(),
-            brokers: self.cluster.brokers().filter_map(acquaintance).collect(),
+            leader: self.quorum().leader(),
+            brokers: self.cluster().brokers().filter_map(acquaintance).collect(),
         }
     }
 
@@ -214,11 +214,11 @@ impl Core {
 
     /// Every other broker that the configuration, the log or others have named.
     pub(super) fn known_brokers(&self) -> BTreeSet<BrokerId> {
-        let me = self.identity.broker;
-        let membership = self.quorum.status().membership;
-        let mut known: BTreeSet<BrokerId> = self.identity.voters.iter().copied().collect();
+        let me = self.identity().broker;
+        let membership = self.quorum().status().membership;
+        let mut known: BTreeSet<BrokerId> = self.identity().voters.iter().copied().collect();
         known.extend(membership.members());
-        known.extend(self.cluster.brokers().map(|broker| broker.id));
+        known.extend(self.cluster().brokers().map(|broker| broker.id));
         known.extend(&self.leader_discovery.acquaintances);
         known.remove(&me);
         known

@@ -98,7 +98,7 @@ impl Lifecycle {
 impl Core {
     /// How this broker announces itself.
     pub(super) fn registration(&self, clean_from: Option<BrokerEpoch>) -> Registration {
-        let identity = &self.identity;
+        let identity = self.identity();
         Registration {
             cluster: identity.cluster,
             id: identity.broker,
@@ -145,13 +145,13 @@ impl Core {
         if self.lifecycle.registering || now < self.lifecycle.register_at {
             return;
         }
-        if self.cluster.id().is_none() && self.is_ready_leader() {
+        if self.cluster().id().is_none() && self.is_ready_leader() {
             // It is about to found the cluster.
             self.lifecycle.register_at = later(now, FOUNDING_MS);
             return;
         }
         self.lifecycle.registering = true;
-        let registration = self.registration(self.identity.clean_from);
+        let registration = self.registration(self.identity().clean_from);
         let command = Command::Register(registration);
         self.ask(
             now,
@@ -187,7 +187,7 @@ impl Core {
                         "this broker is registered, and does not hear the metadata of its cluster. If its data directory was \
                          lost or is an older copy, the quorum does not trust its vote any more: take that away \
                          (millctl cluster remove-voter {}), and start it again with an empty directory",
-                        self.identity.broker
+                        self.identity().broker
                     ),
                     _ => {}
                 }
@@ -216,11 +216,11 @@ impl Core {
         if self.is_ready_leader() {
             self.beat_myself(now);
         } else if let Some(leader) = self.leader_to_ask()
-            && leader != self.identity.broker
+            && leader != self.identity().broker
             && self.lifecycle.beating.is_none()
         {
             let beat = PeerRequest::Heartbeat(self.beat(epoch));
-            let timeout = Duration::from_millis(2 * self.identity.heartbeat_interval_ms);
+            let timeout = Duration::from_millis(2 * self.identity().heartbeat_interval_ms);
             self.lifecycle.beating = Some(self.call(leader, &beat, timeout));
         }
     }
@@ -239,9 +239,9 @@ impl Core {
 
     fn beat(&self, epoch: BrokerEpoch) -> Heartbeat {
         Heartbeat {
-            broker: self.identity.broker,
+            broker: self.identity().broker,
             epoch,
-            applied: self.applied,
+            applied: self.applied(),
             wants_to_stop: self.lifecycle.stop.is_some(),
         }
     }
@@ -249,7 +249,7 @@ impl Core {
     fn beat_interval_ms(&self) -> u64 {
         match self.lifecycle.stop {
             Some(_) => STOPPING_INTERVAL_MS,
-            None => self.identity.heartbeat_interval_ms,
+            None => self.identity().heartbeat_interval_ms,
         }
     }
 
@@ -313,7 +313,7 @@ impl Core {
 
     fn tend_stop(&mut self, now: Timestamp) {
         let is_alone = self.is_alone() || self.broker_epoch().is_none() || self.failure().is_some();
-        let has_leader = self.quorum.leader().is_some();
+        let has_leader = self.quorum().leader().is_some();
         let Some(stop) = self.lifecycle.stop.as_mut() else {
             return;
         };
@@ -334,7 +334,7 @@ impl Core {
 
     /// Gives the lead of the quorum to the voter that has come furthest.
     pub(super) fn hand_over(&mut self) {
-        let status = self.quorum.status();
+        let status = self.quorum().status();
         let is_voter = |peer: &&PeerStatus| status.membership.voters.contains(&peer.id);
         let best = status.peers.iter().filter(is_voter);
         if let Some(PeerStatus { id, .. }) = best.max_by_key(|peer| peer.matched) {

@@ -45,7 +45,7 @@ impl Core {
         self.port_probes.at = later(now, PROBE_INTERVAL_MS);
         for broker in self.missed() {
             if self.port_probes.under_way.insert(broker) {
-                self.wanted.port_probes.push(broker);
+                self.probe_port(broker);
             }
         }
     }
@@ -83,11 +83,11 @@ impl Core {
     /// Those whose end would matter: to the leader of the quorum all that serve, to the others their leader,
     /// and to the clients of any broker those that lead partitions.
     fn missed(&self) -> BTreeSet<BrokerId> {
-        let brokers = self.cluster.brokers();
+        let brokers = self.cluster().brokers();
         let serving = brokers.filter(|broker| broker.state != BrokerState::Fenced);
         let serving = serving.map(|broker| broker.id);
-        let mut missed: BTreeSet<BrokerId> = serving.chain(self.quorum.leader()).collect();
-        missed.remove(&self.identity.broker);
+        let mut missed: BTreeSet<BrokerId> = serving.chain(self.quorum().leader()).collect();
+        missed.remove(&self.identity().broker);
         missed
     }
 }

@@ -73,23 +73,24 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             if claimed.replace(claim) != Some(claim) {
                 out.claim(claim);
             }
-            for message in std::mem::take(&mut core.wanted.messages) {
+            let network = core.take_network_effects();
+            for message in network.messages {
                 out.send(message.to, message.to_bytes());
             }
-            for call in std::mem::take(&mut core.wanted.calls) {
+            for call in network.calls {
                 let carried = carry(Rc::clone(&out), time.clone(), call);
                 work.calls.push(Box::pin(carried));
             }
-            for broker in std::mem::take(&mut core.wanted.port_probes) {
+            for broker in network.port_probes {
                 let out = Rc::clone(&out);
                 let probe = async move { (broker, out.is_gone(broker).await) };
                 work.port_probes.push(Box::pin(probe));
             }
-            let acquaintances = std::mem::take(&mut core.wanted.acquaintances);
+            let acquaintances = network.acquaintances;
             if !acquaintances.is_empty() {
                 out.meet(&acquaintances);
             }
-            work.disk.write(&mut core.wanted.writes);
+            work.disk.write(&mut core);
             if work.publishing.is_none() {
                 work.publishing = tell(&mut core, &publish);
             }
@@ -159,12 +160,12 @@ enum Disk<J> {
 
 impl<J: QuorumJournal> Disk<J> {
     /// Begins to write what is wanted, if the journal is at rest.
-    fn write(&mut self, wanted: &mut Vec<Write>) {
-        if wanted.is_empty() {
+    fn write(&mut self, core: &mut Core) {
+        if !core.has_writes() {
             return;
         }
         *self = match std::mem::replace(self, Self::Failed) {
-            Self::Idle(journal) => Self::Busy(Box::pin(persist(journal, std::mem::take(wanted)))),
+            Self::Idle(journal) => Self::Busy(Box::pin(persist(journal, core.take_writes()))),
             busy => busy,
         };
     }
@@ -225,7 +226,7 @@ async fn carry<T: Time>(
 
 /// Begins to publish what has changed; where nothing has, whoever waits for it need not.
 fn tell<'a>(core: &mut Core, publish: &'a impl AsyncFn(Published)) -> Option<Local<'a, Index>> {
-    let at = core.applied;
+    let at = core.applied();
     let Some(published) = core.publish() else {
         core.published(at);
         return None;

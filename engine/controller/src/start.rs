@@ -100,7 +100,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         let votes_alone = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;
         let mut core = Core::new(identity, quorum, cluster, foundings, now);
-        core.wanted.acquaintances = places;
+        core.introduce(places);
         if votes_alone && others.is_empty() {
             begin_alone(&mut core, &mut journal, former, &time).await?;
         }
@@ -306,7 +306,7 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
     mut former: Option<BrokerEpoch>,
     time: &T,
 ) -> Result<(), ControllerError> {
-    let broker = core.identity.broker;
+    let broker = core.identity().broker;
     let mut rounds = 0;
     core.tick(time.now());
     loop {
@@ -315,7 +315,7 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
             rounds += 1;
             core.begin_life(time.now(), former);
         }
-        let writes = std::mem::take(&mut core.wanted.writes);
+        let writes = core.take_writes();
         let Some(last) = writes.last().map(|write| write.id) else {
             break;
         };
@@ -340,13 +340,13 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
 impl Core {
     /// Whether this run of the broker may serve.
     fn serves(&self) -> bool {
-        self.broker_epoch().is_some() && self.cluster().is_active(self.identity.broker)
+        self.broker_epoch().is_some() && self.cluster().is_active(self.identity().broker)
     }
 
     /// Ends a former life, registers, and unfences, in one write: nobody else could come between, so the
     /// epoch that the registration gives is known before it has a place.
     fn begin_life(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
-        let broker = self.identity.broker;
+        let broker = self.identity().broker;
         if let Some(epoch) = self.broker_epoch() {
             self.propose_unseen(&Command::Unfence { broker, epoch });
             return self.feed_queued(now);
@@ -354,14 +354,14 @@ impl Core {
         match former {
             Some(epoch) => self.propose_unseen(&Command::Fence { broker, epoch }),
             None => self.propose_unseen(&Command::Found {
-                cluster: self.identity.cluster,
+                cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             }),
         }
         // What it acknowledged is on its own disk, and nobody else has it: however the former
         // life ended, there is nothing better to wait for.
         let registration = self.registration(former);
-        let epoch = BrokerEpoch(self.quorum.status().last.0 + 2);
+        let epoch = BrokerEpoch(self.quorum().status().last.0 + 2);
         self.propose_unseen(&Command::Register(registration));
         self.propose_unseen(&Command::Unfence { broker, epoch });
         if let Some(founding) = self.first_founding() {
@@ -403,9 +403,9 @@ fn check_voters(
 
 fn check_cluster(core: &Core) -> Result<(), ControllerError> {
     match core.cluster().id() {
-        Some(found) if found != core.identity.cluster => Err(ControllerError::Cluster {
+        Some(found) if found != core.identity().cluster => Err(ControllerError::Cluster {
             found,
-            configured: core.identity.cluster,
+            configured: core.identity().cluster,
         }),
         _ => Ok(()),
     }

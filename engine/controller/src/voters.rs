@@ -14,8 +14,7 @@ pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
 impl Core {
     /// As the leader, does what is to be done next, if anything.
     pub(super) fn look_at_voters(&mut self, now: Timestamp) {
-        let status = self.quorum.status();
-        match self.voters.next_step(now, &self.cluster, &status) {
+        match self.next_voter_step(now) {
             None => {}
             Some(VoterStep::Change(change)) => {
                 tracing::info!(?change, "changes the members of the metadata quorum");
@@ -36,9 +35,8 @@ impl Core {
 
     /// As the leader, judges what a person asks for.
     pub(super) fn judge_voters(&mut self, now: Timestamp, pending: Pending, change: VoterChange) {
-        let status = self.quorum.status();
-        match self.voters.judge(now, &self.cluster, &status, change) {
-            Err(refusal) => self.answer(now, pending, self.applied, Err(refusal)),
+        match self.voter_step_for(now, change) {
+            Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
             Ok(VoterStep::Change(change)) => {
                 tracing::info!(
                     ?change,
