@@ -7,8 +7,6 @@
 //!   majority of the voters has on disk.
 //! - [`cluster`] is what those commands change: brokers and their lives, topics, partitions with
 //!   their replicas, leaders and in-sync sets, settings, producer ids.
-//! - [`Metadata`] is the metadata of a broker that is alone, with a log of its own. A cluster
-//!   takes it over with [`cluster::Command::Adopt`].
 //!
 //! All read no clock, await nothing and touch no device: time and completions are inputs,
 //! what to do is an output.
@@ -20,7 +18,6 @@ pub mod planted;
 pub mod quorum;
 
 pub use metadata::{
-    ApplyError, Change, Command, CommandError, MAX_BROKERS, MAX_PARTITIONS,
-    MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS, Metadata, Override, PRODUCER_ID_BLOCK, Refusal, Request,
-    SnapshotError, Topic,
+    CommandError, MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS, Override,
+    PRODUCER_ID_BLOCK, Refusal, Topic,
 };

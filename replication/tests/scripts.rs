@@ -8,8 +8,6 @@
 mod cluster;
 #[path = "scripts/leader.rs"]
 mod leader;
-#[path = "scripts/metadata.rs"]
-mod metadata;
 #[path = "scripts/replica.rs"]
 mod replica;
 
@@ -54,16 +52,6 @@ fn value<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
     words
         .iter()
         .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-}
-
-#[test]
-fn topics() {
-    play("topics.txt", metadata::Machine::default());
-}
-
-#[test]
-fn producer_ids_and_epochs() {
-    play("producer_ids_and_epochs.txt", metadata::Machine::default());
 }
 
 #[test]

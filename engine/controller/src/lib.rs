@@ -19,7 +19,6 @@
 //! | `start` | opens: a broker that is alone serves at once, one of several joins |
 //! | `run` | the task: the disk, the peers, the shards, time |
 //! | `journal` | the quorum's log and snapshot on disk |
-//! | `adopt` | what a broker brings that was alone before there were clusters |
 //!
 //! **Invariant:** a change is on the disks of a majority before anybody sees its effect.
 //! **Invariant:** images are published in order, and before the change is answered: who created a
@@ -31,7 +30,6 @@
 //! broker restarts, and every change is refused with `KAFKA_STORAGE_ERROR`; what exists goes on
 //! being served, for as long as the others let it.
 
-mod adopt;
 mod asks;
 mod client;
 mod core;
@@ -247,15 +245,12 @@ pub enum ControllerError {
         /// Of which it should be.
         configured: ClusterId,
     },
-    /// A broker that was alone cannot bring its topics into a cluster.
+    /// The metadata is in a format that no release has stored.
     #[error(
-        "the data directory has {topics} topics of a broker that was alone, before it belonged to \
-         a cluster; start it without controller.quorum.voters, or name another directory"
+        "the data directory was written by a build from before the first release; start the first \
+         release (commit feb7924) on it once, which converts it, or name another directory"
     )]
-    Former {
-        /// How many.
-        topics: usize,
-    },
+    Unreleased,
     /// The state refuses this broker.
     #[error("this broker cannot start on its metadata: {0}")]
     Refused(Refusal),

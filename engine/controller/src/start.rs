@@ -6,19 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Timestamp};
-use millrace_replication::cluster::{
-    Acquaintance, Cluster, Command, FEATURE_LEVELS, FOUNDING_LEVEL, Founding, Registration,
-};
-use millrace_replication::quorum::{
-    Entry, Index, LogTail, Membership, Payload, Quorum, Recovered, Snapshot, SnapshotMeta,
-    SnapshotWrite, Term, Write, WriteId,
-};
-use millrace_replication::{Metadata, Refusal};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Acquaintance, Cluster, Command, FOUNDING_LEVEL};
+use millrace_replication::quorum::{Entry, Index, Payload, Quorum, Recovered, Write, WriteId};
 use millrace_storage::disk::Disk;
 
-use super::adopt::{forget_former, read_former};
 use super::client::ControllerClient;
 use super::core::Core;
 use super::foundings::Foundings;
@@ -34,8 +27,7 @@ const ROUNDS: usize = 3;
 
 impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
     /// Opens what is in `metadata`, the directory of that name in the data directory: the journal
-    /// of the quorum, or, before there is one, what a broker has that was alone. `epoch` is that of
-    /// this life on the data directory.
+    /// of the quorum. `epoch` is that of this life on the data directory.
     ///
     /// # Errors
     /// As [`Controller::open`].
@@ -49,22 +41,16 @@ impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
     ) -> Result<Self, ControllerError> {
         let directory = metadata.join(QUORUM_DIR);
         let (journal, recovered) = LogJournal::open(disk.clone(), directory, epoch, clock).await?;
-        let former = match recovered == RecoveredJournal::default() {
-            true => read_former(disk.clone(), metadata, epoch, clock()).await?,
-            false => None,
-        };
-        let controller = Self::open(journal, recovered, identity, former, time).await?;
-        forget_former(&disk, metadata)
-            .await
-            .map_err(JournalError::from)?;
-        Ok(controller)
+        if recovered == RecoveredJournal::default() {
+            refuse_unreleased(&disk, metadata).await?;
+        }
+        Self::open(journal, recovered, identity, time).await
     }
 }
 
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Opens the controller. Alone, it founds the cluster if need be, leads it, takes over what is
-    /// to be adopted, registers and unfences this broker: when it returns, the image is ready to
-    /// serve. `adopt` counts only for a journal that holds nothing yet.
+    /// Opens the controller. Alone, it founds the cluster if need be, leads it, registers and unfences
+    /// this broker: when it returns, the image is ready to serve.
     ///
     /// # Errors
     /// The journal fails or is damaged, or belongs to another quorum or cluster.
@@ -72,13 +58,12 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         mut journal: J,
         recovered: RecoveredJournal,
         identity: ControllerIdentity,
-        adopt: Option<Metadata>,
         time: T,
     ) -> Result<Self, ControllerError> {
         let now = time.now();
         let is_new = recovered == RecoveredJournal::default();
         let recovered = match is_new {
-            true => found(&mut journal, &identity, adopt).await?,
+            true => found(&mut journal, &identity).await?,
             false => recovered,
         };
         let cluster = match recovered.snapshot.meta.index {
@@ -120,103 +105,32 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
 async fn found<J: QuorumJournal>(
     journal: &mut J,
     identity: &ControllerIdentity,
-    adopt: Option<Metadata>,
 ) -> Result<Recovered, ControllerError> {
-    let first = |entries: Vec<Entry>, snapshot: Option<SnapshotWrite>| Write {
-        id: WriteId::default(),
-        hard_state: None,
-        snapshot,
-        entries,
-    };
-    if identity.founds_alone() {
-        let snapshot = first_snapshot(identity, adopt.unwrap_or_default())?;
-        let Some(snapshot) = snapshot else {
-            let recovered = Recovered::bootstrap([identity.broker]);
-            journal
-                .persist(&[first(recovered.entries.clone(), None)])
-                .await?;
-            return Ok(recovered);
-        };
-        let write = SnapshotWrite {
-            snapshot: snapshot.clone(),
-            tail: LogTail::Discard,
-        };
-        journal.persist(&[first(Vec::new(), Some(write))]).await?;
-        return Ok(Recovered {
-            snapshot,
-            ..Recovered::default()
-        });
-    }
-    let topics = adopt.map_or(0, |former| former.topics().len());
-    if topics > 0 {
-        return Err(ControllerError::Former { topics });
-    }
-    if !identity.voters.contains(&identity.broker) {
+    let recovered = if identity.founds_alone() {
+        Recovered::bootstrap([identity.broker])
+    } else if identity.voters.contains(&identity.broker) {
+        Recovered::bootstrap(identity.voters.iter().copied())
+    } else {
         // It learns when the quorum's leader has made it a member.
         return Ok(Recovered::default());
-    }
-    let recovered = Recovered::bootstrap(identity.voters.iter().copied());
-    journal
-        .persist(&[first(recovered.entries.clone(), None)])
-        .await?;
+    };
+    let first = Write {
+        id: WriteId::default(),
+        hard_state: None,
+        snapshot: None,
+        entries: recovered.entries.clone(),
+    };
+    journal.persist(&[first]).await?;
     Ok(recovered)
 }
 
-/// The state of a cluster that goes on with what a broker brings that was alone.
-fn first_snapshot(
-    identity: &ControllerIdentity,
-    former: Metadata,
-) -> Result<Option<Snapshot>, ControllerError> {
-    let next_producer_id = former.next_producer_id().0;
-    if former.topics().len() == 0 && next_producer_id == 0 {
-        return Ok(None);
+/// Builds before the first release kept the metadata in `metadata/logs`. Starting beside it with none would lose every topic.
+async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), ControllerError> {
+    match disk.list(&metadata.join("logs")).await {
+        Ok(_) => Err(ControllerError::Unreleased),
+        Err(error) if error.is_not_found() => Ok(()),
+        Err(error) => Err(JournalError::from(error).into()),
     }
-    let mut cluster = Cluster::default();
-    let broker = identity.broker;
-    let epoch = BrokerEpoch(2);
-    let registration = Registration {
-        cluster: identity.cluster,
-        id: broker,
-        incarnation: identity.incarnation,
-        clean_from: None,
-        rack: identity.rack.clone(),
-        endpoints: identity.endpoints.clone(),
-        shards: identity.shards,
-        features: FEATURE_LEVELS,
-    };
-    let commands = [
-        Command::Found {
-            cluster: identity.cluster,
-            level: FOUNDING_LEVEL,
-        },
-        Command::Register(registration),
-        Command::Unfence { broker, epoch },
-        Command::Adopt {
-            broker,
-            epoch: former.broker_epoch(broker).unwrap_or_default(),
-            topics: former.topics().cloned().collect(),
-            next_producer_id,
-        },
-        Command::name_founding(Founding::by(identity.incarnation)),
-    ];
-    let mut index = Index::ZERO;
-    for command in &commands {
-        index = index.next();
-        cluster
-            .apply(index, command)
-            .map_err(ControllerError::Refused)?;
-    }
-    tracing::info!(
-        topics = cluster.topics().len(),
-        "takes over the metadata of the broker that was alone"
-    );
-    let meta = SnapshotMeta {
-        index,
-        term: Term::default(),
-        membership: Membership::of_voters([broker]),
-    };
-    let data: Bytes = cluster.to_snapshot().into();
-    Ok(Some(Snapshot { meta, data }))
 }
 
 /// The epoch of this broker's former life, as far as it can be told without the log's being applied.

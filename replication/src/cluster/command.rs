@@ -26,7 +26,7 @@ pub enum Command {
         /// What its brokers can do.
         level: u16,
     },
-    /// What a broker that was alone brings with it, from its own log of commands.
+    /// Topics that a broker brings with it. Nobody proposes it; it keeps its place, by which the others are stored.
     Adopt {
         /// The broker, the only replica of everything.
         broker: BrokerId,

@@ -1,52 +1,12 @@
-//! The commands and their bytes.
+//! What commands, snapshots and messages of the cluster share: settings, errors, and the prefix of their bytes.
 //!
-//! Byte map: `MRMC`, version (u16, little-endian), two zero bytes, then the archived
-//! command. A change of the archived layout is a new version; `tests/golden.rs` pins it.
+//! Byte map: four bytes of magic, version (u16, little-endian), two zero bytes, then the archive.
 
-use millrace_model::{BrokerId, LeaderEpoch, ProducerId, TopicId};
-use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
-use super::Topic;
-
-const MAGIC: [u8; 4] = *b"MRMC";
+/// The latest version of a command.
 const VERSION: u16 = 1;
 const PREFIX_LEN: usize = 8;
-
-/// A change of the metadata. It is durable before it is applied.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum Command {
-    /// This topic is new.
-    CreateTopic(Topic),
-    /// This topic goes.
-    DeleteTopic {
-        /// Its id.
-        id: TopicId,
-    },
-    /// From now on this topic has exactly these partitions and settings.
-    AlterTopic {
-        /// Its id.
-        id: TopicId,
-        /// Number of partitions, not below the present one.
-        partitions: u32,
-        /// All its settings, sorted by name.
-        overrides: Vec<Override>,
-    },
-    /// These producer ids are given out.
-    AllocateProducerIds {
-        /// The first.
-        first: ProducerId,
-        /// How many.
-        count: u32,
-    },
-    /// A broker began a life.
-    BrokerStarted {
-        /// The broker.
-        broker: BrokerId,
-        /// Its epoch, above that of every earlier life.
-        epoch: LeaderEpoch,
-    },
-}
 
 /// A setting of a topic that differs from the broker's default.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -71,32 +31,6 @@ pub enum CommandError {
     /// The archive does not hold.
     #[error("damaged metadata command: {0}")]
     Damaged(String),
-}
-
-impl Command {
-    /// The command as bytes.
-    #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
-        encode(
-            MAGIC,
-            VERSION,
-            &rkyv::to_bytes::<rancor::Error>(self).expect("memory is the only limit"),
-        )
-    }
-
-    /// The command that these bytes are.
-    ///
-    /// # Errors
-    /// They are none, or damaged, or of a later version.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CommandError> {
-        let body = match decode(MAGIC, VERSION, bytes) {
-            Ok(body) => body,
-            Err(PrefixError::Magic) => return Err(CommandError::Magic),
-            Err(PrefixError::Version(version)) => return Err(CommandError::Version(version)),
-        };
-        rkyv::from_bytes::<Self, rancor::Error>(&body)
-            .map_err(|error| CommandError::Damaged(error.to_string()))
-    }
 }
 
 /// What is wrong before the archive.

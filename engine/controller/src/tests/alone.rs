@@ -1,23 +1,14 @@
 //! A broker that is alone.
 
-use bytes::BytesMut;
-use millrace_model::{
-    BatchBuilder, BatchSpec, BrokerId, ClusterId, ErrorCode, LeaderEpoch, Offset, ProducerId,
-    Timestamp, TopicId,
-};
+use millrace_model::{BrokerId, ClusterId, ErrorCode, TopicId};
 use millrace_replication::cluster::{
     Answer, BrokerState, Changed, Cluster, ClusterRequest, LeaderRecovery,
 };
-use millrace_replication::{Metadata, Request};
-use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 use millrace_storage::disk::{Disk, memory};
-use millrace_storage::{Storage, StorageLimits};
 
 use super::world::{World, create, metadata};
 use crate::ControllerError;
-use crate::journal::sealed::SealedFile;
-use crate::journal::{LOG, open_log};
 
 const ME: BrokerId = BrokerId(1);
 
@@ -223,9 +214,25 @@ fn a_directory_of_another_cluster_or_quorum_is_refused() {
 
 #[test]
 fn a_crash_at_any_moment_of_a_start_harms_nothing() {
+    crash_at_each_moment_of_a_start(0);
+    crash_at_each_moment_of_a_start(4);
+}
+
+/// With no `topics` it is the first start, else one after a life that has created them.
+fn crash_at_each_moment_of_a_start(topics: u8) {
     for points in 1.. {
         let mut world = World::new(points, 1);
-        write_former(&world.disks[&ME], 4);
+        if topics > 0 {
+            world.start(ME);
+            for id in 1..=topics {
+                let client = world.nodes[&ME].client.clone();
+                let request = create(&format!("topic-{id}"), id, 2, 1);
+                world
+                    .ask(async move { client.request(request).await })
+                    .unwrap();
+            }
+            world.kill(ME);
+        }
         world.disks[&ME].crash_after(points);
         let opened = world.open(ME);
         let is_whole = matches!(opened, Some(Ok(_))) && !world.disks[&ME].is_crashed();
@@ -233,7 +240,11 @@ fn a_crash_at_any_moment_of_a_start_harms_nothing() {
         world.kill(ME);
         world.start(ME);
         let image = world.nodes[&ME].image();
-        assert_eq!(image.cluster.topics().len(), 4, "after {points} operations");
+        assert_eq!(
+            image.cluster.topics().len(),
+            usize::from(topics),
+            "after {points} operations"
+        );
         assert!(leads_everything(&image.cluster));
         if is_whole {
             assert!(points > 10, "a start takes several operations: {points}");
@@ -243,35 +254,15 @@ fn a_crash_at_any_moment_of_a_start_harms_nothing() {
 }
 
 #[test]
-fn what_a_broker_brings_that_was_alone_goes_on_once() {
+fn metadata_from_before_the_first_release_is_refused() {
     let mut world = World::new(1, 1);
-    write_former(&world.disks[&ME], 12);
-    world.start(ME);
-    let image = world.nodes[&ME].image();
-    assert_eq!(image.cluster.topics().len(), 12);
-    assert_eq!(image.cluster.next_producer_id(), ProducerId(1000));
-    assert!(
-        leader_epochs(&image.cluster)
-            .iter()
-            .all(|epoch| *epoch == 6)
-    );
-    assert!(leads_everything(&image.cluster));
-    let client = world.nodes[&ME].client.clone();
-    let name = "topic-3".to_owned();
-    world
-        .ask(async move { client.request(ClusterRequest::DeleteTopic { name }).await })
-        .unwrap();
-    world.kill(ME);
-    world.start(ME);
-    let image = world.nodes[&ME].image();
-    assert_eq!(
-        image.cluster.topics().len(),
-        11,
-        "what was deleted stays so"
-    );
-    assert!(leader_epochs(&image.cluster).iter().all(|epoch| *epoch > 6));
-    let names: Vec<String> = listed(&world.disks[&ME]);
-    assert_eq!(names, ["quorum"], "the former files are gone");
+    let disk = world.disks[&ME].clone();
+    let making = async move { disk.create_dir_all(&metadata().join("logs")).await };
+    LocalTasks::new(0).block_on(making).unwrap().unwrap();
+    for _ in 0..2 {
+        let refused = world.open(ME).unwrap().err().unwrap();
+        assert!(matches!(refused, ControllerError::Unreleased), "{refused}");
+    }
 }
 
 #[test]
@@ -296,59 +287,4 @@ fn who_asks_to_stop_alone_may() {
     let mut world = World::new(1, 1);
     world.start(ME);
     world.stop(ME);
-}
-
-fn listed(disk: &MemoryDisk) -> Vec<String> {
-    let disk = disk.clone();
-    let listing = async move { disk.list(&metadata()).await.unwrap() };
-    let entries = LocalTasks::new(0).block_on(listing).unwrap();
-    entries.into_iter().map(|entry| entry.name).collect()
-}
-
-/// What a broker left that was alone, in its fifth life: half of it in its snapshot.
-fn write_former(disk: &MemoryDisk, topics: u8) {
-    let disk = disk.clone();
-    let writing = async move {
-        disk.create_dir_all(&metadata()).await.unwrap();
-        let storage = Storage::new(disk.clone(), metadata(), StorageLimits::default());
-        let log = open_log(&storage, LeaderEpoch(5), Timestamp(1))
-            .await
-            .unwrap();
-        let mut state = Metadata::default();
-        let mut requests = vec![
-            Request::BrokerStarted {
-                broker: ME,
-                epoch: LeaderEpoch(5),
-            },
-            Request::AllocateProducerIds,
-        ];
-        requests.extend((1..=topics).map(|id| Request::CreateTopic {
-            name: format!("topic-{id}"),
-            id: TopicId([id; 16]),
-            partitions: u32::from(id % 3 + 1),
-            overrides: vec![("retention.ms".to_owned(), "1000".to_owned())],
-        }));
-        let half = requests.len() / 2;
-        for (at, request) in requests.into_iter().enumerate() {
-            let command = state.validate(request).unwrap();
-            state.apply(&command).unwrap();
-            let mut frame = BytesMut::new();
-            let mut builder = BatchBuilder::new();
-            builder
-                .append(None, Some(&command.to_bytes()), [], Timestamp(1))
-                .unwrap();
-            builder
-                .build_frame(LOG, &BatchSpec::default(), &mut frame)
-                .unwrap();
-            log.append(Timestamp(1), &[frame.freeze()]).unwrap();
-            log.write_pending().await;
-            if at == half {
-                let file = SealedFile::new(disk.clone(), metadata(), *b"MRSN");
-                let next = Offset(at as u64 + 1);
-                file.save(next, &state.to_snapshot()).await.unwrap();
-                log.set_log_start(next).await.unwrap();
-            }
-        }
-    };
-    LocalTasks::new(0).block_on(writing).unwrap();
 }
