@@ -485,7 +485,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let summary = MetadataSummary {
         claim: FoundingClaim {
             founding: Some(Founding::by(IncarnationId([0xf0; 16]))),
-            is_settled: true,
+            is_committed: true,
         },
         applied: 17,
         fingerprint: 18,

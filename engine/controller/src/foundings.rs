@@ -137,7 +137,7 @@ impl Foundings {
     pub(super) fn claim(&self) -> FoundingClaim {
         FoundingClaim {
             founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
-            is_settled: self.committed.is_some(),
+            is_committed: self.committed.is_some(),
         }
     }
 
@@ -218,15 +218,15 @@ impl Core {
         let mut others = self.foundings.others.values();
         let is_named = |other: &Other| {
             matches!(other.known, Known::Copy(it)
-                if it.claim.is_settled && it.claim.founding == claim.founding)
+                if it.claim.is_committed && it.claim.founding == claim.founding)
         };
-        claim.is_settled || others.any(is_named)
+        claim.is_committed || others.any(is_named)
     }
 
     /// Whether this broker was to found a cluster, and has found one that is there already.
     pub(super) fn is_invited(&self) -> bool {
         let is_there =
-            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_settled);
+            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_committed);
         self.is_unfounded() && self.foundings.others.values().any(is_there)
     }
 

@@ -163,11 +163,11 @@ impl<M: Machine> Coordinator<M> {
     /// What is due may be so since the clock was turned.
     pub(super) fn clock_turned(self: &Rc<Self>) {
         self.deadline_timer.cancel();
-        self.alarm_rang();
+        self.deadline_passed();
     }
 
     /// The timer has rung.
-    pub(super) fn alarm_rang(self: &Rc<Self>) {
+    pub(super) fn deadline_passed(self: &Rc<Self>) {
         let Some(shard) = self.shard.upgrade() else {
             return;
         };

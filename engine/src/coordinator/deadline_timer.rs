@@ -44,7 +44,7 @@ impl DeadlineTimer {
         let task = async move {
             sleep(Duration::from_millis(wait)).await;
             if let Some(coordinator) = whom.upgrade() {
-                coordinator.alarm_rang();
+                coordinator.deadline_passed();
             }
         };
         let task = spawn(Class::Foreground, task);

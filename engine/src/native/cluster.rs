@@ -78,7 +78,7 @@ async fn change(shard: &Shard, caller: &Caller<'_>, ask: ClusterAsk) -> Result<(
 fn told_copy((broker, summary): (BrokerId, Option<MetadataSummary>)) -> MetadataCopy {
     let state = summary.map(|it| CopyState {
         founding: (it.claim.founding)
-            .filter(|_| it.claim.is_settled)
+            .filter(|_| it.claim.is_committed)
             .map(|it| it.to_string()),
         applied: it.applied,
         fingerprint: it.fingerprint,

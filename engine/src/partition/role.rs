@@ -397,7 +397,7 @@ impl Partition {
         }
         *role.effects.borrow_mut() = effects;
         role.busy.set(false);
-        self.set_alarm();
+        self.schedule_wake();
     }
 
     /// The machine's clock. Time matters to who has other replicas only.
@@ -635,7 +635,7 @@ impl Partition {
         spawn(Class::CatchUp, moving).detach();
     }
 
-    fn set_alarm(&self) {
+    fn schedule_wake(&self) {
         let deadline = {
             let replica = self.role.replica.borrow();
             replica.as_ref().and_then(Replica::next_deadline)

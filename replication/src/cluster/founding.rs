@@ -37,7 +37,7 @@ pub struct FoundingClaim {
     /// The founding in its log.
     pub founding: Option<Founding>,
     /// Whether that is committed, and so cannot become another.
-    pub is_settled: bool,
+    pub is_committed: bool,
 }
 
 /// A broker's copy of the metadata, in a few numbers.
@@ -81,7 +81,7 @@ impl FoundingClaim {
     /// Whether the two belong to clusters that can never become one.
     #[must_use]
     pub fn contradicts(&self, other: &Self) -> bool {
-        self.is_settled && other.is_settled && self.founding != other.founding
+        self.is_committed && other.is_committed && self.founding != other.founding
     }
 
     /// Whether one of the two may not join the other's cluster: their logs name different foundings, and one of them
@@ -90,7 +90,7 @@ impl FoundingClaim {
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         let differ =
             matches!((self.founding, other.founding), (Some(one), Some(two)) if one != two);
-        differ && (self.is_settled || other.is_settled)
+        differ && (self.is_committed || other.is_committed)
     }
 
     /// Whether a node of the quorum that claims this takes a message of one that claims `sender`.
@@ -99,7 +99,7 @@ impl FoundingClaim {
     /// committed can neither lead nor be elected. Who has applied none yet hears everybody.
     #[must_use]
     pub fn admits(&self, sender: &Self, body: &Body) -> bool {
-        if !self.is_settled || self.founding == sender.founding {
+        if !self.is_committed || self.founding == sender.founding {
             return true;
         }
         let is_answer = matches!(
@@ -109,7 +109,7 @@ impl FoundingClaim {
                 | Body::AppendAnswer(_)
                 | Body::SnapshotAnswer { .. }
         );
-        is_answer && !sender.is_settled
+        is_answer && !sender.is_committed
     }
 
     /// The claim as bytes: the founding (16), whether there is one, whether it is settled, and zeros.
@@ -120,7 +120,7 @@ impl FoundingClaim {
             bytes[..16].copy_from_slice(&founding);
             bytes[16] = 1;
         }
-        bytes[17] = u8::from(self.is_settled);
+        bytes[17] = u8::from(self.is_committed);
         bytes
     }
 
@@ -131,7 +131,7 @@ impl FoundingClaim {
         let founding = (rest[0] == 1).then_some(Founding(*founding));
         Self {
             founding,
-            is_settled: founding.is_some() && rest[1] == 1,
+            is_committed: founding.is_some() && rest[1] == 1,
         }
     }
 }
@@ -262,10 +262,10 @@ mod tests {
     const ONE: Founding = Founding([1; 16]);
     const OTHER: Founding = Founding([2; 16]);
 
-    fn claim(founding: Option<Founding>, is_settled: bool) -> FoundingClaim {
+    fn claim(founding: Option<Founding>, is_committed: bool) -> FoundingClaim {
         FoundingClaim {
             founding,
-            is_settled,
+            is_committed,
         }
     }
 

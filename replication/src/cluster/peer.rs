@@ -390,7 +390,7 @@ mod tests {
         let founding = Founding::by(IncarnationId([5; 16]));
         let claim = FoundingClaim {
             founding: Some(founding),
-            is_settled: true,
+            is_committed: true,
         };
         Cluster::default().summary(claim, Some(BrokerId(1)))
     }
