@@ -1,0 +1,78 @@
+//! The paths that the manual names are in the tree.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A path in backticks is one of the tree if it begins with one of these.
+const FOLDERS: [&str; 8] = [
+    ".ci/",
+    "bench/",
+    "docs/",
+    "engine/",
+    "net/",
+    "replication/",
+    "storage/",
+    "tools/",
+];
+
+/// The pages beside those in `docs`.
+const PAGES: [&str; 6] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "storage/FORMAT.md",
+    "bench/README.md",
+    "bench/RESULTS.md",
+    "tools/README.md",
+];
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// What a page in `folder` names and is not there: paths in backticks, from the root, and targets of links, from the page.
+fn missing<'a>(folder: &Path, text: &'a str) -> Vec<&'a str> {
+    let is_plain = |path: &&str| {
+        path.chars()
+            .all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
+    };
+    let quoted = text
+        .lines()
+        .flat_map(|line| line.split('`').skip(1).step_by(2));
+    let named = quoted
+        .filter_map(|it| it.split(' ').next())
+        .filter(|path| FOLDERS.iter().any(|it| path.starts_with(it)))
+        .filter(is_plain)
+        // A module may be a file, a folder or both.
+        .filter(|path| !root().join(path).exists() && !root().join(format!("{path}.rs")).exists());
+    let linked = text
+        .split("](")
+        .skip(1)
+        .filter_map(|it| it.split([')', '#']).next())
+        .filter(is_plain)
+        .filter(|path| !folder.join(path).exists());
+    named.chain(linked).collect()
+}
+
+#[test]
+fn every_path_of_the_manual_exists() {
+    let docs = fs::read_dir(root().join("docs")).unwrap();
+    let docs = docs.map(|entry| entry.unwrap().path());
+    let pages = docs.chain(PAGES.map(|page| root().join(page)));
+    let mut wrong = Vec::new();
+    for page in pages.filter(|page| page.extension().is_some_and(|it| it == "md")) {
+        let text = fs::read_to_string(&page).unwrap();
+        for path in missing(page.parent().unwrap(), &text) {
+            wrong.push(format!("{}: {path}", page.display()));
+        }
+    }
+    assert!(wrong.is_empty(), "not in the tree: {wrong:#?}");
+}
+
+#[test]
+fn a_path_that_is_gone_is_found() {
+    let text = "`engine/src/lib.rs`, `engine/src/gone.rs`, [here](cluster.md#voters), [gone](gone.md), [far](https://example.org)";
+    let found = missing(&root().join("docs"), text);
+    assert_eq!(found, ["engine/src/gone.rs", "gone.md"]);
+}
