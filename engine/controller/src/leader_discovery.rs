@@ -38,7 +38,7 @@ const ASK_AGAIN_MS: u64 = 100;
 const MISTAKEN_MS: u64 = 1_000;
 
 /// How long an answer may take. A broker that is away must not hold up the next one for long.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is asked of another broker, by the number of the call.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ impl LeaderDiscovery {
 impl Core {
     /// Who leads: by the quorum, else by the word of another broker.
     pub(super) fn leader_to_ask(&self) -> Option<BrokerId> {
-        self.quorum.leader().or(self.leader_discovery.told)
+        self.quorum().leader().or(self.leader_discovery.told)
     }
 
     /// Who was asked does not lead, or is not reached.
@@ -96,18 +96,18 @@ impl Core {
         }
     }
 
-    pub(super) fn tend_meeting(&mut self, now: Timestamp) {
+    pub(super) fn tend_leader_discovery(&mut self, now: Timestamp) {
         if self.is_alone() {
             return;
         }
-        if self.quorum.leader().is_some() {
+        if self.quorum().leader().is_some() {
             self.leader_discovery.leaderless = None;
             self.leader_discovery.mistaken = None;
             self.leader_discovery.told = None;
             return;
         }
         self.leader_discovery.leaderless.get_or_insert(now);
-        if self.meeting_at().is_none_or(|at| now < at) {
+        if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
         }
         self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
@@ -119,14 +119,14 @@ impl Core {
     }
 
     /// When somebody is to be asked, if nothing else comes first.
-    pub(super) fn meeting_at(&self) -> Option<Timestamp> {
+    pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
         let since = leader_discovery.leaderless?;
         if leader_discovery.asking.is_some() || leader_discovery.told.is_some() {
             return None;
         }
-        let me = self.identity.broker;
-        let is_member = self.quorum.status().membership.contains(me) && !self.is_invited();
+        let me = self.identity().broker;
+        let is_member = self.quorum().status().membership.contains(me) && !self.is_invited();
         let patient = match is_member {
             true => later(since, LOST_MS),
             false => since,
@@ -152,7 +152,7 @@ impl Core {
                     Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
                 };
                 if has_answered && !self.is_stranger(of) {
-                    let id = self.call(of, &PeerRequest::Introduce, PATIENCE);
+                    let id = self.call(of, &PeerRequest::Introduce, ANSWER_TIMEOUT);
                     self.leader_discovery.asking = Some(Question::Brokers { id });
                 }
                 return true;
@@ -164,14 +164,14 @@ impl Core {
         self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
         match result {
             Ok(PeerAnswer::Introduction(Introduction { leader, brokers })) => {
-                let me = self.identity.broker;
+                let me = self.identity().broker;
                 self.leader_discovery.told = leader.filter(|leader| *leader != me);
                 let known = &mut self.leader_discovery.acquaintances;
                 known.extend(brokers.iter().map(|broker| broker.broker));
                 while known.len() > MAX_ACQUAINTANCES {
                     known.pop_last();
                 }
-                self.wanted.acquaintances.extend(brokers.iter().cloned());
+                self.introduce(brokers.iter().cloned());
                 self.said_to_lead(now, *leader == Some(me));
             }
             Ok(_) => tracing::debug!("a broker answered another question than who there is"),
@@ -188,7 +188,7 @@ impl Core {
         }
         let since = *self.leader_discovery.mistaken.get_or_insert(now);
         if now >= later(since, MISTAKEN_MS) {
-            let me = self.identity.broker;
+            let me = self.identity().broker;
             self.complain(&Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,
                 format!("another process is broker {me}, and leads the metadata quorum"),
@@ -199,8 +199,8 @@ impl Core {
     /// Who there is, for one who asks.
     pub(super) fn introduction(&self) -> Introduction {
         Introduction {
-            leader: self.quorum.leader(),
-            brokers: self.cluster.brokers().filter_map(acquaintance).collect(),
+            leader: self.quorum().leader(),
+            brokers: self.cluster().brokers().filter_map(acquaintance).collect(),
         }
     }
 
@@ -214,11 +214,11 @@ impl Core {
 
     /// Every other broker that the configuration, the log or others have named.
     pub(super) fn known_brokers(&self) -> BTreeSet<BrokerId> {
-        let me = self.identity.broker;
-        let membership = self.quorum.status().membership;
-        let mut known: BTreeSet<BrokerId> = self.identity.voters.iter().copied().collect();
+        let me = self.identity().broker;
+        let membership = self.quorum().status().membership;
+        let mut known: BTreeSet<BrokerId> = self.identity().voters.iter().copied().collect();
         known.extend(membership.members());
-        known.extend(self.cluster.brokers().map(|broker| broker.id));
+        known.extend(self.cluster().brokers().map(|broker| broker.id));
         known.extend(&self.leader_discovery.acquaintances);
         known.remove(&me);
         known
