@@ -27,7 +27,7 @@ use super::asks::later;
 use super::core::Core;
 
 /// How long an answer may take; it comes from memory.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long founders look for a cluster that is there already, at most.
 const FOUNDERS_WAIT_MS: u64 = 1_000;
@@ -85,7 +85,7 @@ pub(super) struct Foundings {
     /// What names the founding in this node's log, and where; committed or not.
     logged: Option<(Index, Founding)>,
     /// The founding that is applied.
-    settled: Option<Founding>,
+    committed: Option<Founding>,
     /// Whether a snapshot has it. What is only in the log is not known to be committed after a start, and until then
     /// this node would hear the others' quorum.
     is_kept: bool,
@@ -101,11 +101,11 @@ pub(super) struct Foundings {
 impl Foundings {
     /// That of a node which has this state and, behind it, these entries.
     pub(super) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
-        let settled = cluster.founding();
+        let committed = cluster.founding();
         let mut new = Self {
-            logged: settled.map(|founding| (cluster.applied(), founding)),
-            settled,
-            is_kept: settled.is_some(),
+            logged: committed.map(|founding| (cluster.applied(), founding)),
+            committed,
+            is_kept: committed.is_some(),
             others: BTreeMap::new(),
             calls: BTreeMap::new(),
             surveys: Vec::new(),
@@ -118,7 +118,7 @@ impl Foundings {
 
     /// The log gets these entries, in place of all from the first one's index on.
     fn log(&mut self, entries: &[Entry]) {
-        let Some(first) = entries.first().filter(|_| self.settled.is_none()) else {
+        let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
             return;
         };
         self.logged = self.logged.filter(|(at, _)| *at < first.index);
@@ -136,8 +136,8 @@ impl Foundings {
     /// What this broker says of itself.
     pub(super) fn claim(&self) -> FoundingClaim {
         FoundingClaim {
-            founding: self.settled.or(self.logged.map(|(_, founding)| founding)),
-            is_settled: self.settled.is_some(),
+            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
+            is_committed: self.committed.is_some(),
         }
     }
 
@@ -169,11 +169,11 @@ impl Core {
     }
 
     /// The state is another.
-    pub(super) fn settle_founding(&mut self) {
-        let founding = self.cluster.founding();
-        if founding != self.foundings.settled {
-            self.foundings.settled = founding;
-            let at = self.cluster.applied();
+    pub(super) fn commit_founding(&mut self) {
+        let founding = self.cluster().founding();
+        if founding != self.foundings.committed {
+            self.foundings.committed = founding;
+            let at = self.cluster().applied();
             self.foundings.logged = founding.map(|founding| (at, founding));
         }
     }
@@ -181,10 +181,10 @@ impl Core {
     /// Puts the founding into a snapshot, once others have a part in the quorum. A node that is alone knows all that is
     /// committed before it hears anybody.
     pub(super) fn keep_founding(&mut self) {
-        if self.foundings.is_kept || self.foundings.settled.is_none() {
+        if self.foundings.is_kept || self.foundings.committed.is_none() {
             return;
         }
-        if self.quorum.status().membership.members().count() > 1 {
+        if self.quorum().status().membership.members().count() > 1 {
             self.foundings.is_kept = true;
             self.take_snapshot();
         }
@@ -218,25 +218,25 @@ impl Core {
         let mut others = self.foundings.others.values();
         let is_named = |other: &Other| {
             matches!(other.known, Known::Copy(it)
-                if it.claim.is_settled && it.claim.founding == claim.founding)
+                if it.claim.is_committed && it.claim.founding == claim.founding)
         };
-        claim.is_settled || others.any(is_named)
+        claim.is_committed || others.any(is_named)
     }
 
     /// Whether this broker was to found a cluster, and has found one that is there already.
     pub(super) fn is_invited(&self) -> bool {
         let is_there =
-            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_settled);
+            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_committed);
         self.is_unfounded() && self.foundings.others.values().any(is_there)
     }
 
     fn is_unfounded(&self) -> bool {
-        self.cluster.id().is_none() && self.foundings.claim().founding.is_none()
+        self.cluster().id().is_none() && self.foundings.claim().founding.is_none()
     }
 
     /// Until when this node asks for no votes, if it must not now.
     pub(super) fn holds_back(&self, now: Timestamp) -> Option<Timestamp> {
-        if self.is_alone() || !self.is_unfounded() || self.quorum.leader().is_some() {
+        if self.is_alone() || !self.is_unfounded() || self.quorum().leader().is_some() {
             return None;
         }
         if self.is_invited() {
@@ -245,9 +245,9 @@ impl Core {
         let foundings = &self.foundings;
         let has_answered = |voter: &BrokerId| {
             let other = foundings.others.get(voter);
-            *voter == self.identity.broker || other.is_some_and(|it| it.known != Known::Absent)
+            *voter == self.identity().broker || other.is_some_and(|it| it.known != Known::Absent)
         };
-        let is_late = now >= foundings.found_at || self.identity.voters.iter().all(has_answered);
+        let is_late = now >= foundings.found_at || self.identity().voters.iter().all(has_answered);
         (!is_late).then_some(foundings.found_at)
     }
 
@@ -277,7 +277,7 @@ impl Core {
     /// Asks another broker how its metadata is, and tells it how this one's is.
     fn compare_with(&mut self, broker: BrokerId) -> u64 {
         let request = PeerRequest::Compare(self.summary());
-        let id = self.call(broker, &request, PATIENCE);
+        let id = self.call(broker, &request, ANSWER_TIMEOUT);
         self.foundings.calls.insert(id, broker);
         id
     }
@@ -288,8 +288,8 @@ impl Core {
     }
 
     fn summary(&self) -> MetadataSummary {
-        self.cluster
-            .summary(self.foundings.claim(), self.quorum.leader())
+        self.cluster()
+            .summary(self.foundings.claim(), self.quorum().leader())
     }
 
     /// Another broker compares its metadata with this one's.
@@ -341,7 +341,7 @@ impl Core {
     fn learn(&mut self, now: Timestamp, broker: BrokerId, known: Known) {
         let own = self.foundings.claim();
         let is_unfounded = self.is_unfounded();
-        let has_leader = self.quorum.leader().is_some();
+        let has_leader = self.quorum().leader().is_some();
         let other = self.foundings.other(broker, now);
         let wait = match known {
             Known::Absent if is_unfounded => FOUNDER_ABSENT_MS,
@@ -390,10 +390,10 @@ impl Core {
     }
 
     fn estrangement(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
-        let (me, id) = (self.identity.broker, self.identity.cluster);
-        let own = u32::try_from(self.cluster.topics().len()).unwrap_or(u32::MAX);
+        let (me, id) = (self.identity().broker, self.identity().cluster);
+        let own = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
         // Without a leader a broker does not know yet what its log has made.
-        let is_sure = self.quorum.leader().is_some() && copy.leader.is_some();
+        let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
         let advice = match (own, copy.topics) {
             _ if !is_sure => "Decide which one stays. Then stop the brokers of the other, move their data directories away, and keep \
                               these until you are sure that nothing in them is needed; start those brokers again with \
@@ -426,7 +426,7 @@ impl Core {
             let _ = reply.try_send(Err(refusal));
             return;
         }
-        let mut copies = vec![(self.identity.broker, Some(self.summary()))];
+        let mut copies = vec![(self.identity().broker, Some(self.summary()))];
         let others = match self.is_alone() {
             true => BTreeSet::new(),
             false => self.known_brokers(),
@@ -451,22 +451,22 @@ impl Core {
     /// Gives a cluster its founding that has none, as its leader.
     pub(super) fn name_founding(&mut self, now: Timestamp) {
         let is_named = self.foundings.claim().founding.is_some();
-        if self.cluster.id().is_none() || is_named || is_earlier(self.identity.broker) {
+        if self.cluster().id().is_none() || is_named || is_earlier(self.identity().broker) {
             return;
         }
         let knows = |broker: BrokerId| {
-            broker == self.identity.broker || self.foundings.copy_of(broker).is_some()
+            broker == self.identity().broker || self.foundings.copy_of(broker).is_some()
         };
         let is_ready = |it: &Broker| it.state == BrokerState::Fenced || knows(it.id);
-        if self.cluster.brokers().all(is_ready) {
-            let founding = Founding::by(self.identity.incarnation);
+        if self.cluster().brokers().all(is_ready) {
+            let founding = Founding::by(self.identity().incarnation);
             self.ask_myself(now, Ask::Command(Command::name_founding(founding)));
         }
     }
 
     /// The founding that a broker gives which founds alone, unless its log has one.
     pub(super) fn first_founding(&self) -> Option<Command> {
-        let founding = Founding::by(self.identity.incarnation);
+        let founding = Founding::by(self.identity().incarnation);
         let is_named = self.foundings.claim().founding.is_some();
         (!is_named).then(|| Command::name_founding(founding))
     }

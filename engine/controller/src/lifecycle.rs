@@ -29,7 +29,7 @@ const FOUNDING_MS: u64 = 10;
 const STOPPING_INTERVAL_MS: u64 = 20;
 
 /// How long a broker that wants to stop waits for that.
-const STOP_PATIENCE_MS: u64 = 10_000;
+const STOP_TIMEOUT_MS: u64 = 10_000;
 
 /// How long it waits while the quorum has no leader. An election takes a fraction of it; when the whole
 /// cluster stops, the last brokers have nobody to give anything to.
@@ -98,7 +98,7 @@ impl Lifecycle {
 impl Core {
     /// How this broker announces itself.
     pub(super) fn registration(&self, clean_from: Option<BrokerEpoch>) -> Registration {
-        let identity = &self.identity;
+        let identity = self.identity();
         Registration {
             cluster: identity.cluster,
             id: identity.broker,
@@ -111,7 +111,7 @@ impl Core {
         }
     }
 
-    pub(super) fn tend_life(&mut self, now: Timestamp) {
+    pub(super) fn tend_lifecycle(&mut self, now: Timestamp) {
         if self.is_alone() {
             return self.tend_stop(now);
         }
@@ -125,15 +125,15 @@ impl Core {
         self.tend_stop(now);
     }
 
-    pub(super) fn life_deadline(&self) -> Timestamp {
-        let broker_epoch = &self.lifecycle;
+    pub(super) fn lifecycle_deadline(&self) -> Timestamp {
+        let lifecycle = &self.lifecycle;
         let next = match self.broker_epoch() {
-            Some(_) if broker_epoch.beating.is_some() => Timestamp(i64::MAX),
-            Some(_) => broker_epoch.beat_at,
-            None if broker_epoch.registering => Timestamp(i64::MAX),
-            None => broker_epoch.register_at,
+            Some(_) if lifecycle.beating.is_some() => Timestamp(i64::MAX),
+            Some(_) => lifecycle.beat_at,
+            None if lifecycle.registering => Timestamp(i64::MAX),
+            None => lifecycle.register_at,
         };
-        let stop = broker_epoch
+        let stop = lifecycle
             .stop
             .as_ref()
             .filter(|it| !it.waiting.is_empty())
@@ -145,13 +145,13 @@ impl Core {
         if self.lifecycle.registering || now < self.lifecycle.register_at {
             return;
         }
-        if self.cluster.id().is_none() && self.is_ready_leader() {
+        if self.cluster().id().is_none() && self.is_ready_leader() {
             // It is about to found the cluster.
             self.lifecycle.register_at = later(now, FOUNDING_MS);
             return;
         }
         self.lifecycle.registering = true;
-        let registration = self.registration(self.identity.clean_from);
+        let registration = self.registration(self.identity().clean_from);
         let command = Command::Register(registration);
         self.ask(
             now,
@@ -173,8 +173,8 @@ impl Core {
         }
         self.lifecycle.registering = false;
         // Each time is an entry of the metadata's log.
-        let patience = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
-        self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * patience);
+        let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
+        self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
         match outcome {
             Ok(_) => {
                 self.lifecycle.complaint = None;
@@ -187,7 +187,7 @@ impl Core {
                         "this broker is registered, and does not hear the metadata of its cluster. If its data directory was \
                          lost or is an older copy, the quorum does not trust its vote any more: take that away \
                          (millctl cluster remove-voter {}), and start it again with an empty directory",
-                        self.identity.broker
+                        self.identity().broker
                     ),
                     _ => {}
                 }
@@ -216,12 +216,12 @@ impl Core {
         if self.is_ready_leader() {
             self.beat_myself(now);
         } else if let Some(leader) = self.leader_to_ask()
-            && leader != self.identity.broker
+            && leader != self.identity().broker
             && self.lifecycle.beating.is_none()
         {
             let beat = PeerRequest::Heartbeat(self.beat(epoch));
-            let patience = Duration::from_millis(2 * self.identity.heartbeat_interval_ms);
-            self.lifecycle.beating = Some(self.call(leader, &beat, patience));
+            let timeout = Duration::from_millis(2 * self.identity().heartbeat_interval_ms);
+            self.lifecycle.beating = Some(self.call(leader, &beat, timeout));
         }
     }
 
@@ -239,9 +239,9 @@ impl Core {
 
     fn beat(&self, epoch: BrokerEpoch) -> Heartbeat {
         Heartbeat {
-            broker: self.identity.broker,
+            broker: self.identity().broker,
             epoch,
-            applied: self.applied,
+            applied: self.applied(),
             wants_to_stop: self.lifecycle.stop.is_some(),
         }
     }
@@ -249,7 +249,7 @@ impl Core {
     fn beat_interval_ms(&self) -> u64 {
         match self.lifecycle.stop {
             Some(_) => STOPPING_INTERVAL_MS,
-            None => self.identity.heartbeat_interval_ms,
+            None => self.identity().heartbeat_interval_ms,
         }
     }
 
@@ -281,7 +281,7 @@ impl Core {
                 self.lifecycle.beat_at = self.lifecycle.beat_at.min(later(now, 50));
             }
         }
-        self.tend_life(now);
+        self.tend_lifecycle(now);
     }
 
     /// The leader is another: a heartbeat to the former one is not waited for.
@@ -292,7 +292,7 @@ impl Core {
 
     /// This broker is going to stop.
     pub(super) fn prepare_to_stop(&mut self, now: Timestamp, reply: flume::Sender<()>) {
-        let until = later(now, STOP_PATIENCE_MS);
+        let until = later(now, STOP_TIMEOUT_MS);
         let stop = self.lifecycle.stop.get_or_insert(Stop {
             until,
             waiting: Vec::new(),
@@ -301,7 +301,7 @@ impl Core {
         });
         stop.waiting.push(reply);
         self.lifecycle.beat_at = now;
-        self.tend_life(now);
+        self.tend_lifecycle(now);
         self.tend_asks(now);
     }
 
@@ -313,7 +313,7 @@ impl Core {
 
     fn tend_stop(&mut self, now: Timestamp) {
         let is_alone = self.is_alone() || self.broker_epoch().is_none() || self.failure().is_some();
-        let has_leader = self.quorum.leader().is_some();
+        let has_leader = self.quorum().leader().is_some();
         let Some(stop) = self.lifecycle.stop.as_mut() else {
             return;
         };
@@ -334,7 +334,7 @@ impl Core {
 
     /// Gives the lead of the quorum to the voter that has come furthest.
     pub(super) fn hand_over(&mut self) {
-        let status = self.quorum.status();
+        let status = self.quorum().status();
         let is_voter = |peer: &&PeerStatus| status.membership.voters.contains(&peer.id);
         let best = status.peers.iter().filter(is_voter);
         if let Some(PeerStatus { id, .. }) = best.max_by_key(|peer| peer.matched) {

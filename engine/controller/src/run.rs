@@ -41,7 +41,7 @@ enum Event {
     Failed(JournalError),
     Published(Index),
     Called(u64, Result<Bytes, Refusal>),
-    Knocked(BrokerId, bool),
+    Probed(BrokerId, bool),
     TimePassed,
     /// Every client is gone.
     Gone,
@@ -64,7 +64,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             disk: Disk::Idle(journal),
             publishing: None,
             calls: Vec::new(),
-            knocks: Vec::new(),
+            port_probes: Vec::new(),
         };
         let mut claimed = None;
         loop {
@@ -73,23 +73,24 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             if claimed.replace(claim) != Some(claim) {
                 out.claim(claim);
             }
-            for message in std::mem::take(&mut core.wanted.messages) {
+            let network = core.take_network_effects();
+            for message in network.messages {
                 out.send(message.to, message.to_bytes());
             }
-            for call in std::mem::take(&mut core.wanted.calls) {
+            for call in network.calls {
                 let carried = carry(Rc::clone(&out), time.clone(), call);
                 work.calls.push(Box::pin(carried));
             }
-            for broker in std::mem::take(&mut core.wanted.knocks) {
+            for broker in network.port_probes {
                 let out = Rc::clone(&out);
-                let knock = async move { (broker, out.is_gone(broker).await) };
-                work.knocks.push(Box::pin(knock));
+                let probe = async move { (broker, out.is_gone(broker).await) };
+                work.port_probes.push(Box::pin(probe));
             }
-            let acquaintances = std::mem::take(&mut core.wanted.acquaintances);
+            let acquaintances = network.acquaintances;
             if !acquaintances.is_empty() {
                 out.meet(&acquaintances);
             }
-            work.disk.write(&mut core.wanted.writes);
+            work.disk.write(&mut core);
             if work.publishing.is_none() {
                 work.publishing = tell(&mut core, &publish);
             }
@@ -110,7 +111,7 @@ struct Work<'a, J> {
     disk: Disk<J>,
     publishing: Option<Local<'a, Index>>,
     calls: Vec<Local<'static, (u64, Result<Bytes, Refusal>)>>,
-    knocks: Vec<Local<'static, (BrokerId, bool)>>,
+    port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
 
 impl<J: QuorumJournal> Work<'_, J> {
@@ -128,8 +129,8 @@ impl<J: QuorumJournal> Work<'_, J> {
         if let Some((id, result)) = first_done(&mut self.calls, cx) {
             return Poll::Ready(Event::Called(id, result));
         }
-        if let Some((broker, is_gone)) = first_done(&mut self.knocks, cx) {
-            return Poll::Ready(Event::Knocked(broker, is_gone));
+        if let Some((broker, is_gone)) = first_done(&mut self.port_probes, cx) {
+            return Poll::Ready(Event::Probed(broker, is_gone));
         }
         Poll::Pending
     }
@@ -159,12 +160,12 @@ enum Disk<J> {
 
 impl<J: QuorumJournal> Disk<J> {
     /// Begins to write what is wanted, if the journal is at rest.
-    fn write(&mut self, wanted: &mut Vec<Write>) {
-        if wanted.is_empty() {
+    fn write(&mut self, core: &mut Core) {
+        if !core.has_writes() {
             return;
         }
         *self = match std::mem::replace(self, Self::Failed) {
-            Self::Idle(journal) => Self::Busy(Box::pin(persist(journal, std::mem::take(wanted)))),
+            Self::Idle(journal) => Self::Busy(Box::pin(persist(journal, core.take_writes()))),
             busy => busy,
         };
     }
@@ -213,10 +214,10 @@ async fn carry<T: Time>(
         id,
         to,
         request,
-        patience,
+        timeout,
     } = call;
     let late = async {
-        time.sleep(patience).await;
+        time.sleep(timeout).await;
         let message = format!("broker {to} did not answer in time");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
@@ -225,7 +226,7 @@ async fn carry<T: Time>(
 
 /// Begins to publish what has changed; where nothing has, whoever waits for it need not.
 fn tell<'a>(core: &mut Core, publish: &'a impl AsyncFn(Published)) -> Option<Local<'a, Index>> {
-    let at = core.applied;
+    let at = core.applied();
     let Some(published) = core.publish() else {
         core.published(at);
         return None;
@@ -283,7 +284,7 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
         Event::Failed(error) => core.fail(error.to_string()),
         Event::Published(at) => core.published(at),
         Event::Called(id, result) => core.called(now, id, result),
-        Event::Knocked(broker, is_gone) => core.knocked(now, broker, is_gone),
+        Event::Probed(broker, is_gone) => core.port_probed(now, broker, is_gone),
         Event::TimePassed | Event::Gone => {}
     }
 }

@@ -6,19 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Timestamp};
-use millrace_replication::cluster::{
-    Acquaintance, Cluster, Command, FEATURE_LEVELS, FOUNDING_LEVEL, Founding, Registration,
-};
-use millrace_replication::quorum::{
-    Entry, Index, LogTail, Membership, Payload, Quorum, Recovered, Snapshot, SnapshotMeta,
-    SnapshotWrite, Term, Write, WriteId,
-};
-use millrace_replication::{Metadata, Refusal};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Acquaintance, Cluster, Command, FOUNDING_LEVEL};
+use millrace_replication::quorum::{Entry, Index, Payload, Quorum, Recovered, Write, WriteId};
 use millrace_storage::disk::Disk;
 
-use super::adopt::{forget_former, read_former};
 use super::client::ControllerClient;
 use super::core::Core;
 use super::foundings::Foundings;
@@ -34,8 +27,7 @@ const ROUNDS: usize = 3;
 
 impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
     /// Opens what is in `metadata`, the directory of that name in the data directory: the journal
-    /// of the quorum, or, before there is one, what a broker has that was alone. `epoch` is that of
-    /// this life on the data directory.
+    /// of the quorum. `epoch` is that of this life on the data directory.
     ///
     /// # Errors
     /// As [`Controller::open`].
@@ -49,22 +41,16 @@ impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
     ) -> Result<Self, ControllerError> {
         let directory = metadata.join(QUORUM_DIR);
         let (journal, recovered) = LogJournal::open(disk.clone(), directory, epoch, clock).await?;
-        let former = match recovered == RecoveredJournal::default() {
-            true => read_former(disk.clone(), metadata, epoch, clock()).await?,
-            false => None,
-        };
-        let controller = Self::open(journal, recovered, identity, former, time).await?;
-        forget_former(&disk, metadata)
-            .await
-            .map_err(JournalError::from)?;
-        Ok(controller)
+        if recovered == RecoveredJournal::default() {
+            refuse_unreleased(&disk, metadata).await?;
+        }
+        Self::open(journal, recovered, identity, time).await
     }
 }
 
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Opens the controller. Alone, it founds the cluster if need be, leads it, takes over what is
-    /// to be adopted, registers and unfences this broker: when it returns, the image is ready to
-    /// serve. `adopt` counts only for a journal that holds nothing yet.
+    /// Opens the controller. Alone, it founds the cluster if need be, leads it, registers and unfences
+    /// this broker: when it returns, the image is ready to serve.
     ///
     /// # Errors
     /// The journal fails or is damaged, or belongs to another quorum or cluster.
@@ -72,13 +58,12 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         mut journal: J,
         recovered: RecoveredJournal,
         identity: ControllerIdentity,
-        adopt: Option<Metadata>,
         time: T,
     ) -> Result<Self, ControllerError> {
         let now = time.now();
         let is_new = recovered == RecoveredJournal::default();
         let recovered = match is_new {
-            true => found(&mut journal, &identity, adopt).await?,
+            true => found(&mut journal, &identity).await?,
             false => recovered,
         };
         let cluster = match recovered.snapshot.meta.index {
@@ -100,7 +85,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         let votes_alone = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;
         let mut core = Core::new(identity, quorum, cluster, foundings, now);
-        core.wanted.acquaintances = places;
+        core.introduce(places);
         if votes_alone && others.is_empty() {
             begin_alone(&mut core, &mut journal, former, &time).await?;
         }
@@ -120,103 +105,32 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
 async fn found<J: QuorumJournal>(
     journal: &mut J,
     identity: &ControllerIdentity,
-    adopt: Option<Metadata>,
 ) -> Result<Recovered, ControllerError> {
-    let first = |entries: Vec<Entry>, snapshot: Option<SnapshotWrite>| Write {
-        id: WriteId::default(),
-        hard_state: None,
-        snapshot,
-        entries,
-    };
-    if identity.founds_alone() {
-        let snapshot = first_snapshot(identity, adopt.unwrap_or_default())?;
-        let Some(snapshot) = snapshot else {
-            let recovered = Recovered::bootstrap([identity.broker]);
-            journal
-                .persist(&[first(recovered.entries.clone(), None)])
-                .await?;
-            return Ok(recovered);
-        };
-        let write = SnapshotWrite {
-            snapshot: snapshot.clone(),
-            tail: LogTail::Discard,
-        };
-        journal.persist(&[first(Vec::new(), Some(write))]).await?;
-        return Ok(Recovered {
-            snapshot,
-            ..Recovered::default()
-        });
-    }
-    let topics = adopt.map_or(0, |former| former.topics().len());
-    if topics > 0 {
-        return Err(ControllerError::Former { topics });
-    }
-    if !identity.voters.contains(&identity.broker) {
+    let recovered = if identity.founds_alone() {
+        Recovered::bootstrap([identity.broker])
+    } else if identity.voters.contains(&identity.broker) {
+        Recovered::bootstrap(identity.voters.iter().copied())
+    } else {
         // It learns when the quorum's leader has made it a member.
         return Ok(Recovered::default());
-    }
-    let recovered = Recovered::bootstrap(identity.voters.iter().copied());
-    journal
-        .persist(&[first(recovered.entries.clone(), None)])
-        .await?;
+    };
+    let first = Write {
+        id: WriteId::default(),
+        hard_state: None,
+        snapshot: None,
+        entries: recovered.entries.clone(),
+    };
+    journal.persist(&[first]).await?;
     Ok(recovered)
 }
 
-/// The state of a cluster that goes on with what a broker brings that was alone.
-fn first_snapshot(
-    identity: &ControllerIdentity,
-    former: Metadata,
-) -> Result<Option<Snapshot>, ControllerError> {
-    let next_producer_id = former.next_producer_id().0;
-    if former.topics().len() == 0 && next_producer_id == 0 {
-        return Ok(None);
+/// Builds before the first release kept the metadata in `metadata/logs`. Starting beside it with none would lose every topic.
+async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), ControllerError> {
+    match disk.list(&metadata.join("logs")).await {
+        Ok(_) => Err(ControllerError::Unreleased),
+        Err(error) if error.is_not_found() => Ok(()),
+        Err(error) => Err(JournalError::from(error).into()),
     }
-    let mut cluster = Cluster::default();
-    let broker = identity.broker;
-    let epoch = BrokerEpoch(2);
-    let registration = Registration {
-        cluster: identity.cluster,
-        id: broker,
-        incarnation: identity.incarnation,
-        clean_from: None,
-        rack: identity.rack.clone(),
-        endpoints: identity.endpoints.clone(),
-        shards: identity.shards,
-        features: FEATURE_LEVELS,
-    };
-    let commands = [
-        Command::Found {
-            cluster: identity.cluster,
-            level: FOUNDING_LEVEL,
-        },
-        Command::Register(registration),
-        Command::Unfence { broker, epoch },
-        Command::Adopt {
-            broker,
-            epoch: former.broker_epoch(broker).unwrap_or_default(),
-            topics: former.topics().cloned().collect(),
-            next_producer_id,
-        },
-        Command::name_founding(Founding::by(identity.incarnation)),
-    ];
-    let mut index = Index::ZERO;
-    for command in &commands {
-        index = index.next();
-        cluster
-            .apply(index, command)
-            .map_err(ControllerError::Refused)?;
-    }
-    tracing::info!(
-        topics = cluster.topics().len(),
-        "takes over the metadata of the broker that was alone"
-    );
-    let meta = SnapshotMeta {
-        index,
-        term: Term::default(),
-        membership: Membership::of_voters([broker]),
-    };
-    let data: Bytes = cluster.to_snapshot().into();
-    Ok(Some(Snapshot { meta, data }))
 }
 
 /// The epoch of this broker's former life, as far as it can be told without the log's being applied.
@@ -306,7 +220,7 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
     mut former: Option<BrokerEpoch>,
     time: &T,
 ) -> Result<(), ControllerError> {
-    let broker = core.identity.broker;
+    let broker = core.identity().broker;
     let mut rounds = 0;
     core.tick(time.now());
     loop {
@@ -315,7 +229,7 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
             rounds += 1;
             core.begin_life(time.now(), former);
         }
-        let writes = std::mem::take(&mut core.wanted.writes);
+        let writes = core.take_writes();
         let Some(last) = writes.last().map(|write| write.id) else {
             break;
         };
@@ -340,13 +254,13 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
 impl Core {
     /// Whether this run of the broker may serve.
     fn serves(&self) -> bool {
-        self.broker_epoch().is_some() && self.cluster().is_active(self.identity.broker)
+        self.broker_epoch().is_some() && self.cluster().is_active(self.identity().broker)
     }
 
     /// Ends a former life, registers, and unfences, in one write: nobody else could come between, so the
     /// epoch that the registration gives is known before it has a place.
     fn begin_life(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
-        let broker = self.identity.broker;
+        let broker = self.identity().broker;
         if let Some(epoch) = self.broker_epoch() {
             self.propose_unseen(&Command::Unfence { broker, epoch });
             return self.feed_queued(now);
@@ -354,14 +268,14 @@ impl Core {
         match former {
             Some(epoch) => self.propose_unseen(&Command::Fence { broker, epoch }),
             None => self.propose_unseen(&Command::Found {
-                cluster: self.identity.cluster,
+                cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             }),
         }
         // What it acknowledged is on its own disk, and nobody else has it: however the former
         // life ended, there is nothing better to wait for.
         let registration = self.registration(former);
-        let epoch = BrokerEpoch(self.quorum.status().last.0 + 2);
+        let epoch = BrokerEpoch(self.quorum().status().last.0 + 2);
         self.propose_unseen(&Command::Register(registration));
         self.propose_unseen(&Command::Unfence { broker, epoch });
         if let Some(founding) = self.first_founding() {
@@ -403,9 +317,9 @@ fn check_voters(
 
 fn check_cluster(core: &Core) -> Result<(), ControllerError> {
     match core.cluster().id() {
-        Some(found) if found != core.identity.cluster => Err(ControllerError::Cluster {
+        Some(found) if found != core.identity().cluster => Err(ControllerError::Cluster {
             found,
-            configured: core.identity.cluster,
+            configured: core.identity().cluster,
         }),
         _ => Ok(()),
     }
