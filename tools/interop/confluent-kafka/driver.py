@@ -31,6 +31,7 @@ from confluent_kafka.admin import (  # noqa: E402
     ResourceType,
 )
 
+import errors  # noqa: E402
 import rules  # noqa: E402
 import security  # noqa: E402
 import transactions  # noqa: E402
@@ -740,5 +741,6 @@ def admin_list_offsets(context):
 
 rules.register(suite)
 transactions.register(suite)
+errors.register(suite)
 Scenarios(security.Client()).register(suite)
 suite.main()

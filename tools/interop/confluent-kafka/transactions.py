@@ -82,6 +82,10 @@ def offsets(context: Context) -> None:
             done = following
         turn += 1
     equal(reader.committed([part], TIMEOUT)[0].offset, count, "committed offset")
+    producer.begin_transaction()
+    producer.send_offsets_to_transaction([TopicPartition(source, 0, 1)], reader.consumer_group_metadata(), TIMEOUT)
+    producer.commit_transaction(TIMEOUT)
+    equal(reader.committed([part], TIMEOUT)[0].offset, 1, "the offset of a transaction without records")
     reader.close()
     got = read(context, target, count, **COMMITTED)
     equal([int(each.value()) for each in got], list(range(count)), "numbers, each once")

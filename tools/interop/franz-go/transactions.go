@@ -119,6 +119,12 @@ func writtenOn(p place) {
 		})
 	}
 	equal(valuesOf(read(p, to, count, onlyCommitted)), numbers(0, count), "numbers, each once")
+	send(p, valued(from, "left out"))
+	need(session.PollRecords(soon(), 1).Err(), "reading")
+	need(session.Begin(), "beginning")
+	_, err = session.End(soon(), kgo.TryCommit)
+	need(err, "ending one without records")
+	until(waitSeconds, func() bool { return committedAt(p, p.name("offsets"), from, 0) == count+1 }, text("the offset of a transaction without records is not committed"))
 }
 
 func administered(p place) {

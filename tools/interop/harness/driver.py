@@ -90,6 +90,14 @@ class Proxy:
         """How often the door has cut a connection in the middle of a produce request."""
         return self._ask(do="count", address=address)["cuts"]
 
+    def refuse(self, address: str, api: int, code: int) -> None:
+        """The next answer of this API that goes through the door has this error code."""
+        self._ask(do="refuse", address=address, api=api, code=code)
+
+    def refusals(self, address: str) -> int:
+        """How many answers the door has given an error code."""
+        return self._ask(do="count", address=address)["refusals"]
+
 
 class Context:
     """Where a behaviour runs: the broker, names of its own, doors that can be slammed, what other clients wrote."""

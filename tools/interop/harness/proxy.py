@@ -10,8 +10,10 @@ fixed number of times. A producer that retries well must neither lose nor double
 A door in the mode `thin` is a line of little bandwidth: a produce request takes longer than half a minute through it, and
 something of it arrives twice a second.
 
+Any door can be told to refuse the next request of an API: the broker carries it out, and its answer gets an error code.
+
 Controlled by JSON lines over TCP, one a connection: {"do": "open", "mode": "plain" | "cut" | "thin"} -> {"address"},
-{"do": "sever", "address"}, {"do": "count", "address"} -> {"cuts"}.
+{"do": "sever", "address"}, {"do": "refuse", "address", "api", "code"}, {"do": "count", "address"} -> {"cuts", "refusals"}.
 """
 
 import json
@@ -20,7 +22,8 @@ import struct
 import threading
 import time
 
-PRODUCE = 0
+from .refusals import PRODUCE, with_error
+
 CUTS = 6
 CUT_EVERY = 3
 # Beyond 30 s, which many programs wait for one thing; below the 60 s after which librdkafka gives up.
@@ -37,7 +40,9 @@ class Door:
         self.lock = threading.Lock()
         self.links = set()
         self.open = True
-        self.cuts = self.produced = 0
+        self.cuts = self.produced = self.refusals = 0
+        # API -> the error code for its next answer.
+        self.refusing = {}
         host = broker[0].encode()
         self.theirs = host + struct.pack(">i", broker[1])
         self.ours = host + struct.pack(">i", self.port)
@@ -63,6 +68,13 @@ class Door:
                 return None
             self.cuts += 1
             return WAYS[(self.cuts - 1) % len(WAYS)]
+
+    def code_to_refuse_with(self, api: int) -> int | None:
+        """Called for each request; says whether its answer gets an error code, and which."""
+        with self.lock:
+            code = self.refusing.pop(api, None)
+            self.refusals += code is not None
+            return code
 
     def _accept(self):
         while True:
@@ -94,6 +106,8 @@ class Link:
             side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # The correlation id whose answer is never passed on.
         self.withheld = None
+        # Correlation id -> API, version and the error code for that answer.
+        self.refused = {}
 
     def start(self):
         threading.Thread(target=self._requests, daemon=True).start()
@@ -109,7 +123,9 @@ class Link:
     def _requests(self):
         try:
             for frame in frames(self.client):
-                api, _, correlation = struct.unpack_from(">hhi", frame, 4)
+                api, version, correlation = struct.unpack_from(">hhi", frame, 4)
+                if code := self.door.code_to_refuse_with(api):
+                    self.refused[correlation] = (api, version, code)
                 way = self.door.way_to_cut() if api == PRODUCE else None
                 if way == "request lost":
                     return
@@ -136,8 +152,11 @@ class Link:
     def _answers(self):
         try:
             for frame in frames(self.server):
-                if struct.unpack_from(">i", frame, 4)[0] == self.withheld:
+                [correlation] = struct.unpack_from(">i", frame, 4)
+                if correlation == self.withheld:
                     return
+                if refusal := self.refused.pop(correlation, None):
+                    frame = with_error(frame, *refusal)
                 self.client.sendall(frame.replace(self.door.theirs, self.door.ours))
         except OSError:
             pass
@@ -189,5 +208,7 @@ class ProxyServer:
                 door = self.doors[request["address"]]
                 if request["do"] == "sever":
                     door.sever()
-                answer = {"cuts": door.cuts}
+                if request["do"] == "refuse":
+                    door.refusing[request["api"]] = request["code"]
+                answer = {"cuts": door.cuts, "refusals": door.refusals}
             link.sendall(json.dumps(answer).encode() + b"\n")

@@ -129,6 +129,10 @@ final class Transactions {
                 }
             }
             Suite.equal(reader.committed(java.util.Set.of(part)).get(part).offset(), (long) count, "committed offset");
+            producer.beginTransaction();
+            producer.sendOffsetsToTransaction(Map.of(part, new OffsetAndMetadata(1)), reader.groupMetadata());
+            producer.commitTransaction();
+            Suite.equal(reader.committed(java.util.Set.of(part)).get(part).offset(), 1L, "the offset of a transaction without records");
         }
         List<ConsumerRecord<byte[], byte[]>> got = Clients.read(context, new TopicPartition(to, 0), count, 0, COMMITTED);
         Suite.equal(Clients.values(got), Clients.texts(0, count), "numbers, each once");

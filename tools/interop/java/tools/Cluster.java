@@ -13,6 +13,7 @@ import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
@@ -29,6 +30,7 @@ final class Cluster {
         suite.behaviour("cluster.elect", Cluster::elect);
         suite.behaviour("cluster.quorum", Cluster::quorum);
         suite.behaviour("cluster.features", Cluster::features);
+        suite.behaviour("cluster.transaction-level", Cluster::transactionLevel);
         suite.behaviour("cluster.follower-fetch", Cluster::followerFetch);
         suite.behaviour("cluster.unregister", Cluster::unregister);
     }
@@ -140,6 +142,41 @@ final class Cluster {
         Tools.says(described, "Feature: transaction.version");
         Tools.says(Tools.run(context, tool, "downgrade", "--feature", "transaction.version=1"), "transaction.version was downgraded to 1.");
         Tools.says(Tools.run(context, tool, "upgrade", "--feature", "transaction.version=2"), "transaction.version was upgraded to 2.");
+    }
+
+    /** A producer chooses its flow by the level that it finds, so the transactional id of those who come and go changes its flow each time. */
+    private static void transactionLevel(Suite.Context context) throws Exception {
+        Class<?> tool = Tools.find("org.apache.kafka.tools.FeatureCommand");
+        String topic = make(context, "level", 1, 2, 3);
+        int next = 0;
+        try (KafkaProducer<byte[], byte[]> stays = transactional(context, "stays")) {
+            for (int level : List.of(1, 2, 1, 2)) {
+                try (KafkaProducer<byte[], byte[]> comes = transactional(context, "comes")) {
+                    List<KafkaProducer<byte[], byte[]>> both = List.of(stays, comes);
+                    for (KafkaProducer<byte[], byte[]> each : both) {
+                        each.beginTransaction();
+                        Clients.get(each.send(Clients.record(topic, null, null, "" + next++)));
+                    }
+                    Tools.run(context, tool, level == 1 ? "downgrade" : "upgrade", "--feature", "transaction.version=" + level);
+                    for (KafkaProducer<byte[], byte[]> each : both) {
+                        Clients.get(each.send(Clients.record(topic, null, null, "" + next++)));
+                        each.commitTransaction();
+                        each.beginTransaction();
+                        Clients.get(each.send(Clients.record(topic, null, null, "aborted")));
+                        each.abortTransaction();
+                    }
+                }
+            }
+        }
+        try (Numbers.Committed committed = new Numbers.Committed(context, topic)) {
+            committed.areEachOnce(Clients.texts(0, next), "numbers");
+        }
+    }
+
+    private static KafkaProducer<byte[], byte[]> transactional(Suite.Context context, String id) {
+        KafkaProducer<byte[], byte[]> producer = Clients.producer(context.bootstrap, Map.of("transactional.id", context.name(id)));
+        producer.initTransactions();
+        return producer;
     }
 
     private static KafkaConsumer<byte[], byte[]> consumer(Suite.Context context, String rack) {
