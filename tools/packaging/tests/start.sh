@@ -14,7 +14,7 @@ for round in 1 2 3 4 5; do
     read -r _ quic _ <&"${BROKER[0]}" || { cat "$work/log"; exit 1; }
     export MILLRACE_BROKER=${quic#quic=} MILLRACE_KNOWN_BROKERS=$root/known-$round
     millctl topic create orders >/dev/null
-    echo first | millctl produce orders
+    echo first | millctl produce orders 2>"$work/said" || { cat "$work/said"; exit 1; }
     test "$(millctl consume orders --from earliest --count 1 --format '%v')" = first
     echo $((($(now_us) - began) / 1000)) >>"$work/times"
     kill "$broker"

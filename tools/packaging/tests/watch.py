@@ -40,10 +40,10 @@ class Cluster:
         return subprocess.run(command, input=lines, cwd=self.root, env=self.environment, stdout=subprocess.PIPE, stderr=errors, text=True, check=check).stdout
 
     def work(self) -> None:
-        """Records come, a group reads some of them, and one is refused."""
+        """Records come, a group reads some of them, and one is refused for its lack of a key."""
         self.millctl("produce orders", "record\n" * 20)
         self.millctl("consume orders --group billing --count 5")
-        self.millctl("produce small", "x" * 2000, check=False)
+        self.millctl("produce keyed", "no key", check=False)
 
     def close(self) -> None:
         self.millctl("cluster down --dir cluster")
@@ -111,7 +111,7 @@ def sides_of(rule: dict[str, Any]) -> list[str]:
 def main(root: pathlib.Path) -> None:
     with contextlib.closing(Cluster(root)) as cluster, contextlib.closing(Prometheus(root, [each["http"] for each in cluster.brokers])) as prometheus:
         cluster.millctl("topic create orders --partitions 3 --config min.insync.replicas=3")
-        cluster.millctl("topic create small --partitions 3 --replication-factor 1 --config min.insync.replicas=1 --config max.message.bytes=1000")
+        cluster.millctl("topic create keyed --partitions 3 --replication-factor 1 --config min.insync.replicas=1 --config cleanup.policy=compact")
         until_none("Prometheus does not start", prometheus.is_starting)
         panels, rules = list(queries_of_panels(root)), prometheus.rules()
         queries = panels + [side for rule in rules for side in sides_of(rule)]
