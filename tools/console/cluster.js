@@ -13,7 +13,9 @@ export class RealCluster {
   static start(binary, folder) {
     const cluster = new RealCluster()
     cluster.data = mkdtempSync(join(folder, 'cluster-'))
-    cluster.millctl = (words, input = '') => execFileSync(join(dirname(binary), 'millctl'), words.split(' '), { input, env: { ...process.env, MILLRACE_BIN: binary, ...(cluster.brokers && { MILLRACE_BROKER: cluster.brokers.map(({ quic }) => quic).join(',') }), MILLRACE_KNOWN_BROKERS: join(cluster.data, 'known') }, encoding: 'utf8', stdio: 'pipe' })
+    cluster.program = join(dirname(binary), 'millctl')
+    cluster.environment = () => ({ ...process.env, MILLRACE_BIN: binary, ...(cluster.brokers && { MILLRACE_BROKER: cluster.brokers.map(({ quic }) => quic).join(',') }), MILLRACE_KNOWN_BROKERS: join(cluster.data, 'known') })
+    cluster.millctl = (words, input = '') => execFileSync(cluster.program, words.split(' '), { input, env: cluster.environment(), encoding: 'utf8', stdio: 'pipe' })
     cluster.brokers = JSON.parse(cluster.millctl(`cluster up --detach --json --dir ${cluster.data}`))
     return cluster
   }

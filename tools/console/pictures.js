@@ -1,4 +1,4 @@
-// Pictures of all screens, light and dark, wide and narrow, from the recorded answers: to be looked at when a screen changes.
+// Pictures of all screens, light and dark, wide and narrow, from recorded answers or a real cluster: to be looked at when a screen changes.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,20 +14,30 @@ export const LOOKS = [['light', 1280, 800], ['dark', 1280, 800], ['light', 360, 
 
 const LOOKED = 45
 
-export async function pictures(open, base, folder, only = null, looks = LOOKS) {
+/** How a picture is waited for. The lines of the first page are of what it has seen itself. */
+export const RECORDED = {
+  screens: SCREENS,
+  async settle(page, name) {
+    await page.waitForTimeout(250)
+    for (let look = 0; look < LOOKED && name === 'overview'; look += 1) {
+      await page.clock.runFor(3000)
+      await page.waitForTimeout(15)
+    }
+  },
+}
+export const REAL = {
+  screens: { ...SCREENS, record: 'topics/orders?at=0:3' },
+  settle: (page, name) => page.waitForTimeout(name === 'overview' ? 10_000 : 800),
+}
+
+export async function pictures(open, base, folder, { screens, settle }) {
   mkdirSync(folder, { recursive: true })
-  for (const [colorScheme, width, height] of looks) {
+  for (const [colorScheme, width, height] of LOOKS) {
     const page = await open({ colorScheme, viewport: { width, height } })
-    for (const [name, path] of Object.entries(SCREENS)) {
-      if (only && !only.includes(name)) continue
+    for (const [name, path] of Object.entries(screens)) {
       await page.goto(base + path)
       await page.locator('main h1').first().waitFor({ state: 'attached' })
-      await page.waitForTimeout(250)
-      // The lines of the first page are of what it has seen itself.
-      for (let look = 0; look < LOOKED && name === 'overview'; look += 1) {
-        await page.clock.runFor(3000)
-        await page.waitForTimeout(15)
-      }
+      await settle(page, name)
       await page.screenshot({ path: join(folder, `${name}-${colorScheme}-${width}.png`), fullPage: width < 500 })
     }
     await page.context().close()

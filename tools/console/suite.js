@@ -7,10 +7,11 @@ import { parseArgs } from 'node:util'
 import { NOW } from './answers.js'
 import { measure } from './measure.js'
 import { start } from './mock.js'
-import { pictures } from './pictures.js'
+import { pictures, REAL, RECORDED } from './pictures.js'
 import { RealBroker, withBroker } from './broker.js'
 import { RealCluster, withCluster } from './cluster.js'
 import { recorded } from './recorded.js'
+import { stage } from './scene.js'
 import { withStrain } from './strain.js'
 
 const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, measure: { type: 'boolean' } } })
@@ -62,9 +63,19 @@ async function attempt(name, { statuses, browser: browserOptions, fixed }, work)
 }
 
 let failed = 0
-if (options.pictures) {
+if (options.pictures && options['broker-binary']) {
+  const cluster = RealCluster.start(resolve(options['broker-binary']), options.modules)
+  let end
+  try {
+    end = stage(cluster)
+    await pictures(more => open({ fixed: false, ...more }), cluster.url(0), options.pictures, REAL)
+  } finally {
+    end?.()
+    cluster.stop()
+  }
+} else if (options.pictures) {
   const mock = await start()
-  await pictures(more => open(more), mock.url, options.pictures)
+  await pictures(more => open(more), mock.url, options.pictures, RECORDED)
   await mock.stop()
 } else if (options.measure) {
   await measure(() => open({ fixed: false }), resolve(options['broker-binary']), options.modules)
