@@ -99,6 +99,29 @@ export const withStrain = [
     },
   },
   {
+    name: 'a group is as late as the record that waits for it, also if that is not in memory',
+    async test({ broker }) {
+      const quiet = await RealBroker.start(broker.binary, broker.folder)
+      try {
+        await quiet.shell('millctl topic create quiet --partitions 1 && echo read | millctl produce quiet && millctl consume quiet --group stopped --count 1')
+        await quiet.shell('millctl produce quiet', 'waits\n')
+        const written = Date.now()
+        // A newer record in the same block of the log, and then a start that has not the older one in memory.
+        await quiet.shell('sleep 1; millctl produce quiet', `${'newer'.repeat(4000)}\n`)
+        await quiet.end()
+        await quiet.run()
+        await until(async () => {
+          const asked = Date.now()
+          const [place] = (await (await fetch(new URL('../api/v1/group?id=stopped', quiet.url))).json()).offsets ?? []
+          if (place?.behind_ms > 0) ok(place.behind_ms >= asked - written, `${place.behind_ms} ms behind a record that is older than ${asked - written} ms`)
+          return place?.behind_ms > 0
+        }, 'how late the group is')
+      } finally {
+        await quiet.stop()
+      }
+    },
+  },
+  {
     name: 'a full disk',
     statuses: [500, 503],
     async test({ broker, open }) {

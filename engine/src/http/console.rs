@@ -181,9 +181,16 @@ impl Console {
         caller: &Caller<'_>,
         as_order: bool,
     ) -> Result<Rc<TopicRates>, Refusal> {
-        let most = if as_order { ORDER_AGE } else { RATES_AGE };
+        // A first look has no rates, and is no order to hold on to.
+        let most = |known: &TopicRates| {
+            let has_rates = known.of.values().any(|(_, rates)| rates.is_some());
+            match as_order && has_rates {
+                true => ORDER_AGE,
+                false => RATES_AGE,
+            }
+        };
         if let Some((since, known)) = &*self.order.borrow()
-            && millrace_runtime::elapsed(*since) < most
+            && millrace_runtime::elapsed(*since) < most(known)
         {
             return Ok(Rc::clone(known));
         }

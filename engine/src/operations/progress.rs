@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_lite::future::poll_once;
 use millrace_console::answers::Member;
@@ -25,6 +27,9 @@ use crate::shard::{Shard, partition_count};
 
 /// Groups whose offsets are looked at for one list. Of more only the names are told.
 const MAX_GROUPS: usize = 2_000;
+
+/// Records that one look at groups reads from the device for their time: a page that is left open must not keep the device busy.
+const MAX_DEVICE_READS: usize = 128;
 
 /// A partition of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,17 +254,18 @@ async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Rea
 /// Asks the owners of the partitions that this broker has. Their logs are opened.
 pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item = &'a mut Place>) {
     let (mut asked, mut questions) = (Vec::new(), Vec::new());
+    let reads = Arc::new(AtomicUsize::new(0));
     for place in places {
         if let Some(log) = log_of(shard, place) {
-            questions.push((log, place.committed));
+            questions.push((log, (place.committed, Arc::clone(&reads))));
             asked.push(place);
         }
     }
-    let end = |shard: Rc<Shard>, log, committed: Option<Offset>| async move {
+    let end = |shard: Rc<Shard>, log, (committed, reads): (Option<Offset>, Arc<AtomicUsize>)| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let end = Isolation::Committed.end(&partition);
         let next_at = match committed.filter(|committed| *committed < end) {
-            Some(next) => time_at(&partition, next).await,
+            Some(next) => time_at(&partition, next, &reads).await,
             None => None,
         };
         Ok((end, next_at))
@@ -282,12 +288,17 @@ pub(crate) fn log_of(shard: &Shard, place: &Place) -> Option<LogId> {
     })
 }
 
-/// When the record at an offset was made: exactly where it is in memory, else as late as its block allows.
-async fn time_at(partition: &Partition, offset: Offset) -> Option<Timestamp> {
+/// When the record at an offset was made: by its batch, and when `reads` of the device are used up, as late as its block allows.
+/// A block of a quiet partition spans hours, so by that alone a group that has stopped seems to keep up.
+async fn time_at(partition: &Partition, offset: Offset, reads: &AtomicUsize) -> Option<Timestamp> {
     let log = partition.log();
     let offset = offset.max(log.log_start());
-    let reading = pin!(log.read(offset, 0, Isolation::Committed.end(partition)));
-    if let Some(Ok(runs)) = poll_once(reading).await {
+    let mut reading = pin!(log.read(offset, 0, Isolation::Committed.end(partition)));
+    let read = match poll_once(reading.as_mut()).await {
+        None if reads.fetch_add(1, Ordering::Relaxed) < MAX_DEVICE_READS => Some(reading.await),
+        in_memory => in_memory,
+    };
+    if let Some(Ok(runs)) = read {
         let run = runs.first()?;
         let batch = run.batches().next()?;
         let header = BatchHeader::parse(&run.as_bytes()[batch]).ok()?;
