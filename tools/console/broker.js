@@ -112,7 +112,7 @@ export const withBroker = [
       await page.getByRole('button', { name: 'Copy millctl' }).click()
       const shown = await text(page, '.tree')
       const printed = JSON.parse(await broker.shell(await copied(page)))
-      match(shown, new RegExp(`^id ${printed.id}\\b`))
+      match(shown, new RegExp(`^id: ${printed.id}\\b`))
       await page.getByLabel('From', { exact: true }).selectOption('oldest')
       await until(async () => page.url().includes('from=oldest') && await rows(page, 'Records').count() === 50, 'the oldest')
       await page.getByLabel('From', { exact: true }).selectOption('@15m')

@@ -156,7 +156,7 @@ async function reset(page, id, head) {
       table({
         label: 'What would change', rows: answer.rows, key: row => `${row.topic}/${row.partition}`,
         columns: [
-          { label: 'Part', num: true, cell: row => row.partition },
+          { label: 'Partition', id: true, num: true, cell: row => row.partition },
           { label: 'From', num: true, cell: row => (row.from === null ? 'none' : whole(row.from)) },
           { label: 'To', num: true, cell: row => h('b', whole(row.to)) },
           { label: 'Reads next', wide: true, mono: true, cell: row => (row.next ? h('div.line', { title: hover(row.next.timestamp) }, h('span.soft', moment(row.next.timestamp), ' '), brief(row.next.key, row.next.key_hex, 40), ' ', brief(row.next.value, row.next.value_hex, 200)) : h('span.soft', 'what comes next')) },

@@ -122,7 +122,7 @@ export async function overview(page) {
               })),
         h('section', h('h2', h('a', { href: 'topics?sort=rate' }, 'Topics written most, now')),
           topics.error ? notice('warn', topics.error.message, topics.error.hint)
-            : written.length === 0 ? h('p.soft', 'Nobody writes at the moment.')
+            : written.length === 0 ? h('p.soft', rates?.in_bytes === 0 ? 'Nobody writes at the moment.' : 'Measuring \u2026')
               : table({
                 label: 'Topics written most', rows: written, key: row => row.name, href: row => topicPath(row.name),
                 columns: [

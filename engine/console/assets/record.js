@@ -47,7 +47,7 @@ export function opened(about, record, { close, to, filter }) {
     ),
     h('div.views', tabs, h('span.buttons', copies('Copy link', link), copies('Copy millctl', () => consume, { title: consume }), h('a.button.small', { href: address(file), download: `${about.name}-${record.partition}-${record.offset}` }, 'Save'))),
     body,
-    record.read_by?.length > 0 && h('div.readers', h('h3', 'Read by'), record.read_by.map(({ group, has_read: has }) => h('a', { href: at('group', { id: group }) }, state(has ? 'fine' : 'behind', has ? 'read' : 'not yet'), ' ', theirs(group)))),
+    record.read_by?.length > 0 && h('div.readers', h('h3', 'Read by'), record.read_by.map(({ group, has_read: has }) => h('a', { href: at('group', { id: group }) }, state(has ? 'fine' : 'behind', ''), theirs(group), !has && ': not yet'))),
   ].filter(Boolean)
 }
 
@@ -61,7 +61,7 @@ function tree(node, path, filter) {
       if (node_.kind === 'object' || node_.kind === 'array') return null
       return h('span', { class: `v-${node_.kind}` }, node_.kind === 'string' ? theirs(node_.text, 2000) : node_.text)
     }
-    const name = h('span.name', theirs(item.name))
+    const name = h('span.name', theirs(item.name), ':')
     const its = within === null ? null : /^[A-Za-z_][\w-]*$/.test(item.name) ? `${within}.${item.name}` : /^\d+$/.test(item.name) ? `${within}[${item.name}]` : null
     const leaf = here(item.value)
     if (leaf) return h('li', name, ' ', leaf, its && item.value.kind !== 'bytes' && filtering(its, item.value.text, filter))

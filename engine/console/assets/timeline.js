@@ -2,7 +2,7 @@
 
 import { at, get, topicPath } from './api.js'
 import { h } from './dom.js'
-import { clock, count, lasting, moment } from './format.js'
+import { clock, count, lasting, many, moment } from './format.js'
 import { missing } from './parts.js'
 import { go } from './router.js'
 
@@ -38,7 +38,8 @@ export function timeline(page, about, query) {
       const { left, width } = event.currentTarget.getBoundingClientRect()
       return from + Math.floor(Math.max(0, Math.min(0.9999, (event.clientX - left) / width)) * records.length) * step
     }
-    const says = h('span.soft', `up to ${count(Math.round((most * 1000) / step))} records/s`)
+    const rate = (most * 1000) / step
+    const says = h('span.soft', rate >= 1 ? `up to ${count(Math.round(rate))} records/s` : `up to ${many(most, 'record')} in ${lasting(step)}`)
     const usual = says.textContent
     const picture = h('svg', {
       viewBox: `0 0 ${records.length} ${TALL}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `Records since ${moment(from)}: ${usual}`,
