@@ -47,6 +47,19 @@ async function look(page, url, what, ready) {
   figure(what, `${Math.round(took)} ms, ${Math.round(bytes / 1000)} KB, page ${(usedSize / 2 ** 20).toFixed(1)} MiB`)
 }
 
+/** The median time until the first page says how the cluster is, by the browser's own clock, with nothing in its cache. */
+async function shownAfter(open, url) {
+  const times = []
+  for (let round = 0; round < 11; round += 1) {
+    const page = await open()
+    await page.addInitScript(() => new MutationObserver(() => { if (document.querySelector('.well, .troubles')) window.shownAt ??= performance.now() }).observe(document, { childList: true, subtree: true }))
+    await page.goto(url)
+    times.push(await (await page.waitForFunction(() => window.shownAt)).jsonValue())
+    await page.context().close()
+  }
+  return times.sort((a, b) => a - b)[5]
+}
+
 async function answered(broker, path, what = path) {
   const url = new URL(`../api/v1/${path}`, broker.url)
   const times = []
@@ -68,6 +81,7 @@ export async function measure(open, binary, folder) {
     const own = await idle(broker)
     figure('idle, http = none', `${mib(bare.memory)}, ${bare.naps.toFixed(1)} naps a second`)
     figure('idle, with the console', `${mib(own.memory)}, ${own.naps.toFixed(1)} naps a second`)
+    figure('first page, shown after', `${Math.round(await shownAfter(open, broker.url))} ms`)
     const page = await open()
     const shown = () => page.locator('.well, .troubles').first().waitFor()
     await look(page, broker.url, 'first page, first look', shown)
