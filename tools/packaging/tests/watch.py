@@ -36,8 +36,9 @@ class Cluster:
 
     def millctl(self, words: str, lines: str = "", check: bool = True) -> str:
         command = [str(self.root / "bin/millctl"), *words.split()]
-        errors = None if check else subprocess.DEVNULL
-        return subprocess.run(command, input=lines, cwd=self.root, env=self.environment, stdout=subprocess.PIPE, stderr=errors, text=True, check=check).stdout
+        done = subprocess.run(command, input=lines, cwd=self.root, env=self.environment, capture_output=True, text=True)
+        assert done.returncode == 0 or not check, f"millctl {words}: {done.stderr}"
+        return done.stdout
 
     def work(self) -> None:
         """Records come, a group reads some of them, and one is refused for its lack of a key."""
@@ -59,7 +60,7 @@ class Prometheus:
             "scrape_configs": [{"job_name": "millrace", "static_configs": [{"targets": targets}]}],
         }
         (root / "prometheus.yml").write_text(json.dumps(config))
-        options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={self.address}", "--log.level=warn"]
+        options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={self.address}", "--log.level=error"]
         self.process = subprocess.Popen(["prometheus", *options], cwd=root)
 
     def ask(self, path: str, **query: str) -> Any:
