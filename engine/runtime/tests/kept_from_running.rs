@@ -78,3 +78,20 @@ fn a_thread_that_is_kept_from_running_still_answers() {
         shard.unwrap().join().unwrap();
     }
 }
+
+/// A preemption timer that fires all the time stands for the seldom completion of one that was cancelled.
+#[test]
+fn an_executor_that_falls_asleep_on_work_wakes_by_itself() {
+    let (tell, told) = flume::bounded(1);
+    let executor = glommio::LocalExecutorBuilder::default()
+        .preempt_timer(Duration::from_micros(20))
+        .spawn(async move || {
+            for _ in 0..QUESTIONS {
+                millrace_runtime::sleep(Duration::from_micros(500)).await;
+            }
+            tell.send(()).unwrap();
+        });
+    // Nothing else wakes it.
+    assert_eq!(told.recv_timeout(Duration::from_secs(120)), Ok(()));
+    executor.unwrap().join().unwrap();
+}

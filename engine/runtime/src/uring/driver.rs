@@ -62,7 +62,9 @@ async fn drive(home: Rc<Home>) {
         spinning: Spinning::default(),
     };
     loop {
-        match driver.step(&home, ring) {
+        let (next, now) = driver.step(&home, ring);
+        ring.backstop.set(now);
+        match next {
             Next::Yield => give_way().await,
             Next::Look => {
                 round(ROUND).await;
@@ -105,8 +107,8 @@ async fn round(mut time: Duration) {
 }
 
 impl Driver {
-    /// Everybody else has run.
-    fn step(&mut self, home: &Home, ring: &Ring) -> Next {
+    /// Everybody else has run. What comes next, and the time.
+    fn step(&mut self, home: &Home, ring: &Ring) -> (Next, Instant) {
         loop {
             let now = Instant::now();
             let woke = ring.collect(home, now);
@@ -114,13 +116,13 @@ impl Driver {
                 self.busy = now;
             }
             if home.bell.take_rung() || now - self.looked >= LOOK {
-                return Next::Look;
+                return (Next::Look, now);
             }
             if woke {
-                return Next::Yield;
+                return (Next::Yield, now);
             }
             if ring.is_awaited_elsewhere() || now - self.busy >= BUSY {
-                return Next::Park;
+                return (Next::Park, now);
             }
             let look = self.looked + LOOK;
             let until = home.timers().next().map_or(look, |next| next.min(look));

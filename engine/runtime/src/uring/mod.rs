@@ -17,6 +17,7 @@
 //! **Invariant:** nothing naps while a task can run. The driver's queue has the smallest share there is, and a nap counts as its running
 //! time, so any other queue that has work comes first.
 
+mod backstop;
 mod driver;
 mod executor;
 
@@ -36,6 +37,7 @@ use io_uring::{IoUring, opcode, squeue, types};
 use crate::bell::Bell;
 use crate::home::{Backend, Home, current};
 use crate::operation::{Operations, Request};
+use backstop::Backstop;
 
 pub(crate) use driver::start as start_driver;
 pub(crate) use executor::{run, spawn, start};
@@ -47,8 +49,7 @@ pub(crate) use executor::{run, spawn, start};
 /// sees a completion there. If the timer fires before the first task runs (the thread lost its core for that long), glommio takes "nothing
 /// was run" for "nothing can be run": it collects the timer's completion, which wakes nobody, and goes to sleep with tasks in its queues.
 /// They run when something else happens to wake the thread. With a timer of 1 ms a loaded machine shows that within seconds: a datagram, a
-/// message or a signal to stop that nobody answers. Every other completion of that ring wakes a task or is the executor's own eventfd, and
-/// after either glommio does not sleep.
+/// message or a signal to stop that nobody answers. For the seldom case that its cancellation does the same there is a `backstop`.
 pub const PREEMPTION_TIMER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Entries that are begun between two looks of the driver; with more, those before are handed in early.
@@ -84,6 +85,7 @@ pub(crate) struct Ring {
     parked: RefCell<Option<Waker>>,
     /// How long until then. The kernel reads it here.
     deadline: Cell<types::Timespec>,
+    backstop: Backstop,
 }
 
 impl Ring {
@@ -95,6 +97,7 @@ impl Ring {
             elsewhere: Cell::default(),
             parked: RefCell::default(),
             deadline: Cell::default(),
+            backstop: Backstop::default(),
         };
         ring.await_bell(bell);
         Ok(ring)
@@ -219,7 +222,9 @@ impl Ring {
             self.push(&timeout.build().user_data(DEADLINE));
             self.submit();
         }
+        self.backstop.clear();
         or(unparked, self.news()).await;
+        self.backstop.set(Instant::now());
         self.parked.borrow_mut().take();
         if next.is_some() {
             let remove = opcode::TimeoutRemove::new(DEADLINE);
@@ -241,7 +246,7 @@ impl Ring {
             Ok(watched) => {
                 // SAFETY: the descriptor was just made and is nobody else's.
                 let mut watched = unsafe { TcpStream::from_raw_fd(watched.into_raw_fd()) };
-                let _ = watched.read(&mut [0]).await;
+                let _ = backstop::set_by(watched.read(&mut [0])).await;
             }
             // No descriptor is left: now and then has to do.
             Err(_) => {
