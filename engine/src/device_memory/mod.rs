@@ -9,13 +9,14 @@
 //! each time, as long as the pages of the tail are held.
 //!
 //! Here a thread holds *chunks*, and deals out runs of units of them, the lowest that fit: of huge pages for
-//! most buffers, of smaller chunks for those of a few blocks, which single records are written from. A buffer is given back where it was taken: those of a shard never leave its
+//! large buffers, of smaller chunks for those of a few blocks, which single records are written from. A buffer is given back where it was taken: those of a shard never leave its
 //! thread. When a chunk is free as a whole it goes back to the system, but for a few ([`Class::kept`]), so what a thread holds follows what it uses. What limits that are the budgets of
 //! those who use it: the append buffers, the pages of the tail, the read cache.
 //!
 //! A new huge page is dear: the system fills it with zeros, and below a hypervisor the host may have to find it first, which
-//! takes ten times as long. A thread that is about to hold much more can be given chunks that another one has made
-//! ([`ReadyChunk`], [`stock`]).
+//! takes ten times as long: milliseconds in which the shard does nothing else. So small buffers, for which somebody waits who counts
+//! microseconds, get their pages one by one as they are written to. A thread that is about to hold many more large ones can be given
+//! chunks that another one has made ([`ReadyChunk`], [`stock`]).
 
 mod occupancy;
 
@@ -28,6 +29,9 @@ use occupancy::{Occupancy, UNITS};
 
 /// Buffers of device I/O are aligned to blocks of the device; hardly anything else is.
 const ALIGN: usize = 4096;
+
+/// From this length on a buffer is large: pinning its pages one by one for a transfer would cost more than the rest of its way.
+const LARGE_FROM: usize = 64 << 10;
 
 /// Buffers by their size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +92,7 @@ thread_local! {
 /// The class and the units of a buffer, if it is one for device I/O.
 fn units(layout: Layout) -> Option<(Class, u32)> {
     let size = layout.size();
-    let class = match size < Class::Large.unit() {
+    let class = match size < LARGE_FROM {
         true => Class::Small,
         false => Class::Large,
     };
@@ -229,8 +233,8 @@ fn map_chunk(class: Class) -> *mut u8 {
     unmap(mapped, before);
     unmap(chunk.wrapping_add(len), len - before);
     let advice = match class {
-        // One fault for all of it instead of one for each block.
-        Class::Small => libc::MADV_POPULATE_WRITE,
+        // Neighbouring chunks would be taken for one long mapping, which a kernel may give huge pages unasked.
+        Class::Small => libc::MADV_NOHUGEPAGE,
         Class::Large => libc::MADV_HUGEPAGE,
     };
     // SAFETY: the mapping is this function's. What the kernel does not do costs faults, or small pages.
@@ -319,9 +323,9 @@ mod tests {
     fn only_what_is_for_a_device_is_ours() {
         assert_eq!(units(layout(ALIGN - 1)), None);
         assert_eq!(units(layout(ALIGN)), Some((Class::Small, 1)));
-        assert_eq!(units(layout(UNIT - 1)), Some((Class::Small, 4)));
-        assert_eq!(units(layout(UNIT)), Some((Class::Large, 1)));
-        assert_eq!(units(layout(UNIT + 1)), Some((Class::Large, 2)));
+        assert_eq!(units(layout(LARGE_FROM - 1)), Some((Class::Small, 16)));
+        assert_eq!(units(layout(LARGE_FROM)), Some((Class::Large, 4)));
+        assert_eq!(units(layout(LARGE_FROM + 1)), Some((Class::Large, 5)));
         assert_eq!(units(layout(CHUNK)), Some((Class::Large, 128)));
         assert_eq!(units(layout(CHUNK + 1)), None);
         assert_eq!(units(Layout::from_size_align(CHUNK, 64).unwrap()), None);
@@ -329,8 +333,8 @@ mod tests {
 
     #[test]
     fn buffers_do_not_overlap_and_chunks_go_back_when_they_are_free() {
-        deal_out(Class::Large, 60, UNIT..=CHUNK / 2);
-        deal_out(Class::Small, 900, ALIGN..=UNIT - 1);
+        deal_out(Class::Large, 60, LARGE_FROM..=CHUNK / 2);
+        deal_out(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
     }
 
     fn deal_out(class: Class, most: usize, sizes: std::ops::RangeInclusive<usize>) {
@@ -382,12 +386,12 @@ mod tests {
         unsafe {
             let small = DeviceMemory.alloc_zeroed(layout(ALIGN));
             *small = 7;
-            let large = DeviceMemory.realloc(small, layout(ALIGN), 3 * UNIT);
+            let large = DeviceMemory.realloc(small, layout(ALIGN), 5 * UNIT);
             assert_eq!((*large, *large.add(1)), (7, 0));
             let large = large.expose_provenance();
             std::thread::spawn(move || {
                 let large = ptr::with_exposed_provenance_mut(large);
-                DeviceMemory.dealloc(large, layout(3 * UNIT));
+                DeviceMemory.dealloc(large, layout(5 * UNIT));
                 assert_eq!(held(Class::Large), (0, 0));
             })
             .join()
