@@ -22,6 +22,7 @@ fn options(dir: PathBuf, cycles: u64) -> Options {
         cycles,
         seed: SEED,
         writers: 3,
+        partitions: 0,
     }
 }
 
@@ -50,6 +51,21 @@ async fn nothing_acknowledged_is_lost_doubled_or_out_of_order() {
         totals.acknowledged > 0 && totals.records_checked >= totals.acknowledged,
         "{totals}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nor_where_many_partitions_share_journals() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("broker.log");
+    let test = CrashTest::new(Options {
+        partitions: 40,
+        ..options(dir.path().into(), CREATE_DELETE_CYCLES)
+    });
+    let outcome = test.run(|_| {}).await;
+    let said = fs::read_to_string(log).unwrap();
+    let totals = passed(dir, outcome);
+    assert!(totals.acknowledged > 0, "{totals}");
+    assert!(said.contains("the journal holds records"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,6 +32,9 @@ struct Crash {
     /// How many clients write at the same time.
     #[arg(long, default_value_t = 3)]
     writers: usize,
+    /// Partitions of one more topic to produce to. Small batches go through the journals then, and the number of cores changes now and then.
+    #[arg(long, default_value_t = 0)]
+    partitions: u32,
     /// The broker's binary; the one beside this program unless given.
     #[arg(long, env = broker::BIN_VARIABLE)]
     bin: Option<PathBuf>,
@@ -82,6 +85,7 @@ fn run(crash: &Crash) -> io::Result<bool> {
         cycles: crash.cycles,
         seed,
         writers: crash.writers,
+        partitions: crash.partitions,
     };
     let started = Instant::now();
     let outcome = drive(crash.during, options)?;

@@ -4,6 +4,7 @@
 //! read stays small, however many cycles there are; then everything that was sent must be
 //! acknowledged and there, and the topics are deleted.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,6 +50,10 @@ const TOPICS: [TopicSpec; 3] = [
     ),
 ];
 
+/// With many partitions, one start in so many draws its number of shards anew, up to [`MOST_SHARDS`].
+const RESHARD_ONE_IN: u8 = 8;
+const MOST_SHARDS: u8 = 3;
+
 /// What to run.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -62,6 +67,8 @@ pub struct Options {
     pub seed: u64,
     /// How many writers.
     pub writers: usize,
+    /// Partitions of one more topic, or 0. With it small batches go through the journals, and the number of shards changes now and then.
+    pub partitions: u32,
 }
 
 /// What was done.
@@ -145,9 +152,7 @@ impl CrashTest {
             data_dir: options.dir.join("data"),
             quic: SocketAddr::from(([127, 0, 0, 1], 0)),
             log_file: options.dir.join("broker.log"),
-            args: ["--http", "127.0.0.1:0", "--kafka", "none"]
-                .map(Into::into)
-                .to_vec(),
+            args: arguments((options.partitions > 0).then_some(MOST_SHARDS - 1)),
         };
         let rng = Rng::with_seed(options.seed);
         let usual_start = Duration::ZERO;
@@ -207,6 +212,9 @@ impl CrashTest {
             }
         }
         broker.kill().map_err(in_words)?;
+        if self.options.partitions > 0 && self.rng.u8(..RESHARD_ONE_IN) == 0 {
+            self.command.args = arguments(Some(self.rng.u8(1..=MOST_SHARDS)));
+        }
         for &share in &plan.early_kills {
             let broker = self.command.spawn().map_err(in_words)?;
             tokio::time::sleep(self.usual_start.mul_f64(share)).await;
@@ -240,7 +248,9 @@ impl CrashTest {
         let client = Client::connect(connect.clone()).await?;
         let mut topics = Vec::new();
         let mut first_partition = 0;
-        for (name, partitions, configs) in TOPICS {
+        let wide = Some(self.options.partitions).filter(|partitions| *partitions > 0);
+        let wide = wide.map(|partitions| ("many-partitions", partitions, &[][..]));
+        for (name, partitions, configs) in TOPICS.into_iter().chain(wide) {
             let name = format!("{name}-{}", self.totals.cycles);
             client
                 .create_topic(&name, Some(partitions), configs)
@@ -367,6 +377,16 @@ impl Generation {
         let (client, ledger) = (self.client.clone(), self.ledger.clone());
         tokio::spawn(check_everything(client, self.topics.clone(), ledger))
     }
+}
+
+/// Those of the broker. With `shards` there are so many, each with a journal.
+fn arguments(shards: Option<u8>) -> Vec<OsString> {
+    let mut all = vec!["--http=127.0.0.1:0".into(), "--kafka=none".into()];
+    if let Some(shards) = shards {
+        all.push(format!("--cores={shards}").into());
+        all.extend(["--shard-pinned=false".into(), "--journal=on".into()]);
+    }
+    all
 }
 
 fn in_words(error: impl fmt::Display) -> String {

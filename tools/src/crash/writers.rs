@@ -192,8 +192,12 @@ impl Writer {
         let mut noise = vec![0; MAX_VALUE_LEN - RECORD_ID_LEN];
         while !self.stop.load(Ordering::Relaxed) {
             let stream = &self.streams[self.rng.usize(..self.streams.len())];
-            let partition = self.rng.u32(..stream.lanes.len() as u32);
+            let mut partition = self.rng.u32(..stream.lanes.len() as u32);
             for _ in 0..self.rng.usize(1..=MAX_BURST) {
+                if stream.lanes.len() > MAX_BURST {
+                    // Of many partitions many are to be written to at a time.
+                    partition = self.rng.u32(..stream.lanes.len() as u32);
+                }
                 self.rng.fill(&mut noise[..64]);
                 // Mostly short values, now and then a long one.
                 let len = (self.rng.f64().powi(4) * noise.len() as f64) as usize;
