@@ -119,10 +119,16 @@ fn readers_have_what_is_free_and_give_it_back() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
     free(&kernel, 2048 * MIB);
-    let broker = Broker::start(&data, &kernel, &["--reader-memory-bytes", "auto"]);
+    let broker = Broker::start(&data, &kernel, &[]);
     let mut kafka = Kafka::connect(broker.kafka);
     kafka.topic("t");
     let mut next = 0;
+    for _ in 0..50 {
+        write_and_read(&mut kafka, &mut next);
+    }
+    let grown = broker.metric("reader_memory_bytes");
+    assert_eq!(grown, 0, "all readers have kept up");
+    assert!(!records(&kafka.fetch("t", 0, 0)).is_empty());
     until("the tail grows", || {
         write_and_read(&mut kafka, &mut next);
         broker.metric("tail_bytes") > 60 * MIB
@@ -149,17 +155,14 @@ fn a_size_that_was_set_stays_whatever_is_free() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
     free(&kernel, 2048 * MIB);
-    let settings = [
-        "--reader-memory-bytes=auto",
-        "--shard-tail-bytes=4MiB",
-        "--shard-cache-bytes=4MiB",
-    ];
+    let settings = ["--shard-tail-bytes=4MiB", "--shard-cache-bytes=4MiB"];
     let broker = Broker::start(&data, &kernel, &settings);
     let mut kafka = Kafka::connect(broker.kafka);
     kafka.topic("t");
     let mut next = 0;
     for _ in 0..20 {
         write_and_read(&mut kafka, &mut next);
+        assert!(!records(&kafka.fetch("t", 0, 0)).is_empty());
         assert!(broker.metric("tail_bytes") <= 6 * MIB);
     }
     assert_eq!(broker.metric("reader_memory_bytes"), 0);

@@ -5,7 +5,8 @@
 //! ahead, and one with large writes, where zeroing would cost as much as it saves, is
 //! only given its length and reserved extents. So is one with a few small writes: a write beyond
 //! the end of a file is left to one of the few threads that the kernel has for a ring, and a
-//! thousand logs that begin would wait for those. What is written once or twice gets nothing.
+//! thousand logs that begin would wait for those. What is written once or twice gets nothing. Nor is anything zeroed for writes that
+//! bring what a journal has made durable: nobody waits for them, and their device is short of operations.
 //!
 //! Zeros are written a little at a time, as the log's own writes use them up: a device that is told to flush has all to do that it
 //! was given before, so with 4 MiB of them at once the next acknowledgements took some milliseconds longer.
@@ -84,6 +85,8 @@ pub(crate) struct Space {
     writes: u32,
     /// Moving average of the lengths of writes.
     recent: usize,
+    /// The last write brought what a journal had.
+    is_destaged: bool,
     /// Preparing failed for want of space; the writes themselves will tell.
     paused: bool,
 }
@@ -127,6 +130,11 @@ impl Space {
         self.writes = self.writes.saturating_add(1);
     }
 
+    /// Whether the last write brought what a journal had.
+    pub(crate) const fn destaged(&mut self, is_destaged: bool) {
+        self.is_destaged = is_destaged;
+    }
+
     fn extend(&mut self, end: Position) {
         self.ready = self.ready.max(end);
         self.reserved = self.reserved.max(end);
@@ -138,7 +146,7 @@ impl Space {
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
             return None;
         }
-        match self.recent < SMALL_WRITE && self.writes >= ZERO_AFTER_WRITES {
+        match self.recent < SMALL_WRITE && self.writes >= ZERO_AFTER_WRITES && !self.is_destaged {
             true => self.zeros(),
             false => self.reservation(segment_bytes),
         }
@@ -351,6 +359,16 @@ mod tests {
         let plan = space.plan(SEGMENT).unwrap();
         space.begin(plan);
         space.claim(Position(8 * 4096), 4096);
+    }
+
+    #[test]
+    fn nothing_is_zeroed_for_what_a_journal_had() {
+        let mut space = after(8, 4096);
+        space.destaged(true);
+        let plan = space.plan(SEGMENT);
+        assert!(matches!(plan, Some(Prepare::Allocate { .. })), "{plan:?}");
+        space.destaged(false);
+        assert!(matches!(space.plan(SEGMENT), Some(Prepare::Zero { .. })));
     }
 
     #[test]

@@ -242,7 +242,7 @@ settings! {
     shard_tail_bytes: MemorySize = "shard.tail.bytes", "auto";
     /// Free memory that the broker may take besides for what was written and read lately, and gives back when others need it: 0 for none,
     /// a size at most, or auto for up to half of what the machine or its container has free.
-    reader_memory_bytes: MemorySize = "reader.memory.bytes", "0";
+    reader_memory_bytes: MemorySize = "reader.memory.bytes", "auto";
     /// Segment files that a shard holds open at a time.
     shard_open_files: NonZeroU32 = "shard.open.files", "2048";
     /// Bytes of removed segment files that a shard keeps to overwrite, which is cheaper than growing new ones.
@@ -258,7 +258,7 @@ settings! {
     /// How files are written: direct (O_DIRECT), or buffered through the page cache, for development where O_DIRECT is missing.
     disk_mode: DiskMode = "disk.mode", "direct";
     /// Whether small batches of many partitions become durable by one write to a journal, from which they reach their logs later: auto (while the device has no operations left for a write each), on, or off. A shard takes 64 MiB of the disk for it when it first needs one.
-    journal: JournalUse = "journal", "off";
+    journal: JournalUse = "journal", "auto";
 
     /// Connections of the whole broker. More are refused.
     max_connections: NonZeroU32 = "max.connections", "10000";

@@ -42,8 +42,8 @@ enum Event {
     /// A shard has dropped pages for want of room.
     Lack {
         shard: usize,
-        /// What was read from it so far.
-        consumed: u64,
+        /// How often its readers have waited for the device so far.
+        misses: u64,
         /// Whether it would have to ask the system for the next large buffers.
         lacks_chunks: bool,
     },
@@ -108,7 +108,7 @@ fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
         owner.storage().on_lack(Rc::new(move || {
             let lack = Event::Lack {
                 shard,
-                consumed: metrics.counter(Counter::BytesOut),
+                misses: metrics.counter(Counter::CacheMisses),
                 lacks_chunks: device_memory::lacks_chunks(),
             };
             // While the broker ends nobody listens.
@@ -134,10 +134,10 @@ fn share_out(
         match event {
             Ok(Event::Lack {
                 shard,
-                consumed,
+                misses,
                 lacks_chunks: lacks,
             }) => {
-                shares.lacks(Instant::now(), shard, consumed);
+                shares.lacks(Instant::now(), shard, misses);
                 lacks_chunks[shard] = lacks;
             }
             Err(RecvTimeoutError::Timeout) => {}

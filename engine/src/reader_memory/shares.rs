@@ -1,7 +1,7 @@
 //! How much of the free memory readers have, and which shard. Pure: it is told what happens, and says what to do.
 //!
-//! - A shard gets more when it has dropped pages for want of room and somebody has read from it lately. A broker that only takes
-//!   in records has no use for them in memory.
+//! - A shard gets more when it has dropped pages for want of room and one of its readers has waited for the device lately. A broker
+//!   that only takes in records, or whose readers all keep up, has no use for more of them in memory.
 //! - All shards together have at most half of what would be free without them, so whoever asks for memory finds as much again before
 //!   anything has to be given back. While little is free and somebody waits for memory, a quarter.
 //! - New memory costs processor time, which is bounded: a broker grows over seconds where pages are cheap, over minutes where a
@@ -31,13 +31,13 @@ const FASTEST: u64 = 16 << 20;
 const SOON: Duration = Duration::from_millis(250);
 
 /// The part of a core that new memory may cost, as a divisor.
-const PART_OF_CORE: u32 = 20;
+const PART_OF_CORE: u32 = 10;
 
 /// How long a shard's lack counts. Then it is asked whether there still is one.
 const LACK: Duration = Duration::from_secs(10);
 
-/// A shard from which somebody has read within this time has readers.
-const READERS: Duration = Duration::from_secs(60 * 60);
+/// A reader that has waited for the device within this time shows that more memory would be of use.
+const MISSED: Duration = Duration::from_secs(60 * 60);
 
 /// When no shard has lacked memory for so long, all is given back.
 const IDLE: Duration = Duration::from_secs(10 * 60);
@@ -94,9 +94,9 @@ pub(super) struct Shares {
 struct Share {
     bytes: u64,
     lacks_since: Option<Instant>,
-    /// What its readers had got when it last said so, and when that became more.
-    consumed: u64,
-    read_at: Option<Instant>,
+    /// How often its readers had waited for the device when it last said so, and when that became more.
+    misses: u64,
+    missed_at: Option<Instant>,
 }
 
 impl Shares {
@@ -114,12 +114,12 @@ impl Shares {
         }
     }
 
-    /// A shard has dropped what readers may still want. So many bytes were read from it so far.
-    pub(super) fn lacks(&mut self, now: Instant, shard: usize, consumed: u64) {
+    /// A shard has dropped what readers may still want. So often they have waited for the device so far.
+    pub(super) fn lacks(&mut self, now: Instant, shard: usize, misses: u64) {
         let share = &mut self.shards[shard];
         share.lacks_since = Some(now);
-        if consumed > share.consumed {
-            (share.consumed, share.read_at) = (consumed, Some(now));
+        if misses > share.misses {
+            (share.misses, share.missed_at) = (misses, Some(now));
         }
         self.lacked = Some(now);
     }
@@ -267,8 +267,8 @@ impl Shares {
 
 impl Share {
     fn wants(&self, now: Instant) -> bool {
-        let has_readers = |at: Instant| now.saturating_duration_since(at) < READERS;
-        self.lacks_since.is_some() && self.read_at.is_some_and(has_readers)
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < MISSED;
+        self.lacks_since.is_some() && self.missed_at.is_some_and(is_recent)
     }
 }
 
@@ -409,8 +409,8 @@ mod tests {
         assert_eq!(shares.pause(now + LACK), None);
         shares.lacks(now + LACK, 0, 1);
         assert_eq!(shares.next(now + LACK), Some(0));
-        shares.lacks(now + LACK + READERS, 0, 1);
-        assert_eq!(shares.next(now + LACK + READERS), None, "that was long ago");
+        shares.lacks(now + LACK + MISSED, 0, 1);
+        assert_eq!(shares.next(now + LACK + MISSED), None, "that was long ago");
     }
 
     #[test]

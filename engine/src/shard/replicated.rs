@@ -28,12 +28,10 @@ async fn produced(shard: Weak<Shard>) -> ProducerLoad {
     let Some(shard) = shard.upgrade() else {
         return all;
     };
-    for id in shard.all_shards() {
-        let of_one = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
-        // One that has ended has no producers.
-        if let Ok(one) = shard.on(id, of_one).await {
-            all.add(&one);
-        }
+    let of_one = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
+    // One that has ended has no producers.
+    for one in shard.on_all(of_one).await.into_iter().flatten() {
+        all.add(&one);
     }
     all
 }
@@ -73,7 +71,11 @@ impl Shard {
             }),
             metrics: self.metrics.clone(),
             device: DeviceWatch::new(self.spinner),
-            journaling: Rc::new(Journaling::new(self.storage.clone(), self.config().journal)),
+            journaling: Rc::new(Journaling::new(
+                self.storage.clone(),
+                self.config().journal,
+                self.shards,
+            )),
             // As much again as for clients, and not of theirs: producers hold what they have until followers have it, and brokers
             // that follow each other would wait for each other's producers.
             budget: match is_planted(Planted::SharedMemory) {

@@ -69,8 +69,14 @@ impl<D: Disk> Storage<D> {
 
     /// Writes to the journal until no log waits that has [joined](Log::join_journal) it.
     pub async fn write_journal(&self, now: Timestamp) {
+        self.write_journal_paced(now, async |_| {}).await;
+    }
+
+    /// As [`Storage::write_journal`]. Each write is gathered when `pause` has ended, which is told the length of the one before it in
+    /// this call, or 0.
+    pub async fn write_journal_paced(&self, now: Timestamp, pause: impl AsyncFn(usize)) {
         if let Some(journal) = self.shared.journal() {
-            journal.write(&self.shared, now).await;
+            journal.write(&self.shared, now, pause).await;
         }
     }
 

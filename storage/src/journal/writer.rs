@@ -205,10 +205,20 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Writes until no log waits. Whoever has to write for itself after all is woken.
-    pub(crate) async fn write(&self, storage: &Shared<D>, now: Timestamp) {
+    pub(crate) async fn write(
+        &self,
+        storage: &Shared<D>,
+        now: Timestamp,
+        pause: impl AsyncFn(usize),
+    ) {
         let _alone = self.gate.enter().await;
-        let mut carried = 0;
-        while let Some(least) = self.first_waiting() {
+        let (mut carried, mut last_len) = (0, 0);
+        while self.first_waiting().is_some() {
+            pause(last_len).await;
+            // Logs may have been closed meanwhile, or have written for themselves.
+            let Some(least) = self.first_waiting() else {
+                break;
+            };
             let Some(write) = self.gather(least, storage, now) else {
                 // Once around, and no further.
                 carried += 1;
@@ -218,7 +228,7 @@ impl<D: Disk> Journal<D> {
                 self.held.borrow().set_due(false);
                 break;
             };
-            carried = 0;
+            (carried, last_len) = (0, write.page.as_ref().len());
             write.begins();
             if is_planted(Planted::JournalNotAwaited) {
                 write.arrived();

@@ -538,6 +538,7 @@ impl<D: Disk> State<D> {
         let write = self.appender.complete();
         self.space
             .wrote(write.at, write.end.block_ceil().since(write.at));
+        self.space.destaged(write.base < self.appender.given());
         self.unsynced_bytes += write.frames.len() as u64;
         if durable {
             self.synced(write.next);

@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
+use millrace_model::ShardCount;
 use millrace_net::task_watch::{Work, named};
-use millrace_runtime::{Class, spawn};
+use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::Storage;
 use millrace_storage::disk::ShardDisk;
 
@@ -50,6 +51,10 @@ pub(crate) struct Journaling {
     file: Cell<File>,
     wanted: Notice,
     is_writing: Cell<bool>,
+    /// When its last write began.
+    written: Cell<Instant>,
+    /// So many journals share the device.
+    shards: ShardCount,
     /// Turns to write, a byte each.
     turns: MemoryBudget,
     /// The same for logs that are to get a life.
@@ -62,7 +67,7 @@ pub(crate) struct Journaling {
 }
 
 impl Journaling {
-    pub(crate) fn new(storage: Storage<ShardDisk>, mode: JournalUse) -> Self {
+    pub(crate) fn new(storage: Storage<ShardDisk>, mode: JournalUse, shards: ShardCount) -> Self {
         let file = match storage.journal_stats() {
             Some(_) => File::Open,
             None => File::Missing,
@@ -73,6 +78,8 @@ impl Journaling {
             file: Cell::new(file),
             wanted: Notice::default(),
             is_writing: Cell::new(false),
+            written: Cell::new(millrace_runtime::now()),
+            shards,
             turns: MemoryBudget::new(MOST_WRITING, usize::MAX),
             joins: MemoryBudget::new(MOST_JOINING, usize::MAX),
             is_full: Cell::new(false),
@@ -159,10 +166,22 @@ impl Journaling {
         }
         let journaling = Rc::clone(self);
         let writing = async move {
-            journaling.storage.write_journal(clock::timestamp()).await;
+            let pace = async |last_len| journaling.pace(last_len).await;
+            let now = clock::timestamp();
+            journaling.storage.write_journal_paced(now, pace).await;
             journaling.is_writing.set(false);
         };
         spawn(Class::Foreground, named(Work::WriteJournal, writing)).detach();
+    }
+
+    /// Waits until the journal's next write may begin. See [`Policy::gap`].
+    async fn pace(&self, last_len: usize) {
+        let gap = self.policy.borrow().gap(self.shards, last_len);
+        let left = gap.saturating_sub(millrace_runtime::elapsed(self.written.get()));
+        if !left.is_zero() {
+            sleep(left).await;
+        }
+        self.written.set(millrace_runtime::now());
     }
 
     /// A partition has something in the journal from now on.

@@ -7,6 +7,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use millrace_model::ShardCount;
+
 use crate::config::JournalUse;
 
 /// What was observed is judged each time that so much has passed, if anything happens at all: there is no timer.
@@ -19,6 +21,12 @@ const SLOTS_IN_A_SECOND: f64 = 10.0;
 
 /// Logs that are written at a time, on average, while a device is out of operations.
 const CROWD: u32 = 16;
+
+/// Fewer show the same where their writes take this long on average, and more than this part of them, as a divisor, find more to write: a
+/// shard may have only a few of the logs that use up a device, or be the last whose logs write for themselves.
+const FEW: u32 = 4;
+const SLOW_WRITE: Duration = Duration::from_millis(4);
+const FOLLOWED_PART: u64 = 10;
 
 /// So many slots in a row must be quiet before the journal is left: ten seconds.
 const QUIET_SLOTS: u32 = 100;
@@ -45,6 +53,13 @@ const ENOUGH: usize = 128 << 10;
 
 /// The part of the device's operations that brings journaled batches into their logs.
 const DESTAGING_PART: f64 = 0.1;
+
+/// The part of the device's operations that the journals of all shards take. A volume lets its allowance be used up at once, and then
+/// does nothing until it is renewed: journals that write as fast as they can wait longer than those that keep a pace.
+const JOURNAL_PART: f64 = 1.0 / 3.0;
+
+/// No batch waits longer for that pace, however many shards there are.
+const LONGEST_GAP: Duration = Duration::from_millis(5);
 
 /// Each log has its turn between these times.
 const SHORTEST_ROUND: f64 = 1.0;
@@ -174,6 +189,18 @@ impl Policy {
         Duration::from_secs_f64(round / logs * left.clamp(0.0, 1.0))
     }
 
+    /// Time from the begin of a write of the journal, which had `last_len` bytes, to that of the next. None after a long write, behind
+    /// which as much may wait, and none on a device that has not run out of operations.
+    pub(super) fn gap(&self, shards: ShardCount, last_len: usize) -> Duration {
+        let Some(shortage) = self.shortage.filter(|_| last_len < ENOUGH) else {
+            return Duration::ZERO;
+        };
+        // Fewer are counted while logs are made, which takes operations of its own; a device that is that slow keeps its own pace.
+        let usual = USUAL_OPERATIONS / f64::from(shards.get());
+        let writes = JOURNAL_PART * shortage.operations.max(usual);
+        Duration::from_secs_f64(1.0 / writes).min(LONGEST_GAP)
+    }
+
     fn operations(&self) -> f64 {
         let counted = self.shortage.map(|shortage| shortage.operations);
         counted.unwrap_or(USUAL_OPERATIONS).max(1.0)
@@ -210,10 +237,9 @@ impl Policy {
             self.past.pop_front();
         }
         self.past.push_back(std::mem::take(&mut self.slot));
-        let sum = |of: fn(&Slot) -> u64| self.past.iter().map(of).sum::<u64>();
+        let runs = self.sum(|slot| u64::from(slot.runs)) as f64;
         match &mut self.shortage {
             Some(shortage) => {
-                let runs = sum(|slot| u64::from(slot.runs)) as f64;
                 let is_quiet = runs < QUIET_PART * shortage.operations;
                 shortage.quiet = if is_quiet { shortage.quiet + 1 } else { 0 };
                 if shortage.quiet >= QUIET_SLOTS {
@@ -222,14 +248,8 @@ impl Policy {
                 }
             }
             None => {
-                let is_crowded = |slot: &Slot| slot.busy >= SLOT * CROWD;
-                let (writes, followed) = (
-                    sum(|slot| u64::from(slot.writes)),
-                    sum(|slot| u64::from(slot.followed)),
-                );
-                let is_large = sum(|slot| slot.waiting) > followed * LARGE_WRITE;
-                let is_out = self.past.len() == SLOTS && self.past.iter().all(is_crowded);
-                if is_out && followed * 2 > writes && !is_large {
+                if self.is_out_of_operations() {
+                    let writes = self.sum(|slot| u64::from(slot.writes));
                     let seconds = self.past.len() as f64 / SLOTS_IN_A_SECOND;
                     self.shortage = Some(Shortage {
                         operations: writes as f64 / seconds,
@@ -238,6 +258,25 @@ impl Policy {
                 }
             }
         }
+    }
+
+    /// Whether the last second has shown that.
+    fn is_out_of_operations(&self) -> bool {
+        let were_written = |logs: u32| {
+            self.past.len() == SLOTS && self.past.iter().all(|slot| slot.busy >= SLOT * logs)
+        };
+        let writes = self.sum(|slot| u64::from(slot.writes));
+        let followed = self.sum(|slot| u64::from(slot.followed));
+        let busy: Duration = self.past.iter().map(|slot| slot.busy).sum();
+        let is_crowded = were_written(CROWD) && followed * 2 > writes;
+        let are_slow = busy.as_secs_f64() >= SLOW_WRITE.as_secs_f64() * writes as f64;
+        let is_stalled = were_written(FEW) && are_slow && followed * FOLLOWED_PART > writes;
+        let is_large = self.sum(|slot| slot.waiting) > followed * LARGE_WRITE;
+        (is_crowded || is_stalled) && !is_large
+    }
+
+    fn sum(&self, of: fn(&Slot) -> u64) -> u64 {
+        self.past.iter().map(of).sum()
     }
 }
 
@@ -338,6 +377,32 @@ mod tests {
     }
 
     #[test]
+    fn so_does_one_of_many_shards_that_share_it() {
+        let mut world = World::new(JournalUse::Auto);
+        let part = Load {
+            operations: VOLUME.operations / 64,
+            logs: VOLUME.logs / 64,
+            batches: VOLUME.batches / 64,
+            ..VOLUME
+        };
+        assert!(world.run(&part, Duration::from_secs(5)));
+        let shards = ShardCount::new(64).expect("it is not zero");
+        assert_eq!(world.policy.gap(shards, 0), LONGEST_GAP);
+    }
+
+    #[test]
+    fn journals_keep_a_pace_where_operations_are_short() {
+        let shards = ShardCount::new(2).expect("it is not zero");
+        let forced = World::new(JournalUse::On);
+        assert_eq!(forced.policy.gap(shards, 4096), Duration::ZERO);
+        let mut world = World::new(JournalUse::Auto);
+        assert!(world.run(&VOLUME, Duration::from_secs(5)));
+        let gap = world.policy.gap(shards, 4096).as_secs_f64();
+        assert!((0.0019..=0.0021).contains(&gap), "a third of 3,000: {gap}");
+        assert_eq!(world.policy.gap(shards, ENOUGH), Duration::ZERO);
+    }
+
+    #[test]
     fn nobody_else_gets_one() {
         let loads = [
             (
@@ -347,7 +412,16 @@ mod tests {
                     ..VOLUME
                 },
             ),
-            ("few logs", Load { logs: 12, ..VOLUME }),
+            ("few logs", Load { logs: 3, ..VOLUME }),
+            (
+                "some logs that are always busy on a fast device",
+                Load {
+                    logs: 12,
+                    operations: 6_000,
+                    batches: 50_000,
+                    ..VOLUME
+                },
+            ),
             (
                 "large batches",
                 Load {

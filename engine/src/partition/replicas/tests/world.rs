@@ -245,7 +245,11 @@ impl World {
             }),
             metrics,
             device: DeviceWatch::new(Spinner::new(Duration::ZERO)),
-            journaling: Rc::new(Journaling::new(storage, JournalUse::Auto)),
+            journaling: Rc::new(Journaling::new(
+                storage,
+                JournalUse::Auto,
+                millrace_model::ShardCount::MIN,
+            )),
             budget: MemoryBudget::new(BUDGET, 100),
             wake_for: Box::new(|_, _| {}),
             name_of: Box::new(|log| log.to_string().into()),
