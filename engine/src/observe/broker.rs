@@ -17,20 +17,15 @@ use crate::metrics::{
     MemberLag, MetadataReport, ProcessReport, Report,
 };
 use crate::shard::Shard;
-use crate::shard::mesh::Message;
 
 /// The metrics of the broker as text.
 ///
 /// # Errors
 /// A shard has ended.
 pub(crate) async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
-    let mut shards = Vec::new();
-    for other in shard.all_shards() {
-        shards.push(match other == shard.id() {
-            true => shard.snapshot().await,
-            false => shard.ask(other, Message::Snapshot).await?,
-        });
-    }
+    let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
+    let shards = shard.on_all(of_one).await.into_iter();
+    let shards = shards.collect::<Result<Vec<_>, _>>()?;
     let groups = groups::report(shard).await?;
     let transactions = held_back::report(shard).await?;
     let broker = broker(shard).await;

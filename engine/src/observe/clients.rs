@@ -36,14 +36,14 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
 /// What clients have told any shard lately.
 pub(crate) async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
     let mut all = Vec::new();
-    for owner in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| {
-            let services = shard.services().iter();
-            services
-                .flat_map(|service| service.told_by_clients())
-                .collect::<Vec<_>>()
-        };
-        all.extend(shard.on(owner, here).await?);
+    let here = async |shard: Rc<Shard>| {
+        let services = shard.services().iter();
+        services
+            .flat_map(|service| service.told_by_clients())
+            .collect::<Vec<_>>()
+    };
+    for of_one in shard.on_all(here).await {
+        all.extend(of_one?);
     }
     Ok(all)
 }

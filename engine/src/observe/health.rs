@@ -131,9 +131,9 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
 /// Partitions of all shards that are damaged, offline, or lack space.
 pub(crate) async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
     let mut all = Vec::new();
-    for other in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| troubles_here(&shard);
-        all.extend(shard.on(other, here).await?);
+    let here = async |shard: Rc<Shard>| troubles_here(&shard);
+    for of_one in shard.on_all(here).await {
+        all.extend(of_one?);
     }
     Ok(all)
 }

@@ -57,9 +57,9 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refu
 /// The longest wait first.
 async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal> {
     let mut all = Vec::new();
-    for other in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| held_back_here(&shard).await;
-        all.extend(shard.on(other, here).await?);
+    let here = async |shard: Rc<Shard>| held_back_here(&shard).await;
+    for of_one in shard.on_all(here).await {
+        all.extend(of_one?);
     }
     all.sort_by(|a, b| {
         let key = |entry: &HeldBackEntry| (entry.since_ms, entry.partition);

@@ -25,18 +25,18 @@ pub(crate) struct Traffic {
 /// A shard has ended.
 pub(crate) async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Refusal> {
     let mut all = Traffic::default();
-    for other in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| {
-            let metrics = shard.metrics();
-            Traffic {
-                in_bytes: metrics.counter(Counter::BytesIn),
-                in_records: metrics.counter(Counter::RecordsIn),
-                out_bytes: metrics.counter(Counter::BytesOut),
-                out_records: metrics.counter(Counter::RecordsOut),
-                acknowledged: metrics.acknowledged(),
-            }
-        };
-        let one = shard.on(other, here).await?;
+    let here = async |shard: Rc<Shard>| {
+        let metrics = shard.metrics();
+        Traffic {
+            in_bytes: metrics.counter(Counter::BytesIn),
+            in_records: metrics.counter(Counter::RecordsIn),
+            out_bytes: metrics.counter(Counter::BytesOut),
+            out_records: metrics.counter(Counter::RecordsOut),
+            acknowledged: metrics.acknowledged(),
+        }
+    };
+    for of_one in shard.on_all(here).await {
+        let one = of_one?;
         all.in_bytes += one.in_bytes;
         all.in_records += one.in_records;
         all.out_bytes += one.out_bytes;

@@ -90,22 +90,22 @@ pub(crate) async fn of_open(
 /// A shard has ended.
 pub(crate) async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Refusal> {
     let mut all: HashMap<TopicId, Sum> = HashMap::default();
-    for owner in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| {
-            let mut found: HashMap<TopicId, Sum> = HashMap::default();
-            let mut stint = Stint::default();
-            for partition in shard.open_partitions() {
-                let log = partition.id();
-                if shard.metadata().led(log).is_ok() {
-                    let bytes = partition.log().stats().disk_bytes;
-                    let sum = found.entry(log.topic).or_default();
-                    sum.add(bytes, partition.taken());
-                }
-                stint.go_on().await;
+    let here = async |shard: Rc<Shard>| {
+        let mut found: HashMap<TopicId, Sum> = HashMap::default();
+        let mut stint = Stint::default();
+        for partition in shard.open_partitions() {
+            let log = partition.id();
+            if shard.metadata().led(log).is_ok() {
+                let bytes = partition.log().stats().disk_bytes;
+                let sum = found.entry(log.topic).or_default();
+                sum.add(bytes, partition.taken());
             }
-            found
-        };
-        for (topic, sum) in shard.on(owner, here).await? {
+            stint.go_on().await;
+        }
+        found
+    };
+    for of_one in shard.on_all(here).await {
+        for (topic, sum) in of_one? {
             all.entry(topic).or_default().add(sum.bytes, sum.taken);
         }
     }

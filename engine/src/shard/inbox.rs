@@ -19,10 +19,6 @@ pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
                 reply.send(());
             }
             Message::Ping(reply) => reply.send(()),
-            Message::Snapshot(reply) => {
-                let task = Rc::clone(&shard);
-                shard.spawn(async move { reply.send(task.snapshot().await) });
-            }
             Message::PrepareToStop(reply) => {
                 let task = Rc::clone(&shard);
                 shard.spawn(async move {

@@ -29,6 +29,7 @@ use super::{MAX_BUDGET_WAITERS, MetadataImage, Shard, compaction, inbox, journal
 use crate::audit::{Audit, Trail};
 use crate::budget::MemoryBudget;
 use crate::config::Config;
+use crate::join::Together;
 use crate::metrics::ShardMetrics;
 use crate::notice::{Notice, Signal};
 use crate::pages::lent::Lender;
@@ -186,16 +187,18 @@ impl Shard {
         self.stopping.wait().await;
     }
 
-    /// Tells every shard what is new in the cluster, this one first.
+    /// Tells every shard what is new in the cluster, this one first, then all others at the same time.
     pub(crate) async fn publish(self: &Rc<Self>, published: Published) {
         self.apply(&published);
         let published = Arc::new(published);
-        for other in self.all_shards().filter(|other| *other != self.id) {
+        let tell = async |other: ShardId| {
             let asked = self.ask(other, |reply| Message::Image(Arc::clone(&published), reply));
             if let Err(refusal) = asked.await {
                 tracing::error!(shard = %other, %refusal, "a shard was not told of a change");
             }
-        }
+        };
+        let others = self.all_shards().filter(|other| *other != self.id);
+        Together::new(others.map(|other| tell(other))).await;
     }
 
     /// Tells every shard that it is doubtful whether a broker is still there, or not any more.

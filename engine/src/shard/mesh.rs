@@ -30,7 +30,7 @@ use millrace_model::{BrokerEpoch, ShardId};
 use millrace_runtime::across;
 
 use super::Shard;
-use crate::metrics::{Counter, ShardMetrics, ShardSnapshot};
+use crate::metrics::{Counter, ShardMetrics};
 
 /// Messages that wait in an inbox; a sender beyond waits for a slot. Room for every stream
 /// of a few busy connections at once, at 100 bytes a message.
@@ -64,8 +64,6 @@ pub(crate) enum Message {
     Image(Arc<Published>, Reply<()>),
     /// Shows by its answer that the shard is alive.
     Ping(Reply<()>),
-    /// The shard's metrics.
-    Snapshot(Reply<ShardSnapshot>),
     /// Give up what other brokers can lead; answered with the uptime that ends. To shard 0 only.
     PrepareToStop(Reply<Option<BrokerEpoch>>),
     /// Begin nothing new and finish what was received.

@@ -333,6 +333,19 @@ impl Shard {
         self.ask(shard, begin).await
     }
 
+    /// Does `work` on all shards at the same time, so that it takes as long on many as on one. What each gives, in their order.
+    pub(crate) async fn on_all<T, F>(
+        self: &Rc<Self>,
+        work: impl FnOnce(Rc<Shard>) -> F + Clone + Send + 'static,
+    ) -> Vec<Result<T, Refusal>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        let each = self.all_shards().map(|shard| self.on(shard, work.clone()));
+        crate::join::all(each, usize::MAX).await
+    }
+
     /// Every shard of the broker.
     pub(crate) fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.mesh.shards()

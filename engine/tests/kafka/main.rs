@@ -16,6 +16,7 @@ mod hosts;
 mod journal;
 mod keeping;
 mod logins;
+mod many_shards;
 mod metrics;
 mod native;
 mod offsets;

@@ -386,9 +386,8 @@ impl<'a> Groups<'a> {
     /// The groups of all coordinators.
     async fn list(self) -> Response {
         let mut groups = Vec::new();
-        for shard in self.shard.all_shards() {
-            let list = async |shard: Rc<Shard>| list_here(&shard).await;
-            let listed = self.shard.on(shard, list).await;
+        let list = async |shard: Rc<Shard>| list_here(&shard).await;
+        for listed in self.shard.on_all(list).await {
             match listed.and_then(|listed| listed) {
                 Ok(listed) => groups.extend(listed),
                 Err(refusal) => return failed(refusal),

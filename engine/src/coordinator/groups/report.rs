@@ -34,9 +34,9 @@ struct GroupsHere {
 /// All groups of the broker.
 pub(crate) async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
-    for other in shard.all_shards() {
-        let here = async |shard: Rc<Shard>| groups_here(&shard).await;
-        all.add(shard.on(other, here).await?);
+    let here = async |shard: Rc<Shard>| groups_here(&shard).await;
+    for of_one in shard.on_all(here).await {
+        all.add(of_one?);
     }
     find_ends(shard, &mut all.progress).await?;
     let states = all.states.into_iter();

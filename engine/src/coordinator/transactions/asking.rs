@@ -138,10 +138,10 @@ impl<'a> Transactions<'a> {
     /// A coordinator cannot be loaded.
     pub(crate) async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Refusal> {
         let mut all = Vec::new();
-        for shard in self.shard.all_shards() {
-            let filter = filter.clone();
-            let list = async |shard: Rc<Shard>| list_here(&shard, filter).await;
-            all.extend(self.shard.on(shard, list).await??);
+        let filter = filter.clone();
+        let list = move |shard: Rc<Shard>| async move { list_here(&shard, filter).await };
+        for listed in self.shard.on_all(list).await {
+            all.extend(listed??);
         }
         Ok(all)
     }

@@ -112,10 +112,7 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
 }
 
 async fn hand_over(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
-    for id in shard.all_shards() {
-        let verifier = verifier.clone();
-        let learn = async move |shard: Rc<Shard>| shard.logins().take_tokens_of(verifier);
-        // One that has ended has no logins.
-        let _ = shard.on(id, learn).await;
-    }
+    let learn = move |shard: Rc<Shard>| async move { shard.logins().take_tokens_of(verifier) };
+    // One that has ended has no logins.
+    shard.on_all(learn).await;
 }
