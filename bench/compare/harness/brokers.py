@@ -10,8 +10,10 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 
-from . import device, install, nats, proc, wire
+from . import control_groups, install, nats, proc, wire
+from .millrace_cluster import MillraceCluster
 
 READY_SECONDS = 60
 STOP_SECONDS = 30
@@ -44,7 +46,14 @@ class Broker:
         self.config, self.process, self.address, self.directory = config, process, address, directory
         self.start_ms = None
         self.ready_line_ms = None
-        self.quic = None
+        self.quic = self.http = None
+        # What has to stand before a command for it to share the broker's memory.
+        self.beside: list[str] = []
+        self.reader: threading.Thread | None = None
+
+    @property
+    def pids(self) -> list[int]:
+        return [self.pid]
 
     @property
     def pid(self):
@@ -54,8 +63,8 @@ class Broker:
     def kafka(self):
         return f"{self.address[0]}:{self.address[1]}"
 
-    def create_topic(self, name, partitions):
-        wire.create_topic(self.address, name, partitions)
+    def create_topic(self, name: str, partitions: int, settings: Sequence[tuple[str, str]] = ()) -> None:
+        wire.create_topic(self.address, name, partitions, settings=settings)
 
     def usage(self):
         """CPU-seconds so far, resident MiB, and resident MiB at the peak."""
@@ -71,7 +80,7 @@ class Broker:
             time.sleep(ASK_SECONDS)
         self.start_ms = (time.monotonic() - began) * 1000
 
-    def _stop(self):
+    def stop(self):
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
             try:
@@ -127,20 +136,21 @@ def kafka_node(directory):
     return _spawn(command, directory, stdout=subprocess.DEVNULL)
 
 
-def _start_millrace(config, directory, binary, flags):
+def _start_millrace(config, directory, binary, flags, before):
     (port,) = free_ports(1)
-    command = [binary, "--data-dir", directory / "data", "--kafka", f"127.0.0.1:{port}", "--quic", "127.0.0.1:0",
+    command = [*before, binary, "--data-dir", directory / "data", "--kafka", f"127.0.0.1:{port}", "--quic", "127.0.0.1:0",
                "--http", "127.0.0.1:0", *flags]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
     began = time.monotonic()
     process = _spawn(command, directory, stdout=subprocess.PIPE, env=environment, text=True)
     broker = Broker(config, process, ("127.0.0.1", port), directory)
+    broker.beside = before
 
     def read_ready_line():
         line = process.stdout.readline()
         broker.ready_line_ms = (time.monotonic() - began) * 1000
         addresses = dict(part.split("=", 1) for part in line.split()[1:])
-        broker.quic = addresses.get("quic")
+        broker.quic, broker.http = addresses.get("quic"), addresses.get("http")
 
     reader = threading.Thread(target=read_ready_line, daemon=True)
     reader.start()
@@ -162,34 +172,48 @@ def _start_sink(config, directory, bench):
     return Broker(config, process, ("127.0.0.1", port), directory), began
 
 
+def _start(config, directory, options, before):
+    if config in ("millrace", "portable"):
+        flags = [*options.millrace_flag, *(["--io", "portable"] if config == "portable" else [])]
+        return _start_millrace(config, directory, options.binary, flags, before)
+    if config == "earlier":
+        return _start_millrace(config, directory, options.earlier_binary, [], before)
+    if config.startswith("nats"):
+        return _start_nats(config, directory, is_durable=config == "nats-durable")
+    if config == "sink":
+        return _start_sink(config, directory, options.bench)
+    return _start_kafka(config, directory, flush=config == "kafka-flush")
+
+
 @contextlib.contextmanager
-def running(config, options):
-    """A fresh broker of a configuration, answering; stopped and removed at the end."""
+def running(config, options, load):
+    """A fresh broker of a configuration, or three, answering and held to what the load says; stopped and removed at the end."""
     parent = pathlib.Path(options.dir)
     parent.mkdir(parents=True, exist_ok=True)
     directory = pathlib.Path(tempfile.mkdtemp(prefix=f"{config}.", dir=parent))
-    broker, failed = None, True
+    broker: Broker | MillraceCluster | None = None
+    failed = True
     limits = contextlib.ExitStack()
     try:
-        if config in ("millrace", "earlier"):
-            binary, flags = (options.binary, options.millrace_flag) if config == "millrace" else (options.earlier_binary, [])
-            broker, began = _start_millrace(config, directory, binary, flags)
-        elif config.startswith("nats"):
-            broker, began = _start_nats(config, directory, is_durable=config == "nats-durable")
-        elif config == "sink":
-            broker, began = _start_sink(config, directory, options.bench)
+        if load.is_replicated:
+            binary = options.earlier_binary if config == "earlier" else options.binary
+            broker = MillraceCluster(config, directory, options.binary.with_name("millctl"), binary)
         else:
-            broker, began = _start_kafka(config, directory, flush=config == "kafka-flush")
-        if options.writes_per_second and config != "sink":
-            device.put(limits.enter_context(device.held(directory, options.writes_per_second)), broker.pid)
-        broker._await_answer(began)
-        if config in ("millrace", "earlier"):
-            broker.reader.join(READY_SECONDS)
+            before = control_groups.inside(limits.enter_context(control_groups.of_memory(load.memory))) if load.memory else []
+            alone, began = _start(config, directory, options, before)
+            broker = alone
+            alone._await_answer(began)
+            if alone.reader:
+                alone.reader.join(READY_SECONDS)
+        assert broker is not None
+        writes = options.writes_per_second or load.writes
+        for pid in broker.pids if writes and config != "sink" else ():
+            control_groups.put(limits.enter_context(control_groups.of_writes(directory, writes)), pid)
         yield broker
         failed = False
     finally:
         if broker is not None:
-            broker._stop()
+            broker.stop()
         limits.close()
         if not failed or not options.keep:
             shutil.rmtree(directory, ignore_errors=True)

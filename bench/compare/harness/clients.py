@@ -13,6 +13,9 @@ from . import install
 # What Kafka's own scripts give the tools' JVM.
 TOOL_HEAP = "-Xmx512M"
 
+# A consumer of librdkafka whose queue is full waits for a second before it fetches again, which is all that would be measured.
+LONG_QUEUE = ["-X", "queued.max.messages.kbytes=1048576", "-X", "queued.min.messages=10000000"]
+
 # A client that takes longer than this hangs.
 CLIENT_SECONDS = 600
 
@@ -97,7 +100,8 @@ def rebalance(broker, topic, partitions, protocol, rounds, settled_ms):
 def bench(binary, mode, broker, target, *options):
     """A report of millrace-bench."""
     # It ends with an error when a rate was not reached; the report says so too.
-    done = _ended([binary, mode, *target, "--broker-pid", broker.pid, "--json", *options])
+    pids = [part for pid in broker.pids for part in ("--broker-pid", pid)]
+    done = _ended([binary, mode, *target, *pids, "--json", *options])
     try:
         report = json.loads(done.stdout)
     except ValueError:
@@ -107,7 +111,7 @@ def bench(binary, mode, broker, target, *options):
     return report
 
 
-def rdkafka_produce(program, broker, topic, records, size, partitions):
+def rdkafka_produce(program, broker, topic, records, size):
     """librdkafka's performance client, producing with acknowledgements from all."""
     printed = run([program, "-P", "-t", topic, "-b", broker.kafka, "-c", records, "-s", size, "-a", -1, "-q",
                    "-X", "linger.ms=5", "-X", "batch.size=131072", "-X", "queue.buffering.max.kbytes=262144"])
@@ -120,10 +124,11 @@ def rdkafka_produce(program, broker, topic, records, size, partitions):
     return {"bytes": delivered * size, "mb_s": delivered * size / 1e3 / milliseconds}
 
 
-def rdkafka_consume(program, broker, topic, records, size):
-    """librdkafka's performance client, reading partition 0 from its start."""
-    printed = run([program, "-C", "-t", topic, "-p", 0, "-b", broker.kafka, "-o", "beginning", "-c", records, "-q",
-                   "-X", "fetch.message.max.bytes=4194304", "-X", "queued.max.messages.kbytes=131072"])
+def rdkafka_consume(program, broker, topic, records, size, partitions=1):
+    """librdkafka's performance client, reading the partitions from their start."""
+    each = [part for partition in range(partitions) for part in ("-p", partition)]
+    printed = run([program, "-C", "-t", topic, *each, "-b", broker.kafka, "-o", "beginning", "-c", records, "-q",
+                   "-X", "fetch.message.max.bytes=4194304", *LONG_QUEUE])
     found = re.findall(r"(\d+) messages \(\d+ bytes\) consumed in (\d+)ms", printed)
     if not found:
         raise ClientFailed(f"rdkafka_performance printed no summary:\n{printed[-2000:]}")
@@ -135,6 +140,11 @@ def rdkafka_latency(program, mode, broker, topic, records, size, *rate):
     """Single records through librdkafka: latencies in microseconds, sorted."""
     printed = run([program, mode, broker.kafka, topic, records, size, *rate])
     return sorted(int(line) / 1000 for line in printed.split())
+
+
+def wakeups(program: object, mode: str, records: int, size: int, *rate: int) -> list[float]:
+    """The same without client and broker."""
+    return sorted(int(line) / 1000 for line in run([program, mode, records, size, *rate]).split())
 
 
 def rdkafka_transactional_produce(program, broker, topic, records, size, commit_ms):

@@ -108,6 +108,11 @@ def rdkafka_latency():
     return _rdkafka_program("latency")
 
 
+def wakeups() -> pathlib.Path:
+    """The program that measures how long threads take to wake each other."""
+    return _rdkafka_program("wakeups")
+
+
 def rdkafka_transactions():
     """The program that measures transactions through librdkafka."""
     return _rdkafka_program("transactions")

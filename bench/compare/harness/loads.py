@@ -9,14 +9,19 @@ import dataclasses
 import statistics
 import subprocess
 import time
+from collections.abc import Callable
+from typing import Any
 
-from . import clients, install, nats, proc
+from . import clients, install, memory, nats, proc
 
 KAFKA, FLUSH, MILLRACE = "kafka", "kafka-flush", "millrace"
 NATS, NATS_DURABLE = "nats", "nats-durable"
 
 # Millrace of another build, to see what has changed.
 EARLIER = "earlier"
+
+# Millrace without io_uring.
+PORTABLE = "portable"
 
 # millrace-bench's broker that keeps nothing: what a client reaches against it is the client's own limit.
 SINK = "sink"
@@ -27,6 +32,20 @@ LARGE_BATCHES = {"acks": "all", "batch.size": 131072, "linger.ms": 5}
 
 # The same for millrace-bench: 64 records of 1 KiB.
 BENCH_LARGE = ["--record-size", SIZE, "--batch", 64, "--in-flight", 5]
+
+# What a cloud volume has by default, a second.
+VOLUME_WRITES = 3000
+
+# Seconds in which a thousand logs are made on such a volume, and come into a journal.
+VOLUME_WARM_UP = "12s"
+
+# The memory of a container, and the part of it that another program asks for.
+CONTAINER, ASKED = 2 << 30, 0.9
+
+# Millrace takes free memory slowly. It is given so many seconds for that.
+GROWING_SECONDS = 90
+
+Figures = dict[str, Any]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,6 +62,7 @@ class Sizes:
 
 
 FULL = Sizes(records=1_000_000, warm_records=300_000, seconds="10s", warm_seconds="10s", fill="1GiB", singles=5_000, rounds=3)
+SHORT = Sizes(records=500_000, warm_records=200_000, seconds="3s", warm_seconds="1s", fill="1GiB", singles=5_000, rounds=1)
 QUICK = Sizes(records=50_000, warm_records=10_000, seconds="2s", warm_seconds="1s", fill="64MiB", singles=500, rounds=1)
 
 
@@ -158,11 +178,37 @@ def single(broker, options, sizes):
     return _of_bench(report) | {"report": report}
 
 
-def _spread(partitions):
+def _native(mode: str, *shape: object) -> Callable[..., Figures]:
+    def native(broker: Any, options: Any, sizes: Sizes) -> Figures:
+        """millrace-bench over QUIC."""
+        is_filled = mode == "consume" and "tail" not in shape
+        length = ["--fill", sizes.fill] if is_filled else ["--duration", sizes.seconds, "--warm-up", sizes.warm_seconds]
+        return _of_bench(_bench(broker, options, mode, *shape, *length, target=["--broker", broker.quic]))
+    return native
+
+
+def replicated(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """millrace-bench over the Kafka protocol, three producers, three partitions with three replicas."""
+    return _of_bench(_bench(broker, options, "produce", "--producers", 3, "--partitions", 3, "--replicas", 3, *BENCH_LARGE,
+                            "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds))
+
+
+def wide(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """Large batches to 4 partitions, and to 1,000."""
+    found = {}
+    for name, partitions, warm_up in (("few", 4, sizes.warm_seconds), ("many", 1000, sizes.seconds)):
+        report = _bench(broker, options, "produce", "--producers", 4, "--partitions", partitions, "--record-size", SIZE, "--batch", 64,
+                        "--in-flight", 16, "--duration", sizes.seconds, "--warm-up", warm_up)
+        found |= {f"{name}_mb_s": report["megabytes_per_second"], f"{name}_cpu_s_per_gb": report["broker_cpu_seconds_per_gb"]}
+    return found
+
+
+def _spread(partitions, warm_up=None, replicas=1):
     def spread(broker, options, sizes):
         """5,000 records a second from 50 producers, each record a batch, over so many partitions."""
         report = _bench(broker, options, "produce", "--producers", 50, "--partitions", partitions, "--rate", 5000, "--batch", 1,
-                        "--in-flight", 100, "--record-size", SIZE, "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
+                        "--in-flight", 100, "--record-size", SIZE, "--replicas", replicas,
+                        "--duration", sizes.seconds, "--warm-up", warm_up or sizes.warm_seconds)
         return _of_bench(report) | {"report": report}
     return spread
 
@@ -227,11 +273,11 @@ def rdkafka(broker, _options, sizes):
     """librdkafka's clients: bulk both ways, then single records."""
     program, latency = install.rdkafka_performance(), install.rdkafka_latency()
     broker.create_topic("bulk", 1)
-    clients.rdkafka_produce(program, broker, "bulk", sizes.warm_records, SIZE, 1)
+    clients.rdkafka_produce(program, broker, "bulk", sizes.warm_records, SIZE)
     figures = {}
     bulk = {}
     with metered(broker, bulk):
-        bulk.update(clients.rdkafka_produce(program, broker, "bulk", sizes.records, SIZE, 1))
+        bulk.update(clients.rdkafka_produce(program, broker, "bulk", sizes.records, SIZE))
     figures.update({f"produce_{name}": bulk[name] for name in ("mb_s", "cpu_s_per_gb", "client_cpu_s", "broker_cpu_s")})
     clients.rdkafka_consume(program, broker, "bulk", sizes.warm_records, SIZE)
     bulk = {}
@@ -248,6 +294,58 @@ def rdkafka(broker, _options, sizes):
     figures.update(e2e_p50_us=clients.quantile(paced, 0.5), e2e_p99_us=clients.quantile(paced, 0.99))
     _, figures["resident_mib"], figures["peak_resident_mib"] = broker.usage()
     return figures
+
+
+def _let_grow(broker: Any, options: Any, sizes: Sizes, resident_mib: float) -> None:
+    """What a broker has seen that has run for a while: a reader that came late, and records that keep coming."""
+    program = install.rdkafka_performance()
+    broker.create_topic("earlier", 4)
+    clients.rdkafka_produce(program, broker, "earlier", sizes.warm_records, SIZE)
+    clients.rdkafka_consume(program, broker, "earlier", sizes.warm_records, SIZE, 4)
+    until = time.monotonic() + GROWING_SECONDS
+    while broker.config == MILLRACE and not options.quick and broker.usage()[1] < resident_mib and time.monotonic() < until:
+        clients.rdkafka_produce(program, broker, "earlier", sizes.warm_records // 2, SIZE)
+        time.sleep(0.5)
+
+
+def read_back(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """librdkafka writes to four partitions, and reads that back."""
+    program, found = install.rdkafka_performance(), {}
+    # Buffers are up to twice as long as what was written from them.
+    _let_grow(broker, options, sizes, 2 * sizes.records * SIZE / (1 << 20))
+    broker.create_topic("bulk", 4)
+    for name, run, more in (("produce", clients.rdkafka_produce, ()), ("consume", clients.rdkafka_consume, (4,))):
+        figures: Figures = {}
+        with metered(broker, figures):
+            figures.update(run(program, broker, "bulk", sizes.records, SIZE, *more))
+        found |= {f"{name}_mb_s": figures["mb_s"], f"{name}_cpu_s_per_gb": figures["cpu_s_per_gb"], "resident_mib": figures["resident_mib"]}
+    return found
+
+
+def pressure(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """Another program of the container asks for nearly all of its memory, before readers have some of it and after."""
+    asked = int(ASKED * CONTAINER)
+    alone = memory.seconds_to_take(asked, broker.beside)
+    _let_grow(broker, options, sizes, CONTAINER / 3 / (1 << 20))
+    held = broker.usage()[1]
+    beside = memory.seconds_to_take(asked, broker.beside)
+    if broker.process.poll() is not None:
+        raise RuntimeError("the broker was killed")
+    return {"alone_s": alone, "beside_s": beside, "held_mib": held, "resident_mib": broker.usage()[1]}
+
+
+def _singles(settings: list[tuple[str, str]]) -> Callable[..., Figures]:
+    def singles(broker: Any, _options: Any, sizes: Sizes) -> Figures:
+        """librdkafka with single records, beside threads that only wake each other."""
+        found = {}
+        for mode, records, rate in (("ack", 2 * sizes.singles, ()), ("e2e", sizes.singles, (1000,))):
+            broker.create_topic(mode, 1, () if broker.config == KAFKA else settings)
+            times = clients.rdkafka_latency(install.rdkafka_latency(), mode, broker, mode, records, SIZE, *rate)
+            found |= {f"{mode}_{name}_us": clients.quantile(times, share) for name, share in (("p50", 0.5), ("p99", 0.99), ("p99_9", 0.999))}
+            if settings and broker.config == MILLRACE:
+                found[f"bare_{mode}_p99_9_us"] = clients.quantile(clients.wakeups(install.wakeups(), mode, records, SIZE, *rate), 0.999)
+        return found
+    return singles
 
 
 # How often applications commit that copy from topic to topic.
@@ -296,22 +394,42 @@ def quic(broker, options, sizes):
 class Load:
     """A load and the brokers that it makes sense for."""
 
-    run: object
+    run: Callable[..., Figures]
     configs: tuple = (KAFKA, EARLIER, MILLRACE)
     # Whether its client runs on Kafka's jars.
     java: bool = False
+    # Three brokers of Millrace instead of one.
+    is_replicated: bool = False
+    # What each broker is held to: writes a second, and bytes of memory.
+    writes: int | None = None
+    memory: int | None = None
 
+
+OURS = (EARLIER, MILLRACE)
 
 LOADS = {
     "start": Load(start),
     "produce": Load(produce, (KAFKA, FLUSH, EARLIER, MILLRACE, SINK), java=True),
     "produce-1": Load(produce_1, (KAFKA, FLUSH, EARLIER, MILLRACE, SINK)),
-    "produce-4": Load(produce_4, (KAFKA, FLUSH, NATS, NATS_DURABLE, EARLIER, MILLRACE, SINK)),
+    "produce-4": Load(produce_4, (KAFKA, FLUSH, NATS, NATS_DURABLE, EARLIER, MILLRACE, PORTABLE, SINK)),
     "produce-4-java": Load(produce_4_java, (KAFKA, EARLIER, MILLRACE, SINK), java=True),
-    "single": Load(single, (KAFKA, FLUSH, NATS, NATS_DURABLE, EARLIER, MILLRACE)),
+    "single": Load(single, (KAFKA, FLUSH, NATS, NATS_DURABLE, EARLIER, MILLRACE, PORTABLE)),
     "spread-1": Load(_spread(1), (KAFKA, EARLIER, MILLRACE)),
     "spread-100": Load(_spread(100), (KAFKA, EARLIER, MILLRACE)),
     "spread-1000": Load(_spread(1000), (KAFKA, EARLIER, MILLRACE)),
+    "volume-1": Load(_spread(1), writes=VOLUME_WRITES),
+    "volume-100": Load(_spread(100, "4s"), writes=VOLUME_WRITES),
+    "volume-1000": Load(_spread(1000, VOLUME_WARM_UP), writes=VOLUME_WRITES),
+    "volume-replicated": Load(_spread(1000, VOLUME_WARM_UP, replicas=3), (MILLRACE,), is_replicated=True, writes=VOLUME_WRITES),
+    "wide": Load(wide, (MILLRACE,)),
+    "replicated": Load(replicated, OURS, is_replicated=True),
+    "native-4": Load(_native("produce", "--producers", 4, "--partitions", 4, *BENCH_LARGE), OURS),
+    "native-single": Load(_native("produce", "--record-size", SIZE, "--client-threads", 1), OURS),
+    "native-tail": Load(_native("consume", "--from", "tail", "--producers", 2, "--partitions", 2, *BENCH_LARGE), OURS),
+    "read-back": Load(read_back),
+    "pressure": Load(pressure, (MILLRACE,), memory=CONTAINER),
+    "singles": Load(_singles([])),
+    "caching": Load(_singles([("write.caching", "true")]), OURS),
     "consume": Load(consume, java=True),
     "consume-bench": Load(consume_bench, (KAFKA, NATS, EARLIER, MILLRACE, SINK)),
     "e2e": Load(e2e, (KAFKA, FLUSH, EARLIER, MILLRACE)),
@@ -326,4 +444,11 @@ LOADS = {
 }
 
 # Those whose clients are compiled here.
-OF_RDKAFKA = ("rdkafka", "transactions", "commits")
+OF_RDKAFKA = ("rdkafka", "transactions", "commits", "read-back", "pressure", "singles", "caching")
+
+# Names for several loads: where people run a broker, and what must not become slower from one release to the next.
+SETS = {
+    "field": ["spread-1", "spread-100", "spread-1000", "volume-1", "volume-100", "volume-1000", "volume-replicated", "wide", "read-back",
+              "pressure", "singles", "caching", "produce-4", "single"],
+    "release": ["produce-4", "produce-1", "single", "consume-bench", "native-4", "native-single", "native-tail", "replicated"],
+}

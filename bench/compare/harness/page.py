@@ -7,8 +7,8 @@ import statistics
 import subprocess
 import tempfile
 
-from . import install
-from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, SINK
+from . import bars, install
+from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, PORTABLE, SINK
 from .rows import TITLES, figure_of
 from .table import cells, columns, groups, headings, number
 
@@ -16,10 +16,10 @@ from .table import cells, columns, groups, headings, number
 CHARTS = {"e2e": "e2e_p99_us", "produce-4": "ack_p99_us"}
 
 # The order is that of the lines in the charts, whose colours are by their order.
-COLOURS = {MILLRACE: 0, KAFKA: 1, "listener": 1, FLUSH: 2, SINK: 3, NATS: 4, NATS_DURABLE: 5, EARLIER: 3}
+COLOURS = {MILLRACE: 0, KAFKA: 1, "listener": 1, FLUSH: 2, SINK: 3, NATS: 4, NATS_DURABLE: 5, EARLIER: 3, PORTABLE: 2}
 NAMES = {MILLRACE: "Millrace, durable", KAFKA: "Kafka, defaults", FLUSH: "Kafka, flush per message",
          SINK: "no broker: the client's own limit", NATS: "NATS JetStream", NATS_DURABLE: "NATS JetStream, sync for each message",
-         EARLIER: "Millrace, an earlier build"}
+         EARLIER: "Millrace, an earlier build", PORTABLE: "Millrace without io_uring"}
 
 WIDTH, HEIGHT, EDGE = 220, 22, 8
 
@@ -89,6 +89,9 @@ def page(result, outcomes, bench):
         f'Millrace over Kafka {html.escape(result["kafka_version"])} at its defaults. Every sample is a dot, from zero.</p>\n'),
         (f'<p class="soft">{html.escape(place["cpu"])}, {place["cores"]} cores, {place["memory_mib"]:,} MiB, Linux '
         f'{html.escape(place["kernel"])}; commit {html.escape(place["commit"])}; {html.escape(result["made_at"])}</p>\n'),
+        bars.pictures(outcomes, COLOURS),
+        *(_chart(load, result["samples"], bench) for load in CHARTS),
+        "<h2>All figures</h2>\n",
         f'<div class="legend" style="margin-top:1rem">{legend}</div>\n<div class="table"><table>\n<thead><tr>',
     ]
     configs, titles = columns(outcomes), [*headings(outcomes), "samples"]
@@ -103,6 +106,5 @@ def page(result, outcomes, bench):
             parts[-2] = f'<td class="{colour}">{html.escape(texts[-2])}</td>'
             out.append(f'<tr>{"".join(parts)}<td class="dots">{_strip(outcome, result["samples"])}</td></tr>\n')
     out.append("</table></div>\n")
-    out += [_chart(load, result["samples"], bench) for load in CHARTS]
     out.append("<h2>Command</h2>\n<p><code>" + html.escape(result["command"]) + "</code></p>\n</body>\n</html>\n")
     return "".join(out)

@@ -16,11 +16,11 @@ class Row:
     figure: str
     unit: str
     # "at most" or "at least" this times Kafka's figure, or None where only the figures are of interest.
-    goal: tuple = None
+    goal: tuple | None = None
     # The same figure of another broker, as published for a machine of this size, for orientation.
     peer: str = ""
     # The figure of the other side where that is not the same figure of Kafka.
-    against: str = None
+    against: str | None = None
 
 
 MOST, LEAST, WITHIN = "at most", "at least", "within"
@@ -38,6 +38,19 @@ TITLES = {
     "spread-1": "5,000 records of 1 KiB a second, one a batch, 50 producers: millrace-bench --kafka, 1 partition",
     "spread-100": "The same over 100 partitions",
     "spread-1000": "The same over 1,000 partitions",
+    "volume-1": "The same on a volume of 3,000 writes a second: 1 partition",
+    "volume-100": "On that volume, 100 partitions",
+    "volume-1000": "On that volume, 1,000 partitions",
+    "volume-replicated": "Three brokers with such a volume each, 1,000 partitions with three replicas",
+    "wide": "Batches of 64 KiB, 4 producers: 1,000 partitions, in Kafka's place the same with 4",
+    "replicated": "Three brokers, batches of 64 KiB, 3 producers, 3 partitions with three replicas",
+    "native-4": "Over QUIC: batches of 64 KiB, 4 producers, 4 partitions",
+    "native-single": "Over QUIC: one record at a time",
+    "native-tail": "Over QUIC: consumers at the tail of 2 partitions, beside their producers",
+    "read-back": "librdkafka writes to 4 partitions and reads it back, on a broker that has had readers before",
+    "pressure": "Another program takes 90 % of a container of 2 GiB; in Kafka's place the same before readers had any of it",
+    "singles": "librdkafka, single records of 1 KiB, acks=all",
+    "caching": "The same with write.caching; in Kafka's place threads that only wake each other",
     "produce-4-java": "Produce 1 KiB, acks=all, batches of 128 KiB: 4 producer-perf-tests, 4 partitions",
     "consume": "Consume 1 KiB: Kafka's consumer-perf-test, 1 partition",
     "consume-bench": "Consume 1 KiB: millrace-bench --kafka, 4 partitions",
@@ -83,18 +96,40 @@ ROWS = [
     Row("ack p99", "single", "ack_p99_us", "us"),
     Row("ack p99.9", "single", "ack_p99_9_us", "us"),
     Row("broker CPU", "single", "cpu_s_per_gb", "CPU-s/GB"),
-    Row("records", "spread-1", "records_s", "a second"),
-    Row("ack p50", "spread-1", "ack_p50_us", "us"),
-    Row("ack p99", "spread-1", "ack_p99_us", "us"),
-    Row("broker CPU", "spread-1", "broker_cores", "cores"),
-    Row("records", "spread-100", "records_s", "a second"),
-    Row("ack p50", "spread-100", "ack_p50_us", "us"),
-    Row("ack p99", "spread-100", "ack_p99_us", "us"),
-    Row("broker CPU", "spread-100", "broker_cores", "cores"),
-    Row("records", "spread-1000", "records_s", "a second"),
-    Row("ack p50", "spread-1000", "ack_p50_us", "us"),
-    Row("ack p99", "spread-1000", "ack_p99_us", "us"),
-    Row("broker CPU", "spread-1000", "broker_cores", "cores"),
+    *(
+        Row(title, load, figure, unit)
+        for load in ("spread-1", "spread-100", "spread-1000", "volume-1", "volume-100", "volume-1000", "volume-replicated")
+        for title, figure, unit in (
+            ("records", "records_s", "a second"),
+            ("ack p50", "ack_p50_us", "us"),
+            ("ack p99", "ack_p99_us", "us"),
+            ("broker CPU", "broker_cores", "cores"),
+        )
+    ),
+    Row("throughput", "wide", "many_mb_s", "MB/s", (LEAST, 0.8), against="few_mb_s"),
+    Row("broker CPU", "wide", "many_cpu_s_per_gb", "CPU-s/GB", against="few_cpu_s_per_gb"),
+    *(Row("throughput", load, "mb_s", "MB/s") for load in ("replicated", "native-4", "native-tail")),
+    Row("ack p50", "native-single", "ack_p50_us", "us"),
+    *(Row("broker CPU", load, "cpu_s_per_gb", "CPU-s/GB") for load in ("replicated", "native-4", "native-single", "native-tail")),
+    Row("produce, throughput", "read-back", "produce_mb_s", "MB/s", peer="747"),
+    Row("produce, broker CPU", "read-back", "produce_cpu_s_per_gb", "CPU-s/GB", peer="1.06"),
+    Row("read back, throughput", "read-back", "consume_mb_s", "MB/s", (LEAST, 1.3), peer="575"),
+    Row("read back, broker CPU", "read-back", "consume_cpu_s_per_gb", "CPU-s/GB", (MOST, 1 / 2), peer="0.84"),
+    Row("resident", "read-back", "resident_mib", "MiB"),
+    Row("until it has it", "pressure", "beside_s", "s", against="alone_s"),
+    Row("the broker, resident after and before", "pressure", "resident_mib", "MiB", against="held_mib"),
+    Row("one at a time, p50", "singles", "ack_p50_us", "us", peer="162"),
+    Row("one at a time, p99", "singles", "ack_p99_us", "us", peer="293"),
+    Row("one at a time, p99.9", "singles", "ack_p99_9_us", "us", peer="619"),
+    Row("end to end at 1,000 a second, p50", "singles", "e2e_p50_us", "us", peer="435"),
+    Row("end to end, p99", "singles", "e2e_p99_us", "us", peer="681"),
+    Row("end to end, p99.9", "singles", "e2e_p99_9_us", "us", peer="1,996"),
+    Row("one at a time, p50", "caching", "ack_p50_us", "us"),
+    Row("one at a time, p99", "caching", "ack_p99_us", "us"),
+    Row("one at a time, p99.9", "caching", "ack_p99_9_us", "us", against="bare_ack_p99_9_us", peer="619"),
+    Row("end to end at 1,000 a second, p50", "caching", "e2e_p50_us", "us"),
+    Row("end to end, p99", "caching", "e2e_p99_us", "us"),
+    Row("end to end, p99.9", "caching", "e2e_p99_9_us", "us", against="bare_e2e_p99_9_us", peer="1,996"),
     Row("throughput", "consume", "mb_s", "MB/s", (LEAST, 1)),
     Row("broker CPU", "consume", "cpu_s_per_gb", "CPU-s/GB"),
     Row("client CPU", "consume", "client_cores", "cores"),
@@ -144,8 +179,8 @@ class Outcome:
     row: Row
     medians: dict
     ratios: list
-    ratio: float = None
-    met: bool = None
+    ratio: float | None = None
+    met: bool | None = None
     at_limit: bool = False
 
 
@@ -163,7 +198,7 @@ def outcomes(samples):
     for row in ROWS:
         of_load = [sample for sample in samples if sample["load"] == row.load]
         by_pair = {(sample["config"], sample["pair"]): sample["figures"] for sample in of_load}
-        values = {}
+        values: dict[str, dict[int, float]] = {}
         for (config, pair), figures in by_pair.items():
             value = figure_of(figures, row.figure)
             if value is not None:
@@ -213,6 +248,6 @@ def goal_text(row):
     kind, bound = row.goal
     if kind == WITHIN:
         return f"within {bound:.0%}"
-    factor = f"1/{round(1 / bound)}" if bound < 1 else f"{bound:g}"
+    factor = f"1/{round(1 / bound)}" if bound <= 1 / 2 else f"{bound:g}"
     return f"{kind} {factor}"
 

@@ -1,10 +1,10 @@
 """The result as text: a line a row, medians side by side."""
 
-from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, SINK
+from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, PORTABLE, SINK
 from .rows import TITLES, goal_text
 
 # The brokers, and the columns in which they stand, as far as there is one with a figure.
-COLUMNS = {KAFKA: "Kafka", FLUSH: "Kafka, flush", NATS: "NATS", NATS_DURABLE: "NATS, sync", EARLIER: "earlier", MILLRACE: "Millrace", SINK: "no broker"}
+COLUMNS = {KAFKA: "Kafka", FLUSH: "Kafka, flush", NATS: "NATS", NATS_DURABLE: "NATS, sync", EARLIER: "earlier", MILLRACE: "Millrace", PORTABLE: "portable", SINK: "no broker"}
 
 # Those that hold words and not figures.
 WORDS = ("", "unit", "goal", "met")

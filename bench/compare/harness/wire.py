@@ -76,10 +76,11 @@ def first_partition(address, name):
     return None if leader < 0 else (leader, in_sync)
 
 
-def create_topic(address, name, partitions, replicas=1, deadline_seconds=30):
-    """Makes a topic. A broker that has just started may not be able to yet."""
+def create_topic(address, name, partitions, replicas=1, deadline_seconds=30, settings=()):
+    """Makes a topic, with settings as pairs of name and value. A broker that has just started may not be able to yet."""
     encoded = name.encode()
-    topic = struct.pack(f">h{len(encoded)}sihii", len(encoded), encoded, partitions, replicas, 0, 0)
+    topic = struct.pack(f">h{len(encoded)}sihii", len(encoded), encoded, partitions, replicas, 0, len(settings))
+    topic += b"".join(struct.pack(">h", len(text)) + text.encode() for pair in settings for text in pair)
     body = struct.pack(">i", 1) + topic + struct.pack(">i?", 10000, False)
     deadline = time.monotonic() + deadline_seconds
     while True:
