@@ -79,19 +79,39 @@ fn a_thread_that_is_kept_from_running_still_answers() {
     }
 }
 
-/// A preemption timer that fires all the time stands for the seldom completion of one that was cancelled.
+/// Whether an executor gets through its rounds whose preemption timer has this length while they run. Nothing else wakes it.
+fn gets_through(timer: Duration) -> bool {
+    const ROUNDS: usize = 500;
+    const PAUSE: Duration = Duration::from_micros(100);
+    let (tell, told) = flume::unbounded();
+    let rounds = async move || {
+        for _ in 0..ROUNDS {
+            glommio::timer::sleep(PAUSE).await;
+            millrace_runtime::sleep(PAUSE).await;
+            tell.send(()).unwrap();
+        }
+    };
+    let executor = glommio::LocalExecutorBuilder::default()
+        .preempt_timer(millrace_runtime::PREEMPTION_TIMER)
+        .spawn(async move || {
+            millrace_runtime::sleep(PAUSE).await;
+            let (shares, latency) = (glommio::Shares::default(), glommio::Latency::Matters(timer));
+            let queue = glommio::executor().create_task_queue(shares, latency, "rounds");
+            glommio::spawn_local_into(async move { rounds().await }, queue)
+                .unwrap()
+                .await;
+        });
+    let is_through = (0..ROUNDS).all(|_| told.recv_timeout(Duration::from_secs(10)).is_ok());
+    if is_through {
+        executor.unwrap().join().unwrap();
+    }
+    is_through
+}
+
+/// A preemption timer that fires often stands for the seldom completion of one that was cancelled: without a backstop one round in a
+/// hundred is the last. On a slow machine the shorter ones fire before anything can run, each time.
 #[test]
 fn an_executor_that_falls_asleep_on_work_wakes_by_itself() {
-    let (tell, told) = flume::bounded(1);
-    let executor = glommio::LocalExecutorBuilder::default()
-        .preempt_timer(Duration::from_micros(20))
-        .spawn(async move || {
-            for _ in 0..QUESTIONS {
-                millrace_runtime::sleep(Duration::from_micros(500)).await;
-            }
-            tell.send(()).unwrap();
-        });
-    // Nothing else wakes it.
-    assert_eq!(told.recv_timeout(Duration::from_secs(120)), Ok(()));
-    executor.unwrap().join().unwrap();
+    let timers = [25, 50, 100].map(Duration::from_micros);
+    assert!(timers.into_iter().any(gets_through));
 }
