@@ -114,6 +114,12 @@ pub(crate) fn max_timestamp(frame: &[u8]) -> Timestamp {
     ))
 }
 
+/// Whether the first frame of a checked run has records.
+pub(crate) fn first_has_records(bytes: &[u8]) -> bool {
+    let at = offset_of!(ArchivedFrameHeader, record_count);
+    bytes[at..FRAME_HEADER_LEN].first_chunk() != Some(&0_u32.to_le_bytes())
+}
+
 /// Bytes of the first frame of a checked run.
 pub(crate) fn first_len(bytes: &[u8]) -> usize {
     peek(bytes).len

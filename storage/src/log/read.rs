@@ -247,6 +247,10 @@ impl<D: Disk> Log<D> {
 
     /// A run from `from` on: what is left of its first frame, if that has no records and so can be cut, and the rest.
     fn cut_to(&self, from: Offset, mut run: FrameRun<D>) -> [Option<FrameRun<D>>; 2] {
+        if frames::first_has_records(run.as_bytes()) {
+            // Nearly all do, and to make a frame of one takes the time of its checksum.
+            return [Some(run), None];
+        }
         let seed = self.shared.id.checksum_seed();
         let cut = match run.base < from {
             true => EmptyFrame::cut_stored(run.as_bytes(), from, seed),
