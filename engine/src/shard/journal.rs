@@ -7,7 +7,7 @@
 //! name, and one of another number is emptied and removed before any log is opened.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_model::{LeaderEpoch, LogId, ShardCount, ShardId};
 use millrace_runtime::{blocking, random, sleep};
@@ -44,6 +44,9 @@ const GROUP: usize = 16;
 
 /// Pauses are taken for so many logs together that they are worth a timer.
 const LEAST_PAUSE: Duration = Duration::from_millis(20);
+
+/// What a journal holds is counted run by run, so not more often than this.
+const COUNT_AGAIN: Duration = Duration::from_millis(100);
 
 /// A journal that could not be made is tried again after so long.
 const MAKE_AGAIN: Duration = Duration::from_secs(60);
@@ -187,15 +190,18 @@ async fn make_now(shard: &Shard) -> Result<(), String> {
 /// nothing is held there is no timer.
 pub(super) async fn destage(shard: Rc<Shard>) {
     let journaling = Rc::clone(&shard.replicas().journaling);
+    let mut counted = None;
     loop {
         let holds = journaling.holds();
         if journaling.held_logs() == 0 {
             journaling.fill(false);
+            counted = None;
             holds.await;
             continue;
         }
         let begun = millrace_runtime::now();
-        let filled = shard.filled();
+        counted.take_if(|(at, _): &mut (Instant, f64)| begun - *at >= COUNT_AGAIN);
+        let (_, filled) = *counted.get_or_insert_with(|| (begun, shard.filled()));
         journaling.fill(filled >= 1.0);
         let pause = journaling.pause(filled);
         let group = LEAST_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
