@@ -61,8 +61,8 @@ def copy(directory, seconds, most=None):
     if done.returncode != 0:
         raise NotMeasured(f"fio: {done.stderr.strip()[-200:]}")
     # Notes may come before the report.
-    report = json.loads(done.stdout[done.stdout.index("{"):])
-    jobs = {job["jobname"]: job for job in report["jobs"]}
-    small = [job["write"]["clat_ns"]["percentile"]["99.000000"] / 1000 for name, job in jobs.items() if name.startswith("small")]
-    copied = 0 if most == 0 else (jobs["written"]["write"]["bw_bytes"] + jobs["read"]["read"]["bw_bytes"]) / 2
+    report = json.loads(done.stdout[done.stdout.index("{") :])
+    ended = {job["jobname"]: job for job in report["jobs"]}
+    small = [job["write"]["clat_ns"]["percentile"]["99.000000"] / 1000 for name, job in ended.items() if name.startswith("small")]
+    copied = 0 if most == 0 else (ended["written"]["write"]["bw_bytes"] + ended["read"]["read"]["bw_bytes"]) / 2
     return copied / 1e6, statistics.mean(small)

@@ -57,8 +57,9 @@ class Bench:
         try:
             # A file, because a pipe that fills would stop the bench, and who waits for it.
             with tempfile.TemporaryFile() as out:
-                done = subprocess.run([self.binary, *arguments], check=False, stdout=out, stderr=subprocess.PIPE, text=True,
-                                      timeout=seconds + SLACK_SECONDS)
+                done = subprocess.run(
+                    [self.binary, *arguments], check=False, stdout=out, stderr=subprocess.PIPE, text=True, timeout=seconds + SLACK_SECONDS
+                )
                 out.seek(0)
                 printed = out.read()
             return json.loads(printed)
@@ -132,8 +133,9 @@ def measured(name, row, options, times):
     for index, figure in enumerate(row.figures):
         values = [sample[index] for sample in samples]
         median = statistics.median(values) if values else None
-        figures.append({"what": figure.what, "goal": figure.goal(), "samples": values, "median": median,
-                        "met": None if median is None else figure.met(median)})
+        figures.append(
+            {"what": figure.what, "goal": figure.goal(), "samples": values, "median": median, "met": None if median is None else figure.met(median)}
+        )
     return {"name": name, "what": row.what, "figures": figures, "commands": bench.commands, "failures": failures}
 
 
@@ -143,8 +145,12 @@ def number(value):
 
 def markdown(rows, place, began):
     """The table, and the commands under it."""
-    lines = [f"Measured {time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime(began))} on {place}.", "",
-             "| what | figure | median | from, to | reach | |", "| --- | --- | --- | --- | --- | --- |"]
+    lines = [
+        f"Measured {time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime(began))} on {place}.",
+        "",
+        "| what | figure | median | from, to | reach | |",
+        "| --- | --- | --- | --- | --- | --- |",
+    ]
     for row in rows:
         for index, figure in enumerate(row["figures"]):
             if figure["median"] is None:
@@ -177,14 +183,17 @@ def place(options):
 def parsed(rows, description):
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     once = [name for name, row in rows.items() if row.once]
-    parser.add_argument("--repeats", type=int, default=0, metavar="N",
-                        help=f"repeats of each row (default 5; of {', '.join(once)} 1)")
+    parser.add_argument("--repeats", type=int, default=0, metavar="N", help=f"repeats of each row (default 5; of {', '.join(once)} 1)")
     parser.add_argument("--quick", action="store_true", help="one short repeat: shows that everything runs")
     parser.add_argument("--only", default="", metavar="ROW,...", help=f"of {', '.join(rows)}")
     parser.add_argument("--json", metavar="FILE", help="write every sample to this file")
     parser.add_argument("--markdown", metavar="FILE", help="write the table to this file instead of printing it")
-    parser.add_argument("--binary", default=str(ROOT / "target" / "release" / "millrace-bench"), metavar="FILE",
-                        help="millrace-bench (default target/release/millrace-bench)")
+    parser.add_argument(
+        "--binary",
+        default=str(ROOT / "target" / "release" / "millrace-bench"),
+        metavar="FILE",
+        help="millrace-bench (default target/release/millrace-bench)",
+    )
     parser.add_argument("--dir", metavar="DIR", help="a directory on the device to use (default that of temporary files)")
     options = parser.parse_args()
     options.chosen = [name for name in options.only.split(",") if name] or list(rows)

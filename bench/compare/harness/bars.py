@@ -27,13 +27,17 @@ def _picture(title: str, outcome: Outcome, colours: dict[str, int]) -> str:
     marks = []
     for line, (config, value) in enumerate(medians.items()):
         top, length = line * LINE, max(1.0, value / most * (WIDTH - NAME - FIGURE))
-        marks.append(f'<text x="0" y="{top + 16}">{html.escape(COLUMNS[config])}</text>'
-                     f'<rect class="f{colours[config]}" x="{NAME}" y="{top + 4}" width="{length:.1f}" height="{LINE - 8}" rx="2"/>'
-                     f'<text x="{NAME + length + 6:.1f}" y="{top + 16}">{number(value)}</text>')
-    return (f'<div class="chart" style="flex: 0 1 26rem"><p>{html.escape(title)}</p>'
-            f'<p class="soft">{html.escape(outcome.row.unit)}; {better} is better</p>'
-            f'<svg viewBox="0 0 {WIDTH} {len(medians) * LINE}" role="img" aria-label="{html.escape(TITLES[outcome.row.load])}">'
-            f"{''.join(marks)}</svg></div>")
+        marks.append(
+            f'<text x="0" y="{top + 16}">{html.escape(COLUMNS[config])}</text>'
+            f'<rect class="f{colours[config]}" x="{NAME}" y="{top + 4}" width="{length:.1f}" height="{LINE - 8}" rx="2"/>'
+            f'<text x="{NAME + length + 6:.1f}" y="{top + 16}">{number(value)}</text>'
+        )
+    return (
+        f'<div class="chart" style="flex: 0 1 26rem"><p>{html.escape(title)}</p>'
+        f'<p class="soft">{html.escape(outcome.row.unit)}; {better} is better</p>'
+        f'<svg viewBox="0 0 {WIDTH} {len(medians) * LINE}" role="img" aria-label="{html.escape(TITLES[outcome.row.load])}">'
+        f"{''.join(marks)}</svg></div>"
+    )
 
 
 def pictures(outcomes: list[Outcome], colours: dict[str, int]) -> str:

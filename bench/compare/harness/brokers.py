@@ -23,8 +23,14 @@ ASK_SECONDS = 0.002
 
 # What kafka-server-start.sh and kafka-run-class.sh give the JVM unless told otherwise.
 BROKER_JVM = [
-    "-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
-    "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
+    "-Xmx1G",
+    "-Xms1G",
+    "-server",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-Djava.awt.headless=true",
 ]
 
 
@@ -122,24 +128,52 @@ def kafka_settings(directory, ports, more):
 
 def kafka_format(directory):
     """Runs `kafka-storage format` for a node whose settings are written."""
-    command = ["java", f"-Dlog4j2.configurationFile={install.HERE / 'kafka' / 'tools-log4j2.properties'}",
-               "-cp", f"{install.kafka()}/*", "kafka.tools.StorageTool", "format",
-               "-t", "bWlsbHJhY2UtY29tcGFyZQ", "-c", str(directory / "server.properties")]
+    command = [
+        "java",
+        f"-Dlog4j2.configurationFile={install.HERE / 'kafka' / 'tools-log4j2.properties'}",
+        "-cp",
+        f"{install.kafka()}/*",
+        "kafka.tools.StorageTool",
+        "format",
+        "-t",
+        "bWlsbHJhY2UtY29tcGFyZQ",
+        "-c",
+        str(directory / "server.properties"),
+    ]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
 def kafka_node(directory):
     """The process of a formatted node."""
     logging = install.HERE / "kafka" / "broker-log4j2.properties"
-    command = ["java", *BROKER_JVM, f"-Dkafka.logs.dir={directory}", f"-Dlog4j2.configurationFile={logging}",
-               "-cp", f"{install.kafka()}/*", "kafka.Kafka", directory / "server.properties"]
+    command = [
+        "java",
+        *BROKER_JVM,
+        f"-Dkafka.logs.dir={directory}",
+        f"-Dlog4j2.configurationFile={logging}",
+        "-cp",
+        f"{install.kafka()}/*",
+        "kafka.Kafka",
+        directory / "server.properties",
+    ]
     return _spawn(command, directory, stdout=subprocess.DEVNULL)
 
 
 def _start_millrace(config, directory, binary, flags, before):
     (port,) = free_ports(1)
-    command = [*before, binary, "--data-dir", directory / "data", "--kafka", f"127.0.0.1:{port}", "--quic", "127.0.0.1:0",
-               "--http", "127.0.0.1:0", *flags]
+    command = [
+        *before,
+        binary,
+        "--data-dir",
+        directory / "data",
+        "--kafka",
+        f"127.0.0.1:{port}",
+        "--quic",
+        "127.0.0.1:0",
+        "--http",
+        "127.0.0.1:0",
+        *flags,
+    ]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
     began = time.monotonic()
     process = _spawn(command, directory, stdout=subprocess.PIPE, env=environment, text=True)

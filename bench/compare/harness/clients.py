@@ -47,15 +47,29 @@ def _java(*arguments):
 
 def producer_perf(broker, topic, records, size, properties):
     """Command of Kafka's producer-perf-test, without a limit to its rate."""
-    command = _java("org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", broker.kafka, "--topic", topic,
-                    "--num-records", records, "--record-size", size, "--throughput", -1, "--command-property")
+    command = _java(
+        "org.apache.kafka.tools.ProducerPerformance",
+        "--bootstrap-server",
+        broker.kafka,
+        "--topic",
+        topic,
+        "--num-records",
+        records,
+        "--record-size",
+        size,
+        "--throughput",
+        -1,
+        "--command-property",
+    )
     return command + [f"{name}={value}" for name, value in properties.items()]
 
 
 PRODUCED = re.compile(
     r"^(?P<records>\d+) records sent, (?P<rate>[\d.]+) records/sec .*?(?P<avg>[\d.]+) ms avg latency, "
     r"(?P<max>[\d.]+) ms max latency, (?P<p50>\d+) ms 50th, (?P<p95>\d+) ms 95th, (?P<p99>\d+) ms 99th, "
-    r"(?P<p99_9>\d+) ms 99.9th", re.MULTILINE)
+    r"(?P<p99_9>\d+) ms 99.9th",
+    re.MULTILINE,
+)
 
 
 def produced(printed, size):
@@ -70,8 +84,18 @@ def produced(printed, size):
 
 def consumer_perf(broker, topic, records, size):
     """Kafka's consumer-perf-test over the whole topic; throughput without the time it took to join its group."""
-    printed = run(_java("org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", broker.kafka,
-                        "--topic", topic, "--num-records", records, "--hide-header"))
+    printed = run(
+        _java(
+            "org.apache.kafka.tools.ConsumerPerformance",
+            "--bootstrap-server",
+            broker.kafka,
+            "--topic",
+            topic,
+            "--num-records",
+            records,
+            "--hide-header",
+        )
+    )
     fields = printed.strip().splitlines()[-1].split(", ")
     if len(fields) != 10:
         raise ClientFailed(f"consumer-perf-test printed no summary:\n{printed[-2000:]}")
@@ -113,8 +137,29 @@ def bench(binary, mode, broker, target, *options):
 
 def rdkafka_produce(program, broker, topic, records, size):
     """librdkafka's performance client, producing with acknowledgements from all."""
-    printed = run([program, "-P", "-t", topic, "-b", broker.kafka, "-c", records, "-s", size, "-a", -1, "-q",
-                   "-X", "linger.ms=5", "-X", "batch.size=131072", "-X", "queue.buffering.max.kbytes=262144"])
+    printed = run(
+        [
+            program,
+            "-P",
+            "-t",
+            topic,
+            "-b",
+            broker.kafka,
+            "-c",
+            records,
+            "-s",
+            size,
+            "-a",
+            -1,
+            "-q",
+            "-X",
+            "linger.ms=5",
+            "-X",
+            "batch.size=131072",
+            "-X",
+            "queue.buffering.max.kbytes=262144",
+        ]
+    )
     found = re.findall(r"(\d+) delivered .* in (\d+)ms", printed)
     if not found:
         raise ClientFailed(f"rdkafka_performance printed no summary:\n{printed[-2000:]}")
@@ -127,8 +172,25 @@ def rdkafka_produce(program, broker, topic, records, size):
 def rdkafka_consume(program, broker, topic, records, size, partitions=1):
     """librdkafka's performance client, reading the partitions from their start."""
     each = [part for partition in range(partitions) for part in ("-p", partition)]
-    printed = run([program, "-C", "-t", topic, *each, "-b", broker.kafka, "-o", "beginning", "-c", records, "-q",
-                   "-X", "fetch.message.max.bytes=4194304", *LONG_QUEUE])
+    printed = run(
+        [
+            program,
+            "-C",
+            "-t",
+            topic,
+            *each,
+            "-b",
+            broker.kafka,
+            "-o",
+            "beginning",
+            "-c",
+            records,
+            "-q",
+            "-X",
+            "fetch.message.max.bytes=4194304",
+            *LONG_QUEUE,
+        ]
+    )
     found = re.findall(r"(\d+) messages \(\d+ bytes\) consumed in (\d+)ms", printed)
     if not found:
         raise ClientFailed(f"rdkafka_performance printed no summary:\n{printed[-2000:]}")

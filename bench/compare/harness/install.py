@@ -31,8 +31,7 @@ def kafka():
     stamp, pom = JARS / ".stamp", HERE / "pom.xml"
     if not _newer(stamp, [pom]):
         shutil.rmtree(JARS, ignore_errors=True)
-        _run("mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DincludeScope=runtime",
-             f"-DoutputDirectory={JARS}")
+        _run("mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={JARS}")
         stamp.touch()
     return JARS
 
@@ -77,8 +76,7 @@ def nats() -> pathlib.Path:
 
 def rdkafka_performance():
     """librdkafka's own performance client, or None where its source is not installed."""
-    source = next((place / "rdkafka_performance.c" for place in RDKAFKA_EXAMPLES
-                   if (place / "rdkafka_performance.c").exists()), None)
+    source = next((place / "rdkafka_performance.c" for place in RDKAFKA_EXAMPLES if (place / "rdkafka_performance.c").exists()), None)
     if source is None:
         return None
     made = PLACE / "rdkafka_performance"

@@ -78,8 +78,14 @@ def metered(broker, figures):
     busy, stolen = (after - before for after, before in zip(proc.machine_cpu_seconds(), machine))
     _, resident, peak = broker.usage()
     figures.update(
-        broker_cpu_s=broker_cpu, client_cpu_s=client_cpu, other_cpu_s=max(0.0, busy - broker_cpu - client_cpu),
-        stolen_cpu_s=stolen, wall_s=seconds, resident_mib=resident, peak_resident_mib=peak)
+        broker_cpu_s=broker_cpu,
+        client_cpu_s=client_cpu,
+        other_cpu_s=max(0.0, busy - broker_cpu - client_cpu),
+        stolen_cpu_s=stolen,
+        wall_s=seconds,
+        resident_mib=resident,
+        peak_resident_mib=peak,
+    )
     if figures.get("bytes"):
         figures["cpu_s_per_gb"] = broker_cpu / (figures["bytes"] / 1e9)
 
@@ -98,7 +104,7 @@ def produce(broker, _options, sizes):
     """producer-perf-test, one producer, one partition."""
     broker.create_topic("produce", 1)
     clients.run(clients.producer_perf(broker, "produce", sizes.warm_records, SIZE, LARGE_BATCHES))
-    figures = {}
+    figures: Figures = {}
     with metered(broker, figures):
         printed = clients.run(clients.producer_perf(broker, "produce", sizes.records, SIZE, LARGE_BATCHES))
         figures.update(clients.produced(printed, SIZE))
@@ -110,14 +116,20 @@ def produce_4_java(broker, _options, sizes):
     last end is too rough, for a JVM starts in it, so it is the sum of what the four say."""
     broker.create_topic("produce", 4)
     clients.run(clients.producer_perf(broker, "produce", sizes.warm_records, SIZE, LARGE_BATCHES))
-    figures = {}
+    figures: Figures = {}
     with metered(broker, figures):
-        running = [subprocess.Popen([str(part) for part in clients.producer_perf(
-            broker, "produce", sizes.records // 4, SIZE, LARGE_BATCHES)], stdout=subprocess.PIPE, text=True)
-            for _ in range(4)]
+        running = [
+            subprocess.Popen(
+                [str(part) for part in clients.producer_perf(broker, "produce", sizes.records // 4, SIZE, LARGE_BATCHES)],
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            for _ in range(4)
+        ]
         found = [clients.produced(process.communicate(timeout=clients.CLIENT_SECONDS)[0], SIZE) for process in running]
-        figures.update(bytes=sum(one["bytes"] for one in found), mb_s=sum(one["mb_s"] for one in found),
-                       ack_p99_us=max(one["ack_p99_us"] for one in found))
+        figures.update(
+            bytes=sum(one["bytes"] for one in found), mb_s=sum(one["mb_s"] for one in found), ack_p99_us=max(one["ack_p99_us"] for one in found)
+        )
     return figures
 
 
@@ -125,10 +137,15 @@ def _of_bench(report):
     """The figures of a report that the rows know."""
     usage = report["usage"]
     figures = {
-        "mb_s": report["megabytes_per_second"], "records_s": report["records_per_second"], "bytes": report["bytes"],
-        "broker_cpu_s": usage["broker"]["cpu_seconds"], "client_cpu_s": usage["load_cpu_seconds"],
-        "other_cpu_s": usage["other_cpu_seconds"], "stolen_cpu_s": usage["stolen_cpu_seconds"],
-        "wall_s": usage["seconds"], "cpu_s_per_gb": report["broker_cpu_seconds_per_gb"],
+        "mb_s": report["megabytes_per_second"],
+        "records_s": report["records_per_second"],
+        "bytes": report["bytes"],
+        "broker_cpu_s": usage["broker"]["cpu_seconds"],
+        "client_cpu_s": usage["load_cpu_seconds"],
+        "other_cpu_s": usage["other_cpu_seconds"],
+        "stolen_cpu_s": usage["stolen_cpu_seconds"],
+        "wall_s": usage["seconds"],
+        "cpu_s_per_gb": report["broker_cpu_seconds_per_gb"],
         "resident_mib": usage["broker"]["resident_bytes"] / (1 << 20),
         "peak_resident_mib": usage["broker"]["peak_resident_bytes"] / (1 << 20),
     }
@@ -147,18 +164,36 @@ def produce_4(broker, options, sizes):
     """millrace-bench over the Kafka protocol, four producers, four partitions; for NATS its own, four publishers."""
     if broker.config.startswith("nats"):
         return _nats_publish(broker, sizes, "async", sizes.warm_records, 4, "--batch", 5 * 64)
-    report = _bench(broker, options, "produce", "--producers", 4, "--partitions", 4, *BENCH_LARGE,
-                    "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
+    report = _bench(
+        broker, options, "produce", "--producers", 4, "--partitions", 4, *BENCH_LARGE, "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds
+    )
     return _of_bench(report) | {"report": report}
 
 
 def _nats_publish(broker, sizes, way, records, publishers, *more):
     """Publishes to a stream on disk. It is done after a number of records, of which the mode that syncs gets few."""
     records = sizes.singles if broker.config == NATS_DURABLE else records
-    found = {}
+    found: Figures = {}
     with metered(broker, found):
-        published = nats.bench(broker.kafka, broker.directory, "pub", way, nats.SUBJECT, "--create", "--storage", "file", "--max-bytes", "8GB",
-                               "--clients", publishers, "--msgs", records, "--size", SIZE, *more)
+        published = nats.bench(
+            broker.kafka,
+            broker.directory,
+            "pub",
+            way,
+            nats.SUBJECT,
+            "--create",
+            "--storage",
+            "file",
+            "--max-bytes",
+            "8GB",
+            "--clients",
+            publishers,
+            "--msgs",
+            records,
+            "--size",
+            SIZE,
+            *more,
+        )
         found.update(nats.figures(published, records, SIZE))
     return found
 
@@ -173,8 +208,23 @@ def single(broker, options, sizes):
     """One record at a time."""
     if broker.config.startswith("nats"):
         return _nats_publish(broker, sizes, "sync", sizes.singles, 1)
-    report = _bench(broker, options, "produce", "--batch", 1, "--in-flight", 1, "--record-size", SIZE, "--client-threads", 1,
-                    "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
+    report = _bench(
+        broker,
+        options,
+        "produce",
+        "--batch",
+        1,
+        "--in-flight",
+        1,
+        "--record-size",
+        SIZE,
+        "--client-threads",
+        1,
+        "--duration",
+        sizes.seconds,
+        "--warm-up",
+        sizes.warm_seconds,
+    )
     return _of_bench(report) | {"report": report}
 
 
@@ -184,21 +234,55 @@ def _native(mode: str, *shape: object) -> Callable[..., Figures]:
         is_filled = mode == "consume" and "tail" not in shape
         length = ["--fill", sizes.fill] if is_filled else ["--duration", sizes.seconds, "--warm-up", sizes.warm_seconds]
         return _of_bench(_bench(broker, options, mode, *shape, *length, target=["--broker", broker.quic]))
+
     return native
 
 
 def replicated(broker: Any, options: Any, sizes: Sizes) -> Figures:
     """millrace-bench over the Kafka protocol, three producers, three partitions with three replicas."""
-    return _of_bench(_bench(broker, options, "produce", "--producers", 3, "--partitions", 3, "--replicas", 3, *BENCH_LARGE,
-                            "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds))
+    return _of_bench(
+        _bench(
+            broker,
+            options,
+            "produce",
+            "--producers",
+            3,
+            "--partitions",
+            3,
+            "--replicas",
+            3,
+            *BENCH_LARGE,
+            "--duration",
+            sizes.seconds,
+            "--warm-up",
+            sizes.warm_seconds,
+        )
+    )
 
 
 def wide(broker: Any, options: Any, sizes: Sizes) -> Figures:
     """Large batches to 4 partitions, and to 1,000."""
-    found = {}
+    found: Figures = {}
     for name, partitions, warm_up in (("few", 4, sizes.warm_seconds), ("many", 1000, sizes.seconds)):
-        report = _bench(broker, options, "produce", "--producers", 4, "--partitions", partitions, "--record-size", SIZE, "--batch", 64,
-                        "--in-flight", 16, "--duration", sizes.seconds, "--warm-up", warm_up)
+        report = _bench(
+            broker,
+            options,
+            "produce",
+            "--producers",
+            4,
+            "--partitions",
+            partitions,
+            "--record-size",
+            SIZE,
+            "--batch",
+            64,
+            "--in-flight",
+            16,
+            "--duration",
+            sizes.seconds,
+            "--warm-up",
+            warm_up,
+        )
         found |= {f"{name}_mb_s": report["megabytes_per_second"], f"{name}_cpu_s_per_gb": report["broker_cpu_seconds_per_gb"]}
     return found
 
@@ -206,10 +290,31 @@ def wide(broker: Any, options: Any, sizes: Sizes) -> Figures:
 def _spread(partitions, warm_up=None, replicas=1):
     def spread(broker, options, sizes):
         """5,000 records a second from 50 producers, each record a batch, over so many partitions."""
-        report = _bench(broker, options, "produce", "--producers", 50, "--partitions", partitions, "--rate", 5000, "--batch", 1,
-                        "--in-flight", 100, "--record-size", SIZE, "--replicas", replicas,
-                        "--duration", sizes.seconds, "--warm-up", warm_up or sizes.warm_seconds)
+        report = _bench(
+            broker,
+            options,
+            "produce",
+            "--producers",
+            50,
+            "--partitions",
+            partitions,
+            "--rate",
+            5000,
+            "--batch",
+            1,
+            "--in-flight",
+            100,
+            "--record-size",
+            SIZE,
+            "--replicas",
+            replicas,
+            "--duration",
+            sizes.seconds,
+            "--warm-up",
+            warm_up or sizes.warm_seconds,
+        )
         return _of_bench(report) | {"report": report}
+
     return spread
 
 
@@ -218,7 +323,7 @@ def consume(broker, options, sizes):
     broker.create_topic("consume", 1)
     clients.run(clients.producer_perf(broker, "consume", sizes.records, SIZE, LARGE_BATCHES))
     clients.consumer_perf(broker, "consume", sizes.warm_records, SIZE)
-    figures = {}
+    figures: Figures = {}
     with metered(broker, figures):
         figures.update(clients.consumer_perf(broker, "consume", sizes.records, SIZE))
     return figures
@@ -228,7 +333,7 @@ def consume_bench(broker, options, sizes):
     """millrace-bench over the Kafka protocol reads four partitions; for NATS its own, one reader. A first, short one warms up."""
     if broker.config.startswith("nats"):
         _nats_publish(broker, sizes, "async", sizes.warm_records, 4, "--batch", 5 * 64)
-        found = {}
+        found: Figures = {}
         with metered(broker, found):
             read = nats.bench(broker.kafka, broker.directory, "ordered", "--msgs", sizes.warm_records)
             found.update(nats.figures(read, sizes.warm_records, SIZE))
@@ -241,8 +346,23 @@ def consume_bench(broker, options, sizes):
 
 def e2e(broker, options, sizes):
     """millrace-bench over the Kafka protocol, 1,000 records a second in an open loop, one record a batch."""
-    report = _bench(broker, options, "e2e", "--rate", 1000, "--batch", 1, "--in-flight", 16, "--record-size", SIZE,
-                    "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
+    report = _bench(
+        broker,
+        options,
+        "e2e",
+        "--rate",
+        1000,
+        "--batch",
+        1,
+        "--in-flight",
+        16,
+        "--record-size",
+        SIZE,
+        "--duration",
+        sizes.seconds,
+        "--warm-up",
+        sizes.warm_seconds,
+    )
     return _of_bench(report) | {"report": report}
 
 
@@ -250,7 +370,7 @@ def e2e_java(broker, _options, sizes):
     """Kafka's end-to-end latency tool."""
     broker.create_topic("e2e", 1)
     clients.end_to_end_latency(broker, "e2e", sizes.singles // 5, SIZE)
-    figures = {}
+    figures: Figures = {}
     with metered(broker, figures):
         figures.update(clients.end_to_end_latency(broker, "e2e", sizes.singles, SIZE))
     return figures
@@ -266,6 +386,7 @@ def _rebalance(protocol, settled_ms=SETTLED_MS):
         broker.create_topic("rebalance", 6)
         rounds = clients.rebalance(broker, "rebalance", 6, protocol, sizes.rounds, settled_ms)
         return {"ms": statistics.median(rounds), "rounds_ms": rounds}
+
     return rebalance
 
 
@@ -274,8 +395,8 @@ def rdkafka(broker, _options, sizes):
     program, latency = install.rdkafka_performance(), install.rdkafka_latency()
     broker.create_topic("bulk", 1)
     clients.rdkafka_produce(program, broker, "bulk", sizes.warm_records, SIZE)
-    figures = {}
-    bulk = {}
+    figures: Figures = {}
+    bulk: Figures = {}
     with metered(broker, bulk):
         bulk.update(clients.rdkafka_produce(program, broker, "bulk", sizes.records, SIZE))
     figures.update({f"produce_{name}": bulk[name] for name in ("mb_s", "cpu_s_per_gb", "client_cpu_s", "broker_cpu_s")})
@@ -310,7 +431,8 @@ def _let_grow(broker: Any, options: Any, sizes: Sizes, resident_mib: float) -> N
 
 def read_back(broker: Any, options: Any, sizes: Sizes) -> Figures:
     """librdkafka writes to four partitions, and reads that back."""
-    program, found = install.rdkafka_performance(), {}
+    program = install.rdkafka_performance()
+    found: Figures = {}
     # Buffers are up to twice as long as what was written from them.
     _let_grow(broker, options, sizes, 2 * sizes.records * SIZE / (1 << 20))
     broker.create_topic("bulk", 4)
@@ -337,7 +459,7 @@ def pressure(broker: Any, options: Any, sizes: Sizes) -> Figures:
 def _singles(settings: list[tuple[str, str]]) -> Callable[..., Figures]:
     def singles(broker: Any, _options: Any, sizes: Sizes) -> Figures:
         """librdkafka with single records, beside threads that only wake each other."""
-        found = {}
+        found: Figures = {}
         for mode, records, rate in (("ack", 2 * sizes.singles, ()), ("e2e", sizes.singles, (1000,))):
             broker.create_topic(mode, 1, () if broker.config == KAFKA else settings)
             times = clients.rdkafka_latency(install.rdkafka_latency(), mode, broker, mode, records, SIZE, *rate)
@@ -345,6 +467,7 @@ def _singles(settings: list[tuple[str, str]]) -> Callable[..., Figures]:
             if settings and broker.config == MILLRACE:
                 found[f"bare_{mode}_p99_9_us"] = clients.quantile(clients.wakeups(install.wakeups(), mode, records, SIZE, *rate), 0.999)
         return found
+
     return singles
 
 
@@ -357,9 +480,9 @@ def transactions(broker, _options, sizes):
     program = install.rdkafka_transactions()
     broker.create_topic("bulk", 1)
     clients.rdkafka_transactional_produce(program, broker, "bulk", sizes.warm_records, SIZE, COMMIT_MS)
-    found = {}
+    found: Figures = {}
     for name, commit_ms in (("plain", 0), ("transactional", COMMIT_MS)):
-        figures = {}
+        figures: Figures = {}
         with metered(broker, figures):
             figures.update(clients.rdkafka_transactional_produce(program, broker, "bulk", sizes.records, SIZE, commit_ms))
         found |= {f"{name}_mb_s": figures["mb_s"], f"{name}_cpu_s_per_gb": figures["cpu_s_per_gb"]}
@@ -381,12 +504,14 @@ def commits(broker, _options, sizes):
 def quic(broker, options, sizes):
     """The same load over both of Millrace's listeners, one after the other on one broker."""
     shape = ["--producers", 4, "--partitions", 4, *BENCH_LARGE, "--duration", sizes.seconds, "--warm-up", "1s"]
-    found = {}
+    found: Figures = {}
     for name, target in (("quic", ["--broker", broker.quic]), ("kafka", ["--kafka", broker.kafka])):
         report = _bench(broker, options, "produce", *shape, target=target)
-        found |= {f"{name}_mb_s": report["megabytes_per_second"],
-                  f"{name}_cpu_s_per_gb": report["broker_cpu_seconds_per_gb"],
-                  f"{name}_client_cpu_s_per_gb": report["usage"]["load_cpu_seconds"] / (report["bytes"] / 1e9)}
+        found |= {
+            f"{name}_mb_s": report["megabytes_per_second"],
+            f"{name}_cpu_s_per_gb": report["broker_cpu_seconds_per_gb"],
+            f"{name}_client_cpu_s_per_gb": report["usage"]["load_cpu_seconds"] / (report["bytes"] / 1e9),
+        }
     return found
 
 
@@ -448,7 +573,21 @@ OF_RDKAFKA = ("rdkafka", "transactions", "commits", "read-back", "pressure", "si
 
 # Names for several loads: where people run a broker, and what must not become slower from one release to the next.
 SETS = {
-    "field": ["spread-1", "spread-100", "spread-1000", "volume-1", "volume-100", "volume-1000", "volume-replicated", "wide", "read-back",
-              "pressure", "singles", "caching", "produce-4", "single"],
+    "field": [
+        "spread-1",
+        "spread-100",
+        "spread-1000",
+        "volume-1",
+        "volume-100",
+        "volume-1000",
+        "volume-replicated",
+        "wide",
+        "read-back",
+        "pressure",
+        "singles",
+        "caching",
+        "produce-4",
+        "single",
+    ],
     "release": ["produce-4", "produce-1", "single", "consume-bench", "native-4", "native-single", "native-tail", "replicated"],
 }

@@ -38,8 +38,10 @@ def bench(address: str, directory: pathlib.Path, *arguments: object) -> list[dic
     if done.returncode != 0 or not found.exists():
         raise RuntimeError(f"nats bench ended with {done.returncode}: {(done.stderr or done.stdout).strip()[-1000:]}")
     with found.open(newline="") as file:
-        return [{name.lstrip("#"): float(value) for name, value in line.items() if name.lstrip("#") not in ("RunID", "ClientID")}
-                for line in csv.DictReader(file)]
+        return [
+            {name.lstrip("#"): float(value) for name, value in line.items() if name.lstrip("#") not in ("RunID", "ClientID")}
+            for line in csv.DictReader(file)
+        ]
 
 
 def figures(clients: list[dict[str, float]], records: int, size: int) -> dict[str, float]:

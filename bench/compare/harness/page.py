@@ -17,9 +17,16 @@ CHARTS = {"e2e": "e2e_p99_us", "produce-4": "ack_p99_us"}
 
 # The order is that of the lines in the charts, whose colours are by their order.
 COLOURS = {MILLRACE: 0, KAFKA: 1, "listener": 1, FLUSH: 2, SINK: 3, NATS: 4, NATS_DURABLE: 5, EARLIER: 3, PORTABLE: 2}
-NAMES = {MILLRACE: "Millrace, durable", KAFKA: "Kafka, defaults", FLUSH: "Kafka, flush per message",
-         SINK: "no broker: the client's own limit", NATS: "NATS JetStream", NATS_DURABLE: "NATS JetStream, sync for each message",
-         EARLIER: "Millrace, an earlier build", PORTABLE: "Millrace without io_uring"}
+NAMES = {
+    MILLRACE: "Millrace, durable",
+    KAFKA: "Kafka, defaults",
+    FLUSH: "Kafka, flush per message",
+    SINK: "no broker: the client's own limit",
+    NATS: "NATS JetStream",
+    NATS_DURABLE: "NATS JetStream, sync for each message",
+    EARLIER: "Millrace, an earlier build",
+    PORTABLE: "Millrace without io_uring",
+}
 
 WIDTH, HEIGHT, EDGE = 220, 22, 8
 
@@ -37,13 +44,11 @@ def _strip(outcome, samples):
     if not dots:
         return ""
     most = max(value for _, value in dots) or 1
-    out = [(f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" role="img" aria-label="all samples">'
-           f'<path class="grid" d="M{EDGE} {HEIGHT / 2}H{WIDTH - EDGE}"/>')]
+    out = [(f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" role="img" aria-label="all samples"><path class="grid" d="M{EDGE} {HEIGHT / 2}H{WIDTH - EDGE}"/>')]
     for config, value in dots:
         x = EDGE + value / most * (WIDTH - 2 * EDGE)
         label = html.escape(f"{NAMES.get(config, 'Kafka listener')}: {number(value)} {row.unit}")
-        out.append(f'<circle class="f{COLOURS[config]}" fill-opacity=".75" cx="{x:.1f}" cy="{HEIGHT / 2}" r="4.5">'
-                   f"<title>{label}</title></circle>")
+        out.append(f'<circle class="f{COLOURS[config]}" fill-opacity=".75" cx="{x:.1f}" cy="{HEIGHT / 2}" r="4.5"><title>{label}</title></circle>')
     return "".join(out) + "</svg>"
 
 
@@ -74,21 +79,30 @@ def _chart(load, samples, bench):
 def page(result, outcomes, bench):
     """The page of a result. `bench` is millrace-bench, which draws its charts."""
     style = (install.ROOT / "engine" / "latency" / "src" / "style.css").read_text()
-    legend = "".join(f'<span><svg viewBox="0 0 28 10"><circle class="f{COLOURS[config]}" cx="14" cy="5" r="4.5"/></svg>'
-                     f"{html.escape(name)}</span>" for config, name in NAMES.items() if config in {sample["config"] for sample in result["samples"]})
+    legend = "".join(
+        f'<span><svg viewBox="0 0 28 10"><circle class="f{COLOURS[config]}" cx="14" cy="5" r="4.5"/></svg>{html.escape(name)}</span>'
+        for config, name in NAMES.items()
+        if config in {sample["config"] for sample in result["samples"]}
+    )
     place = result["place"]
     runs = f"Medians of {result['pairs']} pairs in turns" if result["pairs"] > 1 else "One pair"
     out = [
-        ('<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
-        '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>Millrace and Apache Kafka</title>\n<style>\n{style}body {{ max-width: 86rem; }}\n"
-        "td, th { white-space: nowrap; }\ntd.dots svg { display: block; width: 13rem; height: auto; }\ntd.dots { padding: .2rem 0 .1rem .7rem; }\n"
-        "tr.load td { padding-top: 1.1rem; color: var(--ink); font-weight: 600; text-align: left; }\n</style>\n</head>\n<body>\n"),
+        (
+            '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
+            '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
+            f"<title>Millrace and Apache Kafka</title>\n<style>\n{style}body {{ max-width: 86rem; }}\n"
+            "td, th { white-space: nowrap; }\ntd.dots svg { display: block; width: 13rem; height: auto; }\ntd.dots { padding: .2rem 0 .1rem .7rem; }\n"
+            "tr.load td { padding-top: 1.1rem; color: var(--ink); font-weight: 600; text-align: left; }\n</style>\n</head>\n<body>\n"
+        ),
         "<h1>Millrace and Apache Kafka, side by side</h1>\n",
-        (f'<p class="soft">{runs}; the ratio is the median of the pairs\' ratios, '
-        f'Millrace over Kafka {html.escape(result["kafka_version"])} at its defaults. Every sample is a dot, from zero.</p>\n'),
-        (f'<p class="soft">{html.escape(place["cpu"])}, {place["cores"]} cores, {place["memory_mib"]:,} MiB, Linux '
-        f'{html.escape(place["kernel"])}; commit {html.escape(place["commit"])}; {html.escape(result["made_at"])}</p>\n'),
+        (
+            f'<p class="soft">{runs}; the ratio is the median of the pairs\' ratios, '
+            f"Millrace over Kafka {html.escape(result['kafka_version'])} at its defaults. Every sample is a dot, from zero.</p>\n"
+        ),
+        (
+            f'<p class="soft">{html.escape(place["cpu"])}, {place["cores"]} cores, {place["memory_mib"]:,} MiB, Linux '
+            f"{html.escape(place['kernel'])}; commit {html.escape(place['commit'])}; {html.escape(result['made_at'])}</p>\n"
+        ),
         bars.pictures(outcomes, COLOURS),
         *(_chart(load, result["samples"], bench) for load in CHARTS),
         "<h2>All figures</h2>\n",

@@ -250,4 +250,3 @@ def goal_text(row):
         return f"within {bound:.0%}"
     factor = f"1/{round(1 / bound)}" if bound <= 1 / 2 else f"{bound:g}"
     return f"{kind} {factor}"
-

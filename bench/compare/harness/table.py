@@ -4,7 +4,16 @@ from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, PORTABLE
 from .rows import TITLES, goal_text
 
 # The brokers, and the columns in which they stand, as far as there is one with a figure.
-COLUMNS = {KAFKA: "Kafka", FLUSH: "Kafka, flush", NATS: "NATS", NATS_DURABLE: "NATS, sync", EARLIER: "earlier", MILLRACE: "Millrace", PORTABLE: "portable", SINK: "no broker"}
+COLUMNS = {
+    KAFKA: "Kafka",
+    FLUSH: "Kafka, flush",
+    NATS: "NATS",
+    NATS_DURABLE: "NATS, sync",
+    EARLIER: "earlier",
+    MILLRACE: "Millrace",
+    PORTABLE: "portable",
+    SINK: "no broker",
+}
 
 # Those that hold words and not figures.
 WORDS = ("", "unit", "goal", "met")
@@ -44,7 +53,7 @@ def cells(outcome, configs):
 
 def groups(outcomes):
     """The rows by load, each with the heading of its load."""
-    found = {}
+    found: dict[str, list] = {}
     for outcome in outcomes:
         found.setdefault(outcome.row.load, []).append(outcome)
     return [(TITLES[load], of) for load, of in found.items()]
@@ -57,8 +66,7 @@ def text(outcomes):
     widths = [max(len(line[column]) for line in lines) for column in range(len(titles))]
 
     def line(texts):
-        parts = [part.ljust(width) if title in WORDS else part.rjust(width)
-                 for title, part, width in zip(titles, texts, widths, strict=True)]
+        parts = [part.ljust(width) if title in WORDS else part.rjust(width) for title, part, width in zip(titles, texts, widths, strict=True)]
         return ("  " + "  ".join(parts)).rstrip()
 
     out = [line(titles)]
