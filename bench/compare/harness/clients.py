@@ -13,6 +13,9 @@ from . import install
 # What Kafka's own scripts give the tools' JVM.
 TOOL_HEAP = "-Xmx512M"
 
+# A consumer of librdkafka whose queue is full waits for a second before it fetches again, which is all that would be measured.
+LONG_QUEUE = ["-X", "queued.max.messages.kbytes=1048576", "-X", "queued.min.messages=10000000"]
+
 # A client that takes longer than this hangs.
 CLIENT_SECONDS = 600
 
@@ -44,15 +47,29 @@ def _java(*arguments):
 
 def producer_perf(broker, topic, records, size, properties):
     """Command of Kafka's producer-perf-test, without a limit to its rate."""
-    command = _java("org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", broker.kafka, "--topic", topic,
-                    "--num-records", records, "--record-size", size, "--throughput", -1, "--command-property")
+    command = _java(
+        "org.apache.kafka.tools.ProducerPerformance",
+        "--bootstrap-server",
+        broker.kafka,
+        "--topic",
+        topic,
+        "--num-records",
+        records,
+        "--record-size",
+        size,
+        "--throughput",
+        -1,
+        "--command-property",
+    )
     return command + [f"{name}={value}" for name, value in properties.items()]
 
 
 PRODUCED = re.compile(
     r"^(?P<records>\d+) records sent, (?P<rate>[\d.]+) records/sec .*?(?P<avg>[\d.]+) ms avg latency, "
     r"(?P<max>[\d.]+) ms max latency, (?P<p50>\d+) ms 50th, (?P<p95>\d+) ms 95th, (?P<p99>\d+) ms 99th, "
-    r"(?P<p99_9>\d+) ms 99.9th", re.MULTILINE)
+    r"(?P<p99_9>\d+) ms 99.9th",
+    re.MULTILINE,
+)
 
 
 def produced(printed, size):
@@ -67,8 +84,18 @@ def produced(printed, size):
 
 def consumer_perf(broker, topic, records, size):
     """Kafka's consumer-perf-test over the whole topic; throughput without the time it took to join its group."""
-    printed = run(_java("org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", broker.kafka,
-                        "--topic", topic, "--num-records", records, "--hide-header"))
+    printed = run(
+        _java(
+            "org.apache.kafka.tools.ConsumerPerformance",
+            "--bootstrap-server",
+            broker.kafka,
+            "--topic",
+            topic,
+            "--num-records",
+            records,
+            "--hide-header",
+        )
+    )
     fields = printed.strip().splitlines()[-1].split(", ")
     if len(fields) != 10:
         raise ClientFailed(f"consumer-perf-test printed no summary:\n{printed[-2000:]}")
@@ -97,7 +124,8 @@ def rebalance(broker, topic, partitions, protocol, rounds, settled_ms):
 def bench(binary, mode, broker, target, *options):
     """A report of millrace-bench."""
     # It ends with an error when a rate was not reached; the report says so too.
-    done = _ended([binary, mode, *target, "--broker-pid", broker.pid, "--json", *options])
+    pids = [part for pid in broker.pids for part in ("--broker-pid", pid)]
+    done = _ended([binary, mode, *target, *pids, "--json", *options])
     try:
         report = json.loads(done.stdout)
     except ValueError:
@@ -107,10 +135,31 @@ def bench(binary, mode, broker, target, *options):
     return report
 
 
-def rdkafka_produce(program, broker, topic, records, size, partitions):
+def rdkafka_produce(program, broker, topic, records, size):
     """librdkafka's performance client, producing with acknowledgements from all."""
-    printed = run([program, "-P", "-t", topic, "-b", broker.kafka, "-c", records, "-s", size, "-a", -1, "-q",
-                   "-X", "linger.ms=5", "-X", "batch.size=131072", "-X", "queue.buffering.max.kbytes=262144"])
+    printed = run(
+        [
+            program,
+            "-P",
+            "-t",
+            topic,
+            "-b",
+            broker.kafka,
+            "-c",
+            records,
+            "-s",
+            size,
+            "-a",
+            -1,
+            "-q",
+            "-X",
+            "linger.ms=5",
+            "-X",
+            "batch.size=131072",
+            "-X",
+            "queue.buffering.max.kbytes=262144",
+        ]
+    )
     found = re.findall(r"(\d+) delivered .* in (\d+)ms", printed)
     if not found:
         raise ClientFailed(f"rdkafka_performance printed no summary:\n{printed[-2000:]}")
@@ -120,10 +169,28 @@ def rdkafka_produce(program, broker, topic, records, size, partitions):
     return {"bytes": delivered * size, "mb_s": delivered * size / 1e3 / milliseconds}
 
 
-def rdkafka_consume(program, broker, topic, records, size):
-    """librdkafka's performance client, reading partition 0 from its start."""
-    printed = run([program, "-C", "-t", topic, "-p", 0, "-b", broker.kafka, "-o", "beginning", "-c", records, "-q",
-                   "-X", "fetch.message.max.bytes=4194304", "-X", "queued.max.messages.kbytes=131072"])
+def rdkafka_consume(program, broker, topic, records, size, partitions=1):
+    """librdkafka's performance client, reading the partitions from their start."""
+    each = [part for partition in range(partitions) for part in ("-p", partition)]
+    printed = run(
+        [
+            program,
+            "-C",
+            "-t",
+            topic,
+            *each,
+            "-b",
+            broker.kafka,
+            "-o",
+            "beginning",
+            "-c",
+            records,
+            "-q",
+            "-X",
+            "fetch.message.max.bytes=4194304",
+            *LONG_QUEUE,
+        ]
+    )
     found = re.findall(r"(\d+) messages \(\d+ bytes\) consumed in (\d+)ms", printed)
     if not found:
         raise ClientFailed(f"rdkafka_performance printed no summary:\n{printed[-2000:]}")
@@ -135,6 +202,11 @@ def rdkafka_latency(program, mode, broker, topic, records, size, *rate):
     """Single records through librdkafka: latencies in microseconds, sorted."""
     printed = run([program, mode, broker.kafka, topic, records, size, *rate])
     return sorted(int(line) / 1000 for line in printed.split())
+
+
+def wakeups(program: object, mode: str, records: int, size: int, *rate: int) -> list[float]:
+    """The same without client and broker."""
+    return sorted(int(line) / 1000 for line in run([program, mode, records, size, *rate]).split())
 
 
 def rdkafka_transactional_produce(program, broker, topic, records, size, commit_ms):
