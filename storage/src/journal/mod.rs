@@ -33,6 +33,7 @@ pub use file::JournalPlan;
 pub(crate) use held::Mark;
 use reader::{Blocks, Found};
 pub use shared::{JournalDrained, JournalStats};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::pin;
@@ -41,24 +42,37 @@ pub(crate) use writer::Journal;
 pub use writer::JournalReport;
 
 /// A journal that is in memory.
-struct Image<'a>(&'a [u8]);
+struct Image<'a> {
+    file: &'a [u8],
+    /// Blocks that were read so far.
+    read: Cell<usize>,
+}
 
 impl Blocks for Image<'_> {
     type Error = Infallible;
 
     async fn read(&self, blocks: Range<u32>) -> Result<Vec<u8>, Infallible> {
-        let at = |block: u32| (block as usize * BLOCK_LEN).min(self.0.len());
-        Ok(self.0[at(blocks.start)..at(blocks.end)].to_vec())
+        let at = |block: u32| (block as usize * BLOCK_LEN).min(self.file.len());
+        self.read.set(self.read.get() + blocks.len());
+        Ok(self.file[at(blocks.start)..at(blocks.end)].to_vec())
     }
 }
 
 /// Reads a journal that is in memory. `None` when its label does not hold.
 fn read_image(file: &[u8]) -> Option<(Label, Found)> {
+    read_counting(file).map(|(label, found, _)| (label, found))
+}
+
+/// The same, and how many blocks were read for it.
+fn read_counting(file: &[u8]) -> Option<(Label, Found, usize)> {
     let label = Label::decode(&file[..file.len().min(LABEL_BLOCKS as usize * BLOCK_LEN)]).ok()?;
-    let image = Image(file);
+    let image = Image {
+        file,
+        read: Cell::new(0),
+    };
     let reading = pin!(reader::read(&image, label.shape, label.seed()));
     match reading.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(found)) => Some((label, found)),
+        Poll::Ready(Ok(found)) => Some((label, found, image.read.get())),
         Poll::Pending => unreachable!("memory lets nobody wait"),
     }
 }

@@ -128,7 +128,7 @@ pub(crate) async fn read<B: Blocks>(
         (found.tail, latest) = (found.serial, last.write.epoch);
     }
     loop {
-        while let Some((epoch, write)) = reader.next_write(&found).await? {
+        while let Some((epoch, write)) = reader.next_write(&found, &heads).await? {
             found.epoch = found.epoch.max(epoch);
             found.serial += 1;
             found.head = write.blocks.end;
@@ -178,12 +178,21 @@ impl<B: Blocks> Reader<'_, B> {
     }
 
     /// The write that comes next, and its epoch, if it is whole.
-    async fn next_write(&mut self, found: &Found) -> Result<Option<(u32, FoundWrite)>, B::Error> {
+    async fn next_write(
+        &mut self,
+        found: &Found,
+        heads: &[Header],
+    ) -> Result<Option<(u32, FoundWrite)>, B::Error> {
+        // It stands behind the one before it, or at the start of the next chunk, which is not read for that.
+        let last = self.shape.chunk_of(found.head.saturating_sub(1));
+        let behind = match found.head < self.shape.end_of(last) {
+            true => self.header(found.head).await?,
+            false => None,
+        };
+        let start = self.shape.first_of(self.shape.after(last));
+        let at_start = heads.iter().find(|head| head.block == start).copied();
         let mut next: Option<(u32, FoundWrite)> = None;
-        for block in self.places(found.head) {
-            let Some(header) = self.header(block).await? else {
-                continue;
-            };
+        for header in behind.into_iter().chain(at_start) {
             let is_next = header.write.serial == found.serial && header.write.epoch >= found.epoch;
             // Where a broker did not find room for what it wrote anew, a torn write may stand in the other place.
             let is_newer = next.as_ref().is_none_or(|next| header.write.epoch > next.0);
@@ -195,14 +204,6 @@ impl<B: Blocks> Reader<'_, B> {
             }
         }
         Ok(next)
-    }
-
-    /// Where a write can stand that follows on one which ended there.
-    fn places(&self, head: u32) -> impl Iterator<Item = u32> + use<B> {
-        let last = self.shape.chunk_of(head.saturating_sub(1));
-        let behind = (head < self.shape.end_of(last)).then_some(head);
-        let next = self.shape.first_of(self.shape.after(last));
-        behind.into_iter().chain([next])
     }
 
     async fn whole(&mut self, header: Header) -> Result<Option<FoundWrite>, B::Error> {

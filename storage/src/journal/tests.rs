@@ -3,7 +3,7 @@
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
 use super::reader::{Found, FoundWrite};
 use super::ring::{Next, Ring};
-use super::{fuzz, read_image};
+use super::{fuzz, read_counting, read_image};
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
 use millrace_model::{LogId, Offset, PartitionId, Timestamp, TopicId};
 
@@ -239,4 +239,27 @@ fn noise() {
         let bytes: Vec<u8> = (0..rng.usize(..240)).map(|_| rng.u8(..)).collect();
         fuzz(&bytes);
     }
+}
+
+#[test]
+fn many_small_writes_are_found_by_reading_the_file_about_once() {
+    const WRITES: u32 = 1_000;
+    let mut model = Model::new(1);
+    let shape = Shape::new(256, 8).expect("a journal of 8 MiB");
+    model.label.shape = shape;
+    model.file = model.label.encode();
+    model.file.resize(shape.bytes() as usize, 0);
+    model.ring = Ring::new(shape, &model.found());
+    for _ in 0..WRITES {
+        let Next::Runs { block, .. } = model.ring.next(1, 1) else {
+            panic!("half of it is free");
+        };
+        let bytes = model.write(1, (1, LABEL_BLOCKS));
+        let at = block as usize * BLOCK_LEN;
+        model.file[at..at + bytes.len()].copy_from_slice(&bytes);
+        model.ring.wrote(block, 1, 1);
+    }
+    let (_, found, read) = read_counting(&model.file).expect("the label holds");
+    assert_eq!(found.writes.len(), WRITES as usize);
+    assert!(read <= shape.blocks() as usize, "{read} blocks");
 }
