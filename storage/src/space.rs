@@ -52,6 +52,9 @@ const ALLOCATE_STEP_MAX: u64 = 16 << 20;
 /// Reserved at least, in writes as long as the recent ones.
 const ALLOCATE_WRITES: usize = 4;
 
+/// The same for large writes, in bytes: a thousand young logs would else spend a sixth of the device on reserving.
+const ALLOCATE_LARGE: usize = 1 << 20;
+
 /// The next write is expected to be at most this many times the recent ones.
 const HEADROOM: usize = 2;
 
@@ -180,7 +183,10 @@ impl Space {
             return None;
         }
         let from = self.reserved;
-        let least = (self.recent * ALLOCATE_WRITES) as u64;
+        let least = match self.recent < SMALL_WRITE {
+            true => self.recent * ALLOCATE_WRITES,
+            false => (self.recent * ALLOCATE_WRITES).max(ALLOCATE_LARGE),
+        } as u64;
         let step = self.written.0.max(least).min(ALLOCATE_STEP_MAX);
         let to = Position((from.0 + step).min(segment_bytes)).block_ceil();
         Some(Prepare::Allocate { from, to })
@@ -395,7 +401,7 @@ mod tests {
             }
         }
         assert!(steps.is_sorted());
-        assert_eq!(steps.first(), Some(&(512 << 10)));
+        assert_eq!(steps.first(), Some(&(ALLOCATE_LARGE as u64)));
         assert_eq!(steps.last(), Some(&ALLOCATE_STEP_MAX));
     }
 
