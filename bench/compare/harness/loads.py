@@ -66,6 +66,11 @@ SHORT = Sizes(records=500_000, warm_records=200_000, seconds="3s", warm_seconds=
 QUICK = Sizes(records=50_000, warm_records=10_000, seconds="2s", warm_seconds="1s", fill="64MiB", singles=500, rounds=1)
 
 
+def for_jvm(sizes: Sizes) -> Sizes:
+    """A short run warms a JVM up for as long as a full one does."""
+    return dataclasses.replace(sizes, warm_seconds=FULL.warm_seconds) if sizes == SHORT else sizes
+
+
 @contextlib.contextmanager
 def metered(broker, figures):
     """Adds what broker, client and everything else took while the body ran, which must set `bytes` for CPU time
@@ -423,6 +428,10 @@ def _let_grow(broker: Any, options: Any, sizes: Sizes, resident_mib: float) -> N
     broker.create_topic("earlier", 4)
     clients.rdkafka_produce(program, broker, "earlier", sizes.warm_records, SIZE)
     clients.rdkafka_consume(program, broker, "earlier", sizes.warm_records, SIZE, 4)
+    if broker.config == KAFKA:  # it has to compile what it runs
+        clients.rdkafka_produce(program, broker, "earlier", sizes.records, SIZE)
+        for _ in range(3):
+            clients.rdkafka_consume(program, broker, "earlier", sizes.records, SIZE, 4)
     until = time.monotonic() + GROWING_SECONDS
     while broker.config == MILLRACE and not options.quick and broker.usage()[1] < resident_mib and time.monotonic() < until:
         clients.rdkafka_produce(program, broker, "earlier", sizes.warm_records // 2, SIZE)
