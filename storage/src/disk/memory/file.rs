@@ -38,7 +38,7 @@ impl MemoryFile {
     async fn write_ends(&self, len: u64) -> Result<(), io::Error> {
         self.disk.point().await;
         let mut state = self.disk.state.borrow_mut();
-        if state.faults.strikes(Operation::Write) {
+        if state.faults.strikes(Operation::Write, &self.path) {
             return Err(io_error());
         }
         if state.fits(self.id, len) {
@@ -62,12 +62,10 @@ impl File for MemoryFile {
         self.disk.begin(Operation::Read, &self.path).await?;
         let page = {
             let tree = self.disk.tree();
-            let bytes = tree.image(self.id).readable();
-            let from = bytes.len().min(pos as usize);
-            let until = bytes.len().min(from + len);
             let mut buffer = Buffer::new(len);
-            buffer.as_mut()[..until - from].copy_from_slice(&bytes[from..until]);
-            buffer.freeze(until - from)
+            let content = tree.image(self.id).readable();
+            let read = content.read(pos as usize, buffer.as_mut());
+            buffer.freeze(read)
         };
         self.disk.point().await;
         Ok(page)

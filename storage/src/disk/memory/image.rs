@@ -11,6 +11,7 @@
 //! - A durable write drags along the length that it needs, with all earlier ones, but no
 //!   other write.
 
+use super::content::Content;
 use crate::disk::Page;
 use crate::disk::SECTOR_LEN;
 
@@ -21,8 +22,8 @@ pub(super) struct Stamp(u64);
 /// The content of one file. See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
-    readable: Vec<u8>,
-    durable: Vec<u8>,
+    readable: Content,
+    durable: Content,
     changes: Vec<Change>,
     /// Bytes reserved by `allocate`.
     reserved: u64,
@@ -39,7 +40,7 @@ struct Change {
 enum ChangeKind {
     Write {
         pos: usize,
-        page: Page,
+        bytes: Content,
         /// For each sector, whether a crash may still bring it. False once a later
         /// durable change took its place.
         pending: Vec<bool>,
@@ -52,7 +53,7 @@ enum ChangeKind {
 
 impl Image {
     /// The bytes of the file, as a reader finds them.
-    pub(super) fn readable(&self) -> &[u8] {
+    pub(super) fn readable(&self) -> &Content {
         &self.readable
     }
 
@@ -70,10 +71,10 @@ impl Image {
         self.changes.iter().any(|change| match &change.kind {
             ChangeKind::Write {
                 pos: at,
-                page,
+                bytes,
                 in_flight: true,
                 ..
-            } => *at < pos.saturating_add(len) && pos < *at + page.as_ref().len(),
+            } => *at < pos.saturating_add(len) && pos < *at + bytes.len(),
             _ => false,
         })
     }
@@ -86,37 +87,33 @@ impl Image {
         page: &Page,
         mut early: impl FnMut() -> bool,
     ) -> Stamp {
-        let bytes = page.as_ref();
-        let mut shown = Vec::with_capacity(bytes.len().div_ceil(SECTOR_LEN));
-        for (index, sector) in bytes.chunks(SECTOR_LEN).enumerate() {
-            let at = pos + index * SECTOR_LEN;
-            let is_shown = at + SECTOR_LEN <= self.readable.len() && early();
-            if is_shown {
-                self.readable[at..at + SECTOR_LEN].copy_from_slice(sector);
-            }
-            shown.push(is_shown);
-        }
+        let bytes = Content::of(page.as_ref());
+        let end = pos + bytes.len();
+        let sectors = (pos..end).step_by(SECTOR_LEN);
+        let is_shown = |at| at + SECTOR_LEN <= self.readable.len() && early();
+        let shown: Vec<bool> = sectors.map(is_shown).collect();
+        self.readable.put_sectors(pos, &bytes, &shown);
         let stamp = self.push(ChangeKind::Write {
             pos,
-            page: page.clone(),
+            bytes,
             pending: vec![true; shown.len()],
             early: shown,
             in_flight: true,
         });
-        if pos + bytes.len() > self.longest() {
-            self.push(ChangeKind::Length(pos + bytes.len()));
+        if end > self.longest() {
+            self.push(ChangeKind::Length(end));
         }
         stamp
     }
 
     /// A write ended well. It is durable at once if `durable`.
     pub(super) fn end_write(&mut self, stamp: Stamp, durable: bool) {
-        let (pos, page) = self.land(stamp);
-        let end = pos + page.as_ref().len();
-        put(&mut self.readable, pos, page.as_ref());
+        let (pos, bytes) = self.land(stamp);
+        let end = pos + bytes.len();
+        self.readable.put(pos, &bytes);
         if durable {
             self.commit_lengths_for(end);
-            put(&mut self.durable, pos, page.as_ref());
+            self.durable.put(pos, &bytes);
             self.supersede(stamp, pos, end);
             self.forget_durable();
         }
@@ -125,17 +122,15 @@ impl Image {
     /// A write failed: the sectors for which `reached` holds are in the file, the others
     /// are not, and none is durable.
     pub(super) fn fail_write(&mut self, stamp: Stamp, mut reached: impl FnMut(usize) -> bool) {
-        let (pos, page) = self.land(stamp);
-        let sectors = page.as_ref().chunks(SECTOR_LEN);
+        let (pos, bytes) = self.land(stamp);
         let early = self.early(stamp);
-        let kept: Vec<bool> = (0..sectors.len())
-            .zip(early)
+        let kept: Vec<bool> = early
+            .into_iter()
+            .enumerate()
             .map(|(index, early)| reached(index) || early)
             .collect();
         let len = self.readable.len();
-        for (index, sector) in sectors.enumerate().filter(|(index, _)| kept[*index]) {
-            put(&mut self.readable, pos + index * SECTOR_LEN, sector);
-        }
+        self.readable.put_sectors(pos, &bytes, &kept);
         // Its change of length, if it had one, was pushed right after it.
         let own_length = Stamp(stamp.0 + 1);
         self.changes
@@ -152,7 +147,7 @@ impl Image {
 
     /// Sets the length; what is cut off reads as zero if the file grows again.
     pub(super) fn set_len(&mut self, len: usize) {
-        self.readable.resize(len, 0);
+        self.readable.resize(len);
         self.reserved = self.reserved.min(len as u64);
         self.push(ChangeKind::Length(len));
     }
@@ -200,7 +195,7 @@ impl Image {
                 ChangeKind::Write { .. } => after.make_durable(change, |_| rng.bool()),
             }
         }
-        after.durable.resize(len, 0);
+        after.durable.resize(len);
         after.readable.clone_from(&after.durable);
         after
     }
@@ -216,11 +211,8 @@ impl Image {
 
     /// Turns one bit of the stored bytes, wherever the byte exists.
     pub(super) fn flip(&mut self, byte: usize, bit: u8) {
-        for bytes in [&mut self.readable, &mut self.durable] {
-            if let Some(byte) = bytes.get_mut(byte) {
-                *byte ^= 1 << bit;
-            }
-        }
+        self.readable.flip(byte, bit);
+        self.durable.flip(byte, bit);
     }
 
     fn push(&mut self, kind: ChangeKind) -> Stamp {
@@ -243,17 +235,17 @@ impl Image {
         last.unwrap_or(self.readable.len()).max(self.readable.len())
     }
 
-    fn land(&mut self, stamp: Stamp) -> (usize, Page) {
+    fn land(&mut self, stamp: Stamp) -> (usize, Content) {
         let change = self.changes.iter_mut().find(|change| change.stamp == stamp);
         match change.map(|change| &mut change.kind) {
             Some(ChangeKind::Write {
                 pos,
-                page,
+                bytes,
                 in_flight,
                 ..
             }) => {
                 *in_flight = false;
-                (*pos, page.clone())
+                (*pos, bytes.clone())
             }
             _ => unreachable!("a write that ends has begun"),
         }
@@ -285,7 +277,7 @@ impl Image {
                 self.cut_pending(index, to);
             }
         }
-        self.durable.resize(len.max(end), 0);
+        self.durable.resize(len.max(end));
         self.changes.retain(|change| !change.is_length());
     }
 
@@ -313,10 +305,9 @@ impl Image {
                 pos: at, pending, ..
             } = &mut change.kind
             {
-                for (index, pending) in pending.iter_mut().enumerate() {
-                    let sector = *at + index * SECTOR_LEN;
-                    *pending &= !(pos..end).contains(&sector);
-                }
+                let index = |of: usize| (of.saturating_sub(*at) / SECTOR_LEN).min(pending.len());
+                let taken = index(pos)..index(end);
+                pending[taken].fill(false);
             }
         }
     }
@@ -332,15 +323,17 @@ impl Image {
 
     fn make_durable(&mut self, change: &Change, mut kept: impl FnMut(usize) -> bool) {
         match &change.kind {
-            ChangeKind::Length(len) => self.durable.resize(*len, 0),
+            ChangeKind::Length(len) => self.durable.resize(*len),
             ChangeKind::Write {
-                pos, page, pending, ..
+                pos,
+                bytes,
+                pending,
+                ..
             } => {
-                for (index, sector) in page.as_ref().chunks(SECTOR_LEN).enumerate() {
-                    if pending[index] && kept(index) {
-                        put(&mut self.durable, pos + index * SECTOR_LEN, sector);
-                    }
-                }
+                let sectors = pending.iter().enumerate();
+                let kept = sectors.map(|(index, pending)| *pending && kept(index));
+                let kept: Vec<bool> = kept.collect();
+                self.durable.put_sectors(*pos, bytes, &kept);
             }
         }
     }
@@ -360,15 +353,6 @@ impl Change {
             }
         )
     }
-}
-
-/// Copies `from` to `pos`, growing `bytes` with zeros if it is too short.
-fn put(bytes: &mut Vec<u8>, pos: usize, from: &[u8]) {
-    let end = pos + from.len();
-    if bytes.len() < end {
-        bytes.resize(end, 0);
-    }
-    bytes[pos..end].copy_from_slice(from);
 }
 
 #[cfg(test)]
@@ -393,8 +377,8 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(7);
         let mut seen: Vec<_> = (0..200)
             .map(|_| {
-                let after = image.crash(&mut rng);
-                let sectors = after.readable().chunks(SECTOR_LEN);
+                let after = image.crash(&mut rng).readable().to_vec();
+                let sectors = after.chunks(SECTOR_LEN);
                 sectors
                     .map(|sector| {
                         assert!(
@@ -466,7 +450,7 @@ mod tests {
         image.set_len(SECTOR_LEN);
         assert_eq!(crashes(&image), [vec![1], vec![1; 8]]);
         image.set_len(2 * SECTOR_LEN);
-        assert_eq!(image.readable()[SECTOR_LEN..], [0; SECTOR_LEN]);
+        assert_eq!(image.readable().to_vec()[SECTOR_LEN..], [0; SECTOR_LEN]);
         image.sync(image.sync_point());
         assert_eq!(crashes(&image), [[1, 0]]);
     }
@@ -502,7 +486,10 @@ mod tests {
         };
         let stamp = image.begin_write(0, &page(2, 1), early);
         image.fail_write(stamp, |_| false);
-        assert_eq!(image.readable()[..3 * SECTOR_LEN], [2; 3 * SECTOR_LEN]);
+        assert_eq!(
+            image.readable().to_vec()[..3 * SECTOR_LEN],
+            [2; 3 * SECTOR_LEN]
+        );
         image.sync(image.sync_point());
         assert_eq!(crashes(&image), [[2, 2, 2, 1, 1, 1, 1, 1]]);
     }

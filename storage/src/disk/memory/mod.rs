@@ -12,6 +12,7 @@
 //!
 //! Not here: permissions, links, special files, and the loss of a whole device.
 
+mod content;
 pub mod executor;
 mod faults;
 mod file;
@@ -37,6 +38,9 @@ pub use self::file::MemoryFile;
 
 /// What a fresh buffer is filled with, so that nobody counts on zeros.
 const GARBAGE: u8 = 0xdb;
+
+/// Bytes that are free on a crowded device at most.
+const CROWDED_FREE: u64 = 6 * BLOCK_LEN as u64;
 
 /// At most this many times an operation lets others run at each of its I/O points.
 const MAX_YIELDS: u32 = 2;
@@ -84,7 +88,7 @@ impl MemoryDisk {
         let mut state = self.state.borrow_mut();
         state.crashed = true;
         let after = Self::with_tree(state.tree.crash(rng), rng.u64(..));
-        after.state.borrow_mut().faults.capacity = state.faults.capacity;
+        after.state.borrow_mut().faults = state.faults.lasting();
         after
     }
 
@@ -96,7 +100,7 @@ impl MemoryDisk {
         let mut state = self.state.borrow_mut();
         state.crashed = true;
         let after = Self::with_tree(state.tree.kill(rng), rng.u64(..));
-        after.state.borrow_mut().faults.capacity = state.faults.capacity;
+        after.state.borrow_mut().faults = state.faults.lasting();
         after
     }
 
@@ -133,7 +137,17 @@ impl MemoryDisk {
     /// After `after` more operations of this kind, one fails with EIO. A failing write
     /// leaves any subset of its sectors.
     pub fn fail(&self, operation: Operation, after: u64) {
-        self.state.borrow_mut().faults.fail(operation, after);
+        self.fail_at("", operation, after);
+    }
+
+    /// The same, where only paths count that begin with `place`.
+    pub fn fail_at(&self, place: &str, operation: Operation, after: u64) {
+        self.state.borrow_mut().faults.fail(place, operation, after);
+    }
+
+    /// Whether others fill the device and free it all the time: whoever needs space finds a few blocks, or none.
+    pub fn set_crowded(&self, is_crowded: bool) {
+        self.state.borrow_mut().faults.crowded = is_crowded;
     }
 
     /// How many bytes the files can take together; `None` for no limit. What is there
@@ -223,7 +237,8 @@ impl MemoryDisk {
     /// An operation begins. It does not go on if the disk has stopped.
     async fn begin(&self, operation: Operation, path: &Path) -> Result<(), DiskError> {
         self.point().await;
-        if operation != Operation::Write && self.state.borrow_mut().faults.strikes(operation) {
+        if operation != Operation::Write && self.state.borrow_mut().faults.strikes(operation, path)
+        {
             return Err(error(operation, path, io_error()));
         }
         Ok(())
@@ -290,10 +305,16 @@ impl State {
     }
 
     /// Whether a file of `id` can take `len` bytes.
-    fn fits(&self, id: NodeId, len: u64) -> bool {
+    fn fits(&mut self, id: NodeId, len: u64) -> bool {
         let more = len.saturating_sub(self.tree.image(id).allocated());
-        let capacity = self.faults.capacity.unwrap_or(u64::MAX);
-        more == 0 || self.tree.allocated().saturating_add(more) <= capacity
+        if more == 0 {
+            return true;
+        }
+        if self.faults.crowded && more > self.rng.u64(..CROWDED_FREE) {
+            return false;
+        }
+        let fits = |capacity| self.tree.allocated().saturating_add(more) <= capacity;
+        self.faults.capacity.is_none_or(fits)
     }
 }
 

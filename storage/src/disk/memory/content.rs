@@ -1,0 +1,150 @@
+//! The bytes of a file, in blocks that copies share. Blocks of zeros take no memory.
+//!
+//! So a file costs what was written to it once, although it is kept as it is now and as a crash would leave it, and a crash copies no data.
+
+use std::rc::Rc;
+
+use crate::disk::{BLOCK_LEN, SECTOR_LEN};
+
+const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
+
+static ZEROS: [u8; BLOCK_LEN] = [0; BLOCK_LEN];
+
+/// See the module's documentation.
+///
+/// **Invariant:** what its last block has behind the end is zero.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Content {
+    blocks: Vec<Block>,
+    len: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Block(Option<Rc<[u8]>>);
+
+impl Content {
+    /// A copy of whole blocks.
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        assert!(bytes.len().is_multiple_of(BLOCK_LEN), "blocks are whole");
+        let block = |bytes: &[u8]| Block((bytes != ZEROS).then(|| bytes.into()));
+        Self {
+            blocks: bytes.chunks(BLOCK_LEN).map(block).collect(),
+            len: bytes.len(),
+        }
+    }
+
+    /// Sets the length; what is cut off reads as zero if it grows again.
+    pub(super) fn resize(&mut self, len: usize) {
+        self.blocks
+            .resize(len.div_ceil(BLOCK_LEN), Block::default());
+        let in_last = len % BLOCK_LEN;
+        if len < self.len && in_last > 0 {
+            self.blocks[len / BLOCK_LEN].bytes_mut()[in_last..].fill(0);
+        }
+        self.len = len;
+    }
+
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.resize(len.min(self.len));
+    }
+
+    /// Takes all of `from`, which begins at `pos`, the start of a block. Grows with zeros if it is too short.
+    pub(super) fn put(&mut self, pos: usize, from: &Self) {
+        self.resize(self.len.max(pos + from.len));
+        self.blocks[pos / BLOCK_LEN..][..from.blocks.len()].clone_from_slice(&from.blocks);
+    }
+
+    /// The same, of the sectors of `from` for which `taken` holds.
+    pub(super) fn put_sectors(&mut self, pos: usize, from: &Self, taken: &[bool]) {
+        let Some(last) = taken.iter().rposition(|taken| *taken) else {
+            return;
+        };
+        self.resize(self.len.max(pos + (last + 1) * SECTOR_LEN));
+        let own = self.blocks[pos / BLOCK_LEN..].iter_mut();
+        for ((own, new), taken) in own.zip(&from.blocks).zip(taken.chunks(SECTORS_A_BLOCK)) {
+            own.take_sectors(new, taken);
+        }
+    }
+
+    /// Turns one bit, if there is such a byte.
+    pub(super) fn flip(&mut self, byte: usize, bit: u8) {
+        if byte < self.len {
+            self.blocks[byte / BLOCK_LEN].bytes_mut()[byte % BLOCK_LEN] ^= 1 << bit;
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Copies what there is from `pos` on, the start of a block, and says how much that was.
+    pub(super) fn read(&self, pos: usize, into: &mut [u8]) -> usize {
+        let len = into.len().min(self.len.saturating_sub(pos));
+        let blocks = self.blocks.iter().skip(pos / BLOCK_LEN);
+        for (into, block) in into[..len].chunks_mut(BLOCK_LEN).zip(blocks) {
+            into.copy_from_slice(&block.bytes()[..into.len()]);
+        }
+        len
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        let mut bytes = vec![0; self.len];
+        self.read(0, &mut bytes);
+        bytes
+    }
+}
+
+impl Block {
+    fn bytes(&self) -> &[u8] {
+        self.0.as_deref().unwrap_or(&ZEROS)
+    }
+
+    fn bytes_mut(&mut self) -> &mut [u8] {
+        Rc::make_mut(self.0.get_or_insert_with(|| ZEROS[..].into()))
+    }
+
+    fn take_sectors(&mut self, new: &Self, taken: &[bool]) {
+        if !taken.contains(&false) || self.0.is_none() && new.0.is_none() {
+            return self.clone_from(new);
+        }
+        for index in (0..SECTORS_A_BLOCK).filter(|index| taken[*index]) {
+            let sector = index * SECTOR_LEN..(index + 1) * SECTOR_LEN;
+            self.bytes_mut()[sector.clone()].copy_from_slice(&new.bytes()[sector]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_what_plain_bytes_would_be_and_its_copies_stay_as_they_were() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (mut content, mut plain) = (Content::default(), Vec::new());
+        for _ in 0..2_000 {
+            let before = (content.clone(), plain.clone());
+            let pos = rng.usize(..4) * BLOCK_LEN;
+            let new = vec![rng.u8(..3); rng.usize(1..3) * BLOCK_LEN];
+            let mut taken = vec![true; new.len() / SECTOR_LEN];
+            match rng.u8(..3) {
+                0 => content.put(pos, &Content::of(&new)),
+                1 => {
+                    taken.fill_with(|| rng.bool());
+                    content.put_sectors(pos, &Content::of(&new), &taken);
+                }
+                _ => {
+                    taken.clear();
+                    plain.resize(rng.usize(..5 * BLOCK_LEN), 0);
+                    content.resize(plain.len());
+                }
+            }
+            for index in (0..taken.len()).filter(|index| taken[*index]) {
+                let end = pos + (index + 1) * SECTOR_LEN;
+                plain.resize(plain.len().max(end), 0);
+                plain[end - SECTOR_LEN..end].fill(new[0]);
+            }
+            assert!(content.to_vec() == plain && before.0.to_vec() == before.1);
+        }
+    }
+}
