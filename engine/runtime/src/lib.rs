@@ -18,13 +18,14 @@
 //! - [`blocking`] runs to its end, whoever listens.
 //! - When a shard ends, the runtime waits until all memory is given back.
 //!
-//! All but [`start`], [`probe`], the future of [`across`] and what any thread has ([`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`]) panics
+//! All but [`start`], [`probe`], the future of [`across`] and what any thread has ([`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`], [`hitch`]) panics
 //! outside of a runtime.
 
 mod bell;
 mod clock;
 pub mod collections;
 mod file;
+mod hitch;
 mod home;
 mod operation;
 mod place;
@@ -44,6 +45,7 @@ mod yielding;
 pub use bell::across;
 pub use clock::{elapsed, is_over, now, wall};
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
+pub use hitch::hitch;
 pub use operation::{Ready, readable, writable};
 pub use place::{Place, place};
 pub use pool::{blocking, quiesce};

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_runtime::simulated::{Hitch, Overload, ProcessId, ShardId, World};
 use millrace_runtime::{
-    Access, Class, Kind, Place, across, blocking, is_over, kind, now, place, random, readable,
-    sleep, spawn, wall, yield_to_all,
+    Access, Class, Kind, Place, across, blocking, hitch, is_over, kind, now, place, random,
+    readable, sleep, spawn, wall, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -124,6 +124,39 @@ fn time_goes_on_only_when_nothing_can_run() {
     world.run_for(SECOND);
     assert_eq!(turns.take(), Some(Duration::ZERO));
     assert_eq!(world.age(), SECOND);
+}
+
+#[test]
+fn some_tasks_of_an_overloaded_process_run_late_and_all_in_the_end() {
+    let world = World::new(1);
+    let (one_in, longest) = (4, SECOND);
+    world.overload(FIRST, Some(Overload { one_in, longest }));
+    let start = |process| -> Vec<_> {
+        let all = (0..100).map(|_| world.start(process, SHARD, async {}));
+        all.collect()
+    };
+    let (overloaded, others) = (start(FIRST), start(SECOND_PROCESS));
+    world.run_for(Duration::ZERO);
+    let late = overloaded.iter().filter(|task| !task.is_there()).count();
+    assert!((10..50).contains(&late), "{late} are late");
+    assert!(others.iter().all(|task| task.is_there()));
+    world.run_for(longest);
+    assert!(overloaded.iter().all(|task| task.is_there()));
+}
+
+#[test]
+fn a_hitch_holds_up_only_where_it_is_set_and_is_told() {
+    let world = World::new(1);
+    world.set_hitch("here", Some(SECOND));
+    let here = world.start(FIRST, SHARD, hitch("here"));
+    let there = world.start(SECOND_PROCESS, SHARD, hitch("there"));
+    assert!(world.run_until(SECOND, || world.has_hitch()));
+    assert!(there.is_there() && !here.is_there());
+    let (process, name) = (FIRST, "here");
+    assert_eq!(world.take_hitch(), Some(Hitch { process, name }));
+    assert_eq!(world.take_hitch(), None);
+    world.run_for(2 * SECOND);
+    assert!(here.is_there());
 }
 
 #[test]

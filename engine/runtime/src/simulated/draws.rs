@@ -22,6 +22,7 @@ pub(super) struct Draws {
     questions: RefCell<Rng>,
     questions_left: Cell<u32>,
     network: RefCell<Rng>,
+    delays: RefCell<Rng>,
 }
 
 impl Draws {
@@ -36,6 +37,7 @@ impl Draws {
             questions: next(),
             questions_left: Cell::new(0),
             network: next(),
+            delays: next(),
         }
     }
 
@@ -58,6 +60,11 @@ impl Draws {
         let mut random = self.jobs.borrow_mut();
         let shortest = SHORTEST_JOB * (1 << random.u32(..DOUBLINGS));
         shortest.mul_f64(1.0 + random.f64())
+    }
+
+    /// How long a task is held up.
+    pub(super) fn delay(&self, longest: Duration) -> Duration {
+        longest.mul_f64(self.delays.borrow_mut().f64())
     }
 
     /// A number for the product.

@@ -7,6 +7,7 @@
 //!   wall clock that can be set.
 //! - **Order**: who is next among all that can run comes from the seed, across shards and processes. Classes are passed over: whatever order
 //!   they make has its seeds.
+//! - **Delays**: some tasks of a process can be made to run late ([`World::overload`]), and any to wait at a named place ([`World::set_hitch`]).
 //! - **Randomness**: a generator for each concern, so that one more draw for one changes no other.
 //! - **Proof**: [`World::trace`] sums up every poll and timer.
 //!
@@ -19,6 +20,8 @@
 mod beside;
 mod clock;
 mod draws;
+mod hitches;
+mod late;
 pub mod network;
 mod ready;
 mod shard;
@@ -27,7 +30,9 @@ mod tasks;
 mod trace;
 mod world;
 
+pub use hitches::Hitch;
+pub use late::Overload;
 pub use site::{Place, ProcessId, ShardId, is_here};
-pub(crate) use site::{is_patience_over, now, place, random, wall};
+pub(crate) use site::{hitch, is_patience_over, now, place, random, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

@@ -12,6 +12,8 @@ pub(super) struct Ready {
     pub(super) place: Place,
     pub(super) task: u64,
     pub(super) runnable: Runnable,
+    /// It was made to run late, and its time has come.
+    pub(super) has_waited: bool,
     /// How many could run before it.
     before: u64,
 }
@@ -52,6 +54,7 @@ impl ReadyTasks {
             place,
             task,
             runnable,
+            has_waited: false,
             before,
         });
     }
@@ -80,7 +83,7 @@ impl ReadyTasks {
     }
 
     /// Puts back what was taken.
-    pub(super) fn put_back(&self, tasks: Vec<Ready>) {
+    pub(super) fn put_back(&self, tasks: impl IntoIterator<Item = Ready>) {
         self.state().tasks.extend(tasks);
     }
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::iter::empty;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::clock::Moment;
 use super::ready::Ready;
@@ -21,12 +21,17 @@ pub(super) struct Shard {
     /// How many tasks of the world had ever been able to run when the present turn began. It is over when none of this shard's among them
     /// still waits.
     turn: Cell<u64>,
-    /// The next timer, and when it is due by the world's time. It is asked for at each step of that, and changes seldom.
+    /// The next timer, and when it is due by the world's time. It is asked for after each poll, and changes less often.
     due: Cell<Option<(Instant, Moment)>>,
+    /// When the world is to wake it.
+    pub(super) alarm: Cell<Option<Moment>>,
+    /// When it ran last.
+    ran: Cell<Moment>,
 }
 
 impl Shard {
     pub(super) fn new(site: Rc<Site>) -> Self {
+        let ran = Cell::new(site.shared.now());
         let tasks = Tasks::new(site);
         let backend = Backend::Simulated(Rc::clone(&tasks));
         let home = Home::new(|_| Ok(backend)).expect("the system gives an event descriptor");
@@ -37,6 +42,8 @@ impl Shard {
             home,
             turn: Cell::default(),
             due: Cell::default(),
+            alarm: Cell::default(),
+            ran,
         }
     }
 
@@ -46,6 +53,11 @@ impl Shard {
 
     /// Polls a task, or drops it where it has been given up.
     pub(super) fn run(&self, ready: Ready) {
+        let now = self.site().shared.now();
+        let before = self.ran.replace(now);
+        if before < now {
+            self.home.count(|stats| stats.waited += now.since(before));
+        }
         self.site().trace(Event::Poll(ready.task));
         let inside = self.site().enter(&self.current);
         ready.runnable.run();
@@ -72,9 +84,8 @@ impl Shard {
         Some(due.1)
     }
 
-    /// There was nothing to run for so long; wakes who waited for this moment.
-    pub(super) fn time_has_passed(&self, time: Duration) {
-        self.home.count(|stats| stats.waited += time);
+    /// Wakes who waited for this moment.
+    pub(super) fn wake_timers(&self) {
         let now = self.site().shared.now();
         if self.next().is_some_and(|due| due <= now) {
             self.site().trace(Event::Timers);

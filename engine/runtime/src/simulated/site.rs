@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::beside::Jobs;
 use super::clock::{Clock, Moment};
 use super::draws::Draws;
+use super::hitches::{Hitch, Hitches};
 use super::network::Network;
 use super::ready::ReadyTasks;
 use super::trace::{Event, Trace};
@@ -44,6 +45,7 @@ pub(super) struct Shared {
     pub(super) trace: Trace,
     pub(super) ready: Arc<ReadyTasks>,
     pub(super) jobs: Jobs,
+    pub(super) hitches: Hitches,
     pub(super) network: Network,
 }
 
@@ -58,6 +60,7 @@ impl Shared {
             trace: Trace::default(),
             ready: Arc::new(ReadyTasks::new()),
             jobs: Jobs::default(),
+            hitches: Hitches::default(),
         }
     }
 
@@ -190,6 +193,14 @@ pub(crate) fn random() -> Option<u64> {
 
 pub(crate) fn place() -> Option<Place> {
     here(|site| site.place)
+}
+
+/// For how long who has come to this place is held up, if at all.
+pub(crate) fn hitch(name: &'static str) -> Option<Duration> {
+    here(|site| {
+        let (shared, process) = (&site.shared, site.place.process);
+        shared.hitches.begin(Hitch { process, name }, &shared.draws)
+    })?
 }
 
 /// Whether whoever asks [`crate::is_over`] is to hear that it is, whatever the time.

@@ -1,11 +1,13 @@
 //! All processes, and the time that they have in common.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::clock::{Clock, Moment};
+use super::hitches::Hitch;
+use super::late::{LateTasks, Overload};
 use super::network::Weather;
 use super::ready::Ready;
 use super::shard::Shard;
@@ -22,6 +24,9 @@ pub struct World {
     shards: RefCell<BTreeMap<(ProcessId, ShardId), Rc<Shard>>>,
     /// Processes that do not run for a while, and their tasks that could.
     paused: RefCell<BTreeMap<ProcessId, Vec<Ready>>>,
+    /// The next timer of each shard that is not paused, soonest first.
+    alarms: RefCell<BTreeSet<(Moment, ProcessId, ShardId)>>,
+    late: LateTasks,
 }
 
 impl World {
@@ -35,6 +40,8 @@ impl World {
             clocks: RefCell::default(),
             shards: RefCell::default(),
             paused: RefCell::default(),
+            alarms: RefCell::default(),
+            late: LateTasks::default(),
         }
     }
 
@@ -109,10 +116,12 @@ impl World {
         let calls = site::place().map(|place| place.process);
         assert!(calls != Some(process), "a process is ended by others");
         self.resume(process);
+        self.late.release(&self.shared, process);
         self.shared.network.end(&self.shared, process, has_power);
         let shards: Vec<_> = self.shards_of(process);
         for shard in &shards {
             shard.tasks.site.trace(Event::End);
+            self.set_alarm(shard, None);
         }
         // What is dropped on one may wake or start something on another.
         while shards
@@ -131,6 +140,9 @@ impl World {
             return;
         }
         paused.insert(process, Vec::new());
+        for shard in self.shards_of(process) {
+            self.set_alarm(&shard, None);
+        }
         self.tell_network_of_pause(process, true);
     }
 
@@ -139,6 +151,9 @@ impl World {
         let waiting = self.paused.borrow_mut().remove(&process);
         if let Some(waiting) = waiting {
             self.shared.ready.put_back(waiting);
+            for shard in self.shards_of(process) {
+                self.set_alarm(&shard, shard.next());
+            }
             self.tell_network_of_pause(process, false);
         }
     }
@@ -147,6 +162,28 @@ impl World {
         let all: Vec<_> = self.clocks.borrow().keys().copied().collect();
         let network = &self.shared.network;
         network.pause(&self.shared, process, &all, is_paused);
+    }
+
+    /// From now on some tasks of a process run late, in this life and later ones; or none does.
+    pub fn overload(&self, process: ProcessId, overload: Option<Overload>) {
+        self.late.set(&self.shared, process, overload);
+    }
+
+    /// From now on who comes to the [`crate::hitch`] of this name waits there for so long at most; or not at all.
+    pub fn set_hitch(&self, name: &'static str, longest: Option<Duration>) {
+        self.shared.hitches.set(name, longest);
+    }
+
+    /// Whether [`World::take_hitch`] has something to tell.
+    #[must_use]
+    pub fn has_hitch(&self) -> bool {
+        self.shared.hitches.has_any()
+    }
+
+    /// The first who has begun to wait at a hitch, of those that were not told yet.
+    #[must_use]
+    pub fn take_hitch(&self) -> Option<Hitch> {
+        self.shared.hitches.take()
     }
 
     /// Lets nothing pass from one process to another. As often as it is cut, so often it is to be mended.
@@ -222,10 +259,14 @@ impl World {
         let Some(next) = self.shared.ready.take(|count| draws.next_of(count)) else {
             return false;
         };
+        let Some(next) = self.late.hold(&self.shared, next) else {
+            return true;
+        };
         let of = (next.place.process, next.place.shard);
         let shard = self.shards.borrow().get(&of).map(Rc::clone);
         let shard = shard.expect("a shard ends after its tasks");
         shard.run(next);
+        self.set_alarm(&shard, shard.next());
         true
     }
 
@@ -240,13 +281,29 @@ impl World {
         }
     }
 
-    /// Looks at the shards of all processes that run.
-    fn each_awake(&self, mut look: impl FnMut(&Shard)) {
-        let (shards, paused) = (self.shards.borrow(), self.paused.borrow());
-        for ((of, _), shard) in &*shards {
-            if paused.is_empty() || !paused.contains_key(of) {
-                look(shard);
-            }
+    fn set_alarm(&self, shard: &Shard, at: Option<Moment>) {
+        let before = shard.alarm.replace(at);
+        if before == at {
+            return;
+        }
+        let (place, mut alarms) = (shard.tasks.site.place, self.alarms.borrow_mut());
+        if let Some(before) = before {
+            alarms.remove(&(before, place.process, place.shard));
+        }
+        if let Some(at) = at {
+            alarms.insert((at, place.process, place.shard));
+        }
+    }
+
+    fn wake_timers(&self, now: Moment) {
+        loop {
+            let first = self.alarms.borrow().first().copied();
+            let Some((_, process, shard)) = first.filter(|(at, ..)| *at <= now) else {
+                return;
+            };
+            let shard = Rc::clone(&self.shards.borrow()[&(process, shard)]);
+            shard.wake_timers();
+            self.set_alarm(&shard, shard.next());
         }
     }
 
@@ -258,12 +315,11 @@ impl World {
             return true;
         }
         let next = self.next().filter(|next| *next <= end);
-        let before = self.shared.now();
-        // A timer that another process than its own has set may be late.
-        let now = next.unwrap_or(end).max(before);
+        // The timers of a process that was paused are late.
+        let now = next.unwrap_or(end).max(self.shared.now());
         self.shared.go_on_to(now);
-        let passed = now.since(before);
-        self.each_awake(|shard| shard.time_has_passed(passed));
+        self.wake_timers(now);
+        self.late.run_due(&self.shared);
         self.shared.jobs.run_due(now);
         self.shared.network.run_due(&self.shared);
         next.is_some()
@@ -271,13 +327,10 @@ impl World {
 
     /// When something is due next.
     fn next(&self) -> Option<Moment> {
-        let others = [self.shared.jobs.next(), self.shared.network.next()];
-        let mut first = others.into_iter().flatten().min();
-        self.each_awake(|shard| {
-            let next = shard.next();
-            first = [first, next].into_iter().flatten().min();
-        });
-        first
+        let timer = self.alarms.borrow().first().map(|(at, ..)| *at);
+        let Shared { jobs, network, .. } = &*self.shared;
+        let all = [timer, jobs.next(), network.next(), self.late.next()];
+        all.into_iter().flatten().min()
     }
 }
 
