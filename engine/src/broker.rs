@@ -509,7 +509,7 @@ impl Threads {
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "this shard has a time slice like any other thread");
                 }
-                life::run(birth, None).await
+                life::run(birth, None, |_| {}).await
             });
             let started = started.map_err(|error| StartError::Executor {
                 shard: id,

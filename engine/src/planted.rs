@@ -13,6 +13,8 @@ millrace_model::planted_faults! {
     LateAnswerCounts,
     /// A leader tells the end of its log before it is ready to lead.
     EndOfFollowerTold,
+    /// A producer that waits for all in-sync replicas is told when the leader has its batch.
+    AckOfLeaderAlone,
     /// A coordinator is told that a marker is written when only the partition's leader has it.
     HastyMarker,
 }

@@ -463,6 +463,48 @@ fn what_may_lack_space_is_kept_from_other_replicas() {
     assert_eq!(ends, [Offset(10), Offset(10), Offset(110)]);
 }
 
+/// Whether a log that writes to a crowded disk ever takes back what other replicas may have been sent.
+fn takes_back_what_was_sent(seed: u64) -> bool {
+    let machine = Machine::new(seed, TopicSettings::default());
+    let (log, _) = machine.open();
+    log.stream_writes(true);
+    machine.fill(&log, 1);
+    machine.disk.set_crowded(true);
+    while log.latched().is_none() {
+        append_blocks(&log, log.accepted_end().0);
+        let (writes, watched) = (log.clone(), log.clone());
+        machine
+            .tasks
+            .spawn(async move { writes.write_pending().await });
+        let sent = machine.run(async move {
+            let mut sent = Offset(0);
+            for _ in 0..100 {
+                sent = sent.max(watched.ends().streamable);
+                yield_now().await;
+            }
+            sent
+        });
+        machine.tasks.run_until_stalled();
+        if log.accepted_end() < sent {
+            return true;
+        }
+    }
+    false
+}
+
+#[test]
+fn a_full_disk_takes_back_nothing_that_other_replicas_were_sent() {
+    assert!(!(0..20).any(takes_back_what_was_sent));
+    #[cfg(debug_assertions)]
+    {
+        use millrace_storage::planted::{Planted, plant};
+        plant(Some(Planted::TakenBackFromReplicas));
+        let is_noticed = (0..20).any(takes_back_what_was_sent);
+        plant(None);
+        assert!(is_noticed, "a log that does so is noticed");
+    }
+}
+
 #[test]
 fn a_full_disk_leaves_no_length_without_blocks() {
     let machine = Machine::new(1, TopicSettings::default());

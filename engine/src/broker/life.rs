@@ -127,12 +127,17 @@ pub(crate) enum FoundingRole {
 }
 
 /// Runs a shard to its end, on this disk or on the one that the configuration names. Returns how many of its logs have taken what is not
-/// on the device.
-pub(crate) async fn run(birth: Birth, disk: Option<ShardDisk>) -> usize {
+/// on the device. `started` is shown the shard when it serves.
+pub(crate) async fn run(
+    birth: Birth,
+    disk: Option<ShardDisk>,
+    started: impl FnOnce(&Rc<Shard>),
+) -> usize {
     task_watch::install(Arc::clone(&birth.task_watch));
     let ready = birth.ready.clone();
     match start(birth, disk).await {
         Ok((shard, endpoint)) => {
+            started(&shard);
             // The broker's thread waits for it as long as it lives.
             let _ = ready.send(Ok(()));
             live(shard, endpoint).await

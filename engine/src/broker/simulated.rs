@@ -2,23 +2,34 @@
 //!
 //! Its shards are those of a process of the world. What kills one is [`World::end`]; it is started again on the disk that is left.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
+use millrace_model::{
+    BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, LogId, Offset, ShardCount,
+};
 use millrace_net::PeerIdentity;
+use millrace_replication::cluster::Partition;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
+use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
 
 use super::life;
 use super::{Bearings, Births, Entrance, Identity, Ready, StartError, controller_identity};
 use crate::config::Config;
+use crate::partition::replicas;
 use crate::partition::troubles::TroubleKind;
 use crate::shard::Shard;
 use crate::shard::mesh::{self, Message};
+
+/// The hitch before a leader's changes of in-sync sets leave for the controller.
+pub const PROPOSAL: &str = replicas::PROPOSAL;
+
+/// The hitch before the leader hears what became of them.
+pub const ANSWER_TO_PROPOSAL: &str = replicas::ANSWER_TO_PROPOSAL;
 
 /// What a broker is started with.
 pub struct Setup {
@@ -38,6 +49,17 @@ pub struct Setup {
     pub disk: ShardDisk,
 }
 
+/// How a partition stands at one broker.
+#[derive(Clone, Debug)]
+pub struct ReplicaView {
+    /// Which.
+    pub log: LogId,
+    /// As this broker's metadata has it.
+    pub state: Partition,
+    /// Of its log here, if that is open and has neither failed nor is known to be damaged.
+    pub durable_end: Option<Offset>,
+}
+
 /// A broker that lives. To let go of it does not end it.
 pub struct SimulatedBroker {
     inboxes: Vec<flume::Sender<Message>>,
@@ -45,6 +67,8 @@ pub struct SimulatedBroker {
     /// What comes of its shards.
     ends: Vec<Outcome<usize>>,
     served: Cell<usize>,
+    /// Those that have started.
+    shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
 
 impl SimulatedBroker {
@@ -79,13 +103,13 @@ impl SimulatedBroker {
         };
         let entrances = (0..shards.get()).map(|_| Entrance::Simulated { quic, kafka });
         let (births, inboxes, ready) = births.all(entrances.collect());
+        let shards = Rc::<RefCell<Vec<_>>>::default();
         let begin = |birth: life::Birth| {
             let (shard, disk) = (ShardId(birth.id.0.into()), setup.disk.clone());
-            world.start(
-                process,
-                shard,
-                async move { life::run(birth, Some(disk)).await },
-            )
+            let shards = Rc::clone(&shards);
+            let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
+            let living = async move { life::run(birth, Some(disk), started).await };
+            world.start(process, shard, living)
         };
         let ends = births.into_iter().map(begin).collect();
         Self {
@@ -93,7 +117,28 @@ impl SimulatedBroker {
             ready,
             ends,
             served: Cell::new(0),
+            shards,
         }
+    }
+
+    /// How the partitions of a topic stand here at this moment. The broker does not notice, and may be paused.
+    #[must_use]
+    pub fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
+        let mut all = Vec::new();
+        for shard in self.shards.borrow().iter().filter_map(Weak::upgrade) {
+            let cluster = shard.metadata().cluster();
+            let logs = cluster
+                .topic_named(topic)
+                .into_iter()
+                .flat_map(|it| it.logs());
+            let own = logs.filter(|(log, _)| shard.owns(*log));
+            all.extend(own.map(|(log, state)| ReplicaView {
+                log,
+                state: state.clone(),
+                durable_end: durable_end(&shard, log),
+            }));
+        }
+        all
     }
 
     /// Whether all of its shards serve.
@@ -163,4 +208,11 @@ impl SimulatedBroker {
             done.set(Some(broker_epoch));
         });
     }
+}
+
+fn durable_end(shard: &Shard, log: LogId) -> Option<Offset> {
+    let partition = shard.open_partition(log)?;
+    let log = partition.log();
+    let is_sound = matches!(log.latched(), None | Some(Latch::Full)) && !log.has_damage();
+    is_sound.then(|| log.durable_end())
 }

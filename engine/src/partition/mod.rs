@@ -559,7 +559,11 @@ impl Partition {
         if high_watermark < own_end {
             self.waiting.note_durable(own_end, now);
         }
-        for (acks, end) in [(Acks::All, high_watermark), (Acks::Leader, own_end)] {
+        let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
+            true => own_end,
+            false => high_watermark,
+        };
+        for (acks, end) in [(Acks::All, everywhere), (Acks::Leader, own_end)] {
             while let Some(frame) = self.waiting.pop_below(acks, end) {
                 self.stored(frame, acks, now);
             }

@@ -44,6 +44,8 @@ mod wake_times;
 
 pub(crate) use catch_up_rate::ProducerLoad;
 pub(crate) use context::{ReplicaContext, ReplicaContextParts};
+#[cfg(feature = "simulated")]
+pub(crate) use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
 pub(crate) use pull::Link;
 pub(crate) use sending::{FollowerStream, Job};
 pub(crate) use serve::{FindPartition, serve_replica_stream};

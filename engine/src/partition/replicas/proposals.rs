@@ -17,13 +17,19 @@ use millrace_replication::cluster::{
 use millrace_replication::partition::{
     AlterAnswer, InSyncState, Input, LeaderInput, Proposal, ProposalId,
 };
-use millrace_runtime::{Class, spawn};
+use millrace_runtime::{Class, hitch, spawn};
 
 use crate::partition::Partition;
 use crate::planted::{Planted, is_planted};
 
 /// Partitions in one command: some 100 KiB of the metadata's log.
 const PARTITIONS_A_COMMAND: usize = 1000;
+
+/// The [`hitch`] before proposals leave.
+pub(crate) const PROPOSAL: &str = "proposal";
+
+/// The [`hitch`] before their partitions hear the answer.
+pub(crate) const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Asks the controller to carry out a command.
 pub(crate) type Propose =
@@ -104,7 +110,9 @@ impl Proposals {
                 epoch: first.broker_epoch,
                 partitions: batch.iter().map(alter).collect(),
             };
+            hitch(PROPOSAL).await;
             let answer = (self.propose)(command).await;
+            hitch(ANSWER_TO_PROPOSAL).await;
             let mut outcomes = match answer {
                 Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),
