@@ -1,7 +1,14 @@
 //! The simulator of whole brokers notices what is broken on purpose in the code around the machines: where replicas, logs and sessions meet.
 //!
-//! What shows in the first history is looked for with all tests, the rest when it is asked for:
-//! `cargo test -p millrace-tools --test planted_broker_faults -- --ignored`. Those that are not noticed yet say so.
+//! Each test begins at a seed that has shown its fault, and searches on from there, for a change of the product changes the histories.
+//! What shows in one history of a few is looked for with all tests, the rest when it is asked for:
+//! `cargo test -p millrace-tools --test planted_broker_faults -- --ignored`.
+//!
+//! Whole brokers do not show every fault. These are noticed in their own crates:
+//! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
+//!   `FallingHighWatermark` and `ForgottenProposal`: `replication/tests/partition_simulation/planted.rs`;
+//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum.rs`;
+//! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
 #![cfg(debug_assertions)]
 
@@ -57,22 +64,19 @@ macro_rules! noticed {
     )*};
 }
 
-noticed! { Records:
+// Defects that the product has had, where replicas, logs and sessions meet.
+noticed! { Cluster:
     records_in_memory_that_cannot_be_deleted: storage CachedNotDeleted from 0;
-    #[ignore = "takes minutes"]
-    a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 0;
-    #[ignore = "stays unnoticed in 60 histories"]
-    a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
-    #[ignore = "takes minutes"]
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
-    #[ignore = "takes minutes"]
-    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 0;
-    #[ignore = "stays unnoticed in 60 histories"]
-    a_batch_that_counts_although_it_was_taken_back: engine TakenBackCounts from 0;
-    #[ignore = "stays unnoticed in 60 histories"]
-    an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 0;
-    #[ignore = "stays unnoticed in 60 histories"]
     an_end_that_a_follower_tells: engine EndOfFollowerTold from 0;
+    a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
+    waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 1;
+    #[ignore = "shows in one history of 8, after two simulated minutes"]
+    a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 9;
+    #[ignore = "shows in one history of 30"]
+    a_batch_that_counts_although_it_was_taken_back: engine TakenBackCounts from 16;
+    #[ignore = "shows in one history of 50"]
+    an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 0;
 }
 
 noticed! { Transactions:
@@ -96,44 +100,34 @@ noticed! { Transactions:
     markers_that_go_out_before_the_end_is_written: transactions MarkerBeforeWritten from 0;
 }
 
+// Faults of the machines.
 noticed! { Cluster:
-    #[ignore = "not tried yet"]
-    an_acknowledgement_before_the_high_watermark: replicas AckBeforeHighWatermark from 0;
-    #[ignore = "not tried yet"]
-    a_truncation_to_the_high_watermark: replicas TruncateToHighWatermark from 0;
-    #[ignore = "not tried yet"]
-    a_skipped_comparison_of_epochs: replicas SkippedDivergence from 0;
-    #[ignore = "not tried yet"]
-    a_skipped_fencing: replicas SkippedFencing from 0;
-    #[ignore = "not tried yet"]
+    an_acknowledgement_before_the_high_watermark: engine AckOfLeaderAlone from 0;
     a_position_that_is_not_durable: replicas ReportAccepted from 0;
-    #[ignore = "not tried yet"]
     a_member_forgotten_before_it_left: replicas ShrinkBeforeCommit from 0;
-    #[ignore = "not tried yet"]
     a_member_that_joins_without_counting: replicas JoinUncounted from 0;
-    #[ignore = "not tried yet"]
-    a_member_counted_before_it_fetched: replicas CountUnfetched from 0;
-    #[ignore = "not tried yet"]
-    a_member_below_the_start_of_the_epoch: replicas JoinBelowEpochStart from 0;
-    #[ignore = "not tried yet"]
     an_end_shown_before_the_start_of_the_epoch: replicas ExposedBeforeEpochStart from 0;
-    #[ignore = "not tried yet"]
     a_high_watermark_of_too_few: replicas TooFewMembers from 0;
-    #[ignore = "not tried yet"]
-    a_vote_for_a_shorter_log: metadata VoteForShorterLog from 0;
-    a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 11;
-    #[ignore = "not tried yet"]
-    an_unclean_election_that_nobody_asked_for: metadata UncleanElection from 0;
-    #[ignore = "not tried yet"]
-    a_voter_that_stays_when_its_broker_leaves: metadata LeaverVotes from 0;
-    #[ignore = "not tried yet"]
+    a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 0;
+    an_unclean_election_that_nobody_asked_for: metadata UncleanElection from 1;
     an_acknowledgement_before_durability: storage AckBeforeDurable from 0;
-    #[ignore = "not tried yet"]
-    a_wrong_truncation: storage WrongTruncation from 0;
-    a_sequence_that_followers_forget: storage ForgottenSequences from 11;
-    #[ignore = "not tried yet"]
-    a_write_taken_back_from_followers: storage TakenBackFromReplicas from 0;
-    offsets_that_are_not_replayed: groups OffsetsNotReplayed from 11;
-    #[ignore = "not tried yet"]
-    an_answer_of_a_group_before_its_write: groups AnswerBeforeWritten from 0;
+    a_sequence_that_followers_forget: storage ForgottenSequences from 0;
+    offsets_that_are_not_replayed: groups OffsetsNotReplayed from 0;
+    an_answer_of_a_group_before_its_write: groups AnswerBeforeWritten from 1;
+    #[ignore = "shows in one history of 10"]
+    a_truncation_to_the_high_watermark: replicas TruncateToHighWatermark from 13;
+    #[ignore = "takes minutes"]
+    a_skipped_comparison_of_epochs: replicas SkippedDivergence from 5;
+    #[ignore = "shows in one history of 6, after two simulated minutes"]
+    a_skipped_fencing: replicas SkippedFencing from 8;
+    #[ignore = "shows in one history of 6"]
+    a_member_counted_before_it_fetched: replicas CountUnfetched from 4;
+    #[ignore = "shows in one history of 20"]
+    a_member_below_the_start_of_the_epoch: replicas JoinBelowEpochStart from 3;
+    #[ignore = "shows in one history of 8, after two simulated minutes"]
+    a_vote_for_a_shorter_log: metadata VoteForShorterLog from 1;
+    #[ignore = "shows in one history of 4, after two simulated minutes"]
+    a_voter_that_stays_when_its_broker_leaves: metadata LeaverVotes from 1;
+    #[ignore = "shows in one history of 8"]
+    a_wrong_truncation: storage WrongTruncation from 6;
 }

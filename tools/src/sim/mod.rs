@@ -31,7 +31,6 @@
 
 mod admin;
 pub mod brokers;
-pub mod cluster;
 mod compaction;
 mod frames;
 mod history;

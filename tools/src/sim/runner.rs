@@ -128,6 +128,16 @@ pub fn run_many(
 /// As [`run_many`].
 pub fn run_many_of(
     run: RunHistory,
+    seeds: (u64, u64),
+    jobs: usize,
+    done: impl Fn() + Sync,
+) -> Result<(), Box<Failure>> {
+    each_seed(|seed| run(seed, false).map(drop), seeds, jobs, done)
+}
+
+/// What every simulator does with many seeds: see [`run_many`].
+pub(super) fn each_seed(
+    run: impl Fn(u64) -> Result<(), Box<Failure>> + Sync,
     (first, histories): (u64, u64),
     jobs: usize,
     done: impl Fn() + Sync,
@@ -143,7 +153,7 @@ pub fn run_many_of(
                     if index >= histories {
                         return;
                     }
-                    if let Err(failure) = run(first.wrapping_add(index), false) {
+                    if let Err(failure) = run(first.wrapping_add(index)) {
                         stop.store(true, Ordering::Relaxed);
                         keep_lowest(&failed, failure);
                     }

@@ -1,5 +1,6 @@
 //! A client of Kafka's protocol, down to its bytes.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use millrace_runtime::{random, sleep};
 use super::told::Told;
 
 /// How long a client waits for a connection, and for an answer beyond what it has allowed the broker.
-const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Bytes read at a time.
 const READ_LEN: usize = 64 << 10;
@@ -44,6 +45,8 @@ pub(super) struct Link {
     recv: Incoming,
     received: BytesMut,
     next: i32,
+    /// An answer did not come in time, and would be taken for the next one.
+    is_given_up: bool,
     name: String,
     to: SocketAddr,
 }
@@ -65,6 +68,7 @@ impl Link {
                 recv,
                 received: BytesMut::new(),
                 next: 0,
+                is_given_up: false,
                 name: name.to_owned(),
                 to,
             })
@@ -79,6 +83,9 @@ impl Link {
 
     /// Sends a request; several may be sent before the first is answered.
     pub(super) async fn send(&mut self, version: i16, request: &Request) -> Option<()> {
+        if self.is_given_up {
+            return None;
+        }
         let header = RequestHeader {
             api: request.api(),
             version,
@@ -98,8 +105,13 @@ impl Link {
         version: i16,
         time: Duration,
     ) -> Result<Response, NoAnswer> {
+        if self.is_given_up {
+            return Err(NoAnswer::Lost);
+        }
         let frame = async { Some(self.frame().await.ok_or(NoAnswer::Lost)) };
-        let frame = within(time, frame).await.ok_or(NoAnswer::Silence)??;
+        let frame = within(time, frame).await;
+        self.is_given_up = frame.is_none();
+        let frame = frame.ok_or(NoAnswer::Silence)??;
         let decoded = decode_response(api, version, frame);
         Ok(decoded.expect("a broker says what can be understood").1)
     }
@@ -168,6 +180,8 @@ pub(super) async fn pause() {
 pub(super) struct Client {
     /// Where it asks first, by the numbers of brokers from 1 on.
     pub(super) brokers: Vec<SocketAddr>,
+    /// How many of them have ever run: nobody has heard of the others.
+    pub(super) known: Rc<Cell<usize>>,
     pub(super) name: String,
     pub(super) told: Rc<Told>,
 }
@@ -175,7 +189,7 @@ pub(super) struct Client {
 impl Client {
     /// Any broker.
     pub(super) fn some_broker(&self) -> BrokerId {
-        let count = self.brokers.len() as u64;
+        let count = self.known.get() as u64;
         BrokerId(u32::try_from(1 + random() % count).unwrap_or(1))
     }
 
@@ -187,11 +201,20 @@ impl Client {
 
     /// What any broker says of a topic.
     pub(super) async fn metadata(&self, topic: &str) -> Option<MetadataResponse> {
+        let topic = MetadataRequestTopic {
+            name: Some(topic.to_owned()),
+            ..MetadataRequestTopic::default()
+        };
+        self.metadata_of(Some(vec![topic])).await
+    }
+
+    /// The same of these topics, or of all.
+    pub(super) async fn metadata_of(
+        &self,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Option<MetadataResponse> {
         let request = MetadataRequest {
-            topics: Some(vec![MetadataRequestTopic {
-                name: Some(topic.to_owned()),
-                ..MetadataRequestTopic::default()
-            }]),
+            topics,
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };

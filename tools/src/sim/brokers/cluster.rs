@@ -1,31 +1,34 @@
 //! A history of a cluster that people change: who works in it beside the clients of every history, and what must be in the end.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::Outcome;
 
+use super::calm;
 use super::client::{Coordinates, pause};
+use super::climate::Climate;
 use super::consumer::Position;
+use super::faults::Fault;
 use super::fetched::View;
 use super::groups;
-use super::history::{FIRST_NATIVE, History, Reader};
+use super::history::{self, CHAOS, Clients, FIRST_NATIVE, History, Reader, is_idempotent};
 use super::native::{NativeConsumer, NativeProducer};
 use super::nemesis::Nemesis;
 use super::operator::Operator;
 use super::passing;
 use super::producer::Producer;
 use super::replicas;
-use super::setting::ALONE;
+use super::setting::{ALONE, Setting};
 use crate::sim::trace::{Violation, ensure};
 
-/// Times so short that a history sees them run out, and one coordinator for all groups.
-pub(super) const SETTINGS: &str = "offsets.topic.num.partitions = 1\n\
-    controller.quorum.voter.replace.ms = \"1500\"\n\
-    group.min.session.timeout.ms = \"1s\"\n\
-    group.consumer.session.timeout.ms = \"3s\"\n\
-    group.consumer.heartbeat.interval.ms = \"300\"\n";
+/// So many records are long at a time, where memory is tight: four times what a shard holds.
+const SURGE: u64 = 80;
+
+/// How a topic is set that keeps little: its segments are sealed and removed all the time, beside its writes.
+const KEEPS_LITTLE: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.bytes", "8192")];
 
 /// Within this of the last fault, all is well. Replicas may have to move first.
 pub(super) const HEAL: Duration = Duration::from_secs(120);
@@ -36,46 +39,149 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Within this the cluster has the topics that only these histories have.
 const SETUP: Duration = Duration::from_secs(30);
 
+/// For the clients of the topic without replicas.
+pub(super) fn alone(setting: &Setting, climate: Option<Climate>) -> Setting {
+    let mut alone = setting.around(ALONE);
+    if climate.is_some_and(|climate| climate.is_burdened) {
+        // Most writes need another block.
+        (alone.padding, alone.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
+        alone.ledger.deletes(0, u64::MAX);
+    }
+    alone
+}
+
 impl History {
-    /// People who change the cluster, members of groups, and clients of a topic without replicas. Returns whose work ends.
-    pub(super) fn change_cluster(
+    /// Lets things go wrong while people change the cluster. Returns whose work ends, and who reads.
+    pub(super) fn trouble_cluster(
         &self,
+        climate: Climate,
         nemesis: &mut Nemesis,
-    ) -> Result<Vec<Outcome<()>>, Violation> {
-        let client = self.setting.client.clone();
-        let topic = self.setting.topic;
+        random: &mut fastrand::Rng,
+    ) -> Result<Clients, Violation> {
+        tracing::debug!(?climate, "a history begins");
+        self.prepare(climate, nemesis)?;
+        let mut working = self.produce(random);
+        working.extend(self.produce_natively());
+        working.extend(self.change_cluster(climate));
+        let mut readers = self.consume();
+        readers.extend(self.consume_natively());
+        if climate.has_ambushes {
+            self.set_ambushes(true);
+            // So that somebody has to join.
+            nemesis.strike_with(&self.world, Fault::Restart);
+        }
+        let chaos_ends = self.world.age() + CHAOS;
+        while self.world.age() < chaos_ends {
+            let next = Duration::from_millis(random.u64(..climate.fault_every_ms));
+            self.lie_in_wait(self.world.age() + next, nemesis, random)?;
+            nemesis.strike(&self.world);
+            if climate.is_tight && random.u8(..4) == 0 {
+                self.setting.long_records.set(SURGE);
+            }
+        }
+        self.set_ambushes(false);
+        // After the last fault no other one makes good by chance what a broker leaves undone.
+        if random.u8(..4) == 0 {
+            nemesis.strike_with(&self.world, Fault::FailingOpen);
+        }
+        Ok((working, readers))
+    }
+
+    /// Lets time pass until then, and strikes at the moments that clients and brokers come to.
+    fn lie_in_wait(
+        &self,
+        until: Duration,
+        nemesis: &mut Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<(), Violation> {
+        let (world, struck) = (&self.world, &self.setting.struck);
+        while world.age() < until {
+            let is_time = || struck.get().is_some() || world.has_hitch();
+            self.pass_until(history::LOOK, is_time)?;
+            nemesis.mend_due(world);
+            if let Some(broker) = struck.take() {
+                nemesis.strike_at(world, broker);
+            }
+            while let Some(hitch) = world.take_hitch() {
+                self.ambush(hitch, nemesis, random);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the topics that only these histories have, and asks for what must work while all is well.
+    fn prepare(&self, climate: Climate, nemesis: &mut Nemesis) -> Result<(), Violation> {
+        let setting = self.setting.clone();
         let prepared = self.client(async move {
-            while !passing::create(&client, ALONE, 1, 1, &[]).await {
+            let client = &setting.client;
+            let settings: &[_] = if climate.is_burdened {
+                &KEEPS_LITTLE
+            } else {
+                &[]
+            };
+            while !passing::create(client, ALONE, 1, 1, settings).await {
                 pause().await;
             }
             // The first who asks has the topic made that coordinators write to.
-            while client
-                .coordinator(Coordinates::Group, "any")
-                .await
-                .is_none()
-            {
+            let group = Coordinates::Group;
+            while client.coordinator(group, "any").await.is_none() {
                 pause().await;
             }
+            if climate.deletes_cached {
+                calm::delete_at_once(setting.clone()).await;
+            }
+            if climate.is_tight {
+                calm::flood(setting.clone()).await;
+            }
             loop {
-                let known = client.metadata(topic).await;
-                if let Some(known) = known.and_then(|mut known| known.topics.pop()) {
-                    break known.topic_id;
+                let known = client.metadata(setting.topic).await;
+                if let Some(known) = known.and_then(|mut known| known.topics.pop())
+                    && known.error_code == 0
+                    && let Some((alone, _)) = client.leader(ALONE, 0).await
+                {
+                    break (known.topic_id, alone.to());
                 }
                 pause().await;
             }
         });
         let end = self.world.age() + SETUP;
-        let topic = loop {
-            if let Some(topic) = prepared.take() {
-                break topic;
-            }
-            ensure!(
-                self.world.age() < end,
-                "the cluster is not prepared after {SETUP:?}"
-            );
-            self.pass(LOOK)?;
-        };
+        let (topic, alone) = self.wait_for(&prepared, end, "the cluster is not prepared")?;
         nemesis.widen(topic);
+        nemesis.slow_down_disks(climate.slow_disks);
+        if climate.is_burdened {
+            nemesis.burden(&self.world, alone);
+        }
+        Ok(())
+    }
+
+    /// Lets time pass until a client has done something.
+    fn wait_for<T>(&self, done: &Outcome<T>, end: Duration, or: &str) -> Result<T, Violation> {
+        loop {
+            if let Some(done) = done.take() {
+                return Ok(done);
+            }
+            ensure!(self.world.age() < end, "{or} after {end:?}");
+            self.pass(history::LOOK)?;
+        }
+    }
+
+    /// The ids of all topics.
+    pub(super) fn topics(&self, end: Duration) -> Result<BTreeSet<String>, Violation> {
+        let client = self.setting.client.clone();
+        let asked = self.client(async move {
+            loop {
+                match client.metadata_of(None).await {
+                    Some(known) => break known.topics,
+                    None => pause().await,
+                }
+            }
+        });
+        let topics = self.wait_for(&asked, end, "nobody names the topics")?;
+        Ok(topics.iter().map(|it| it.topic_id.to_string()).collect())
+    }
+
+    /// People who change the cluster, members of groups, and clients of other topics. Returns whose work ends.
+    fn change_cluster(&self, climate: Climate) -> Vec<Outcome<()>> {
         for protocol in groups::members() {
             self.client(groups::live(self.setting.clone(), protocol));
         }
@@ -83,17 +189,26 @@ impl History {
             setting: self.setting.clone(),
             leaving: None,
         };
-        let alone = Producer {
-            setting: self.alone.clone(),
-            number: 1,
-            partition: 0,
-            is_idempotent: true,
-        };
-        Ok(vec![self.client(operator.run()), self.client(alone.run())])
+        let mut working = vec![self.client(operator.run())];
+        // One is refused while another one goes on.
+        let producers = if climate.is_burdened { 6 } else { 1 };
+        for number in 1..=producers {
+            let alone = Producer {
+                setting: self.alone.clone(),
+                number,
+                partition: 0,
+                is_idempotent: is_idempotent(number),
+            };
+            working.push(self.client(alone.run()));
+        }
+        if climate.has_passing_topics {
+            working.push(self.client(passing::come_and_go(self.setting.clone())));
+        }
+        working
     }
 
     /// A producer of the native protocol for each partition.
-    pub(super) fn produce_natively(&self) -> Vec<Outcome<()>> {
+    fn produce_natively(&self) -> Vec<Outcome<()>> {
         let producer = |partition: i32| {
             let producer = NativeProducer {
                 setting: self.setting.clone(),
@@ -106,7 +221,7 @@ impl History {
     }
 
     /// A consumer of the native protocol for each partition, and one of Kafka's for the topic without replicas.
-    pub(super) fn consume_natively(&self) -> Vec<Reader> {
+    fn consume_natively(&self) -> Vec<Reader> {
         let consumer = |partition| {
             let position = Rc::new(Cell::new(Position::default()));
             let consumer = NativeConsumer {

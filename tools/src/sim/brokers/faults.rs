@@ -14,6 +14,8 @@ pub enum Fault {
     FailingOpen,
     /// A broker stops in good order.
     Stop,
+    /// A broker stops in good order, and starts again at once.
+    Restart,
     /// A broker stands still.
     Pause,
     /// Two brokers do not reach each other.
@@ -30,6 +32,12 @@ pub enum Fault {
     SlowDisk,
     /// A disk takes no more.
     FullDisk,
+    /// Others fill a disk and free it all the time: a write finds space or none, and a long one never.
+    CrowdedDisk,
+    /// Some tasks of a broker run late.
+    Overload,
+    /// A change of an in-sync set, or its answer, is held up.
+    LateProposal,
     /// An operation of a disk fails, and the broker is started anew.
     FailingDisk,
     /// A machine loses its power, and a bit of a log turns.

@@ -6,21 +6,25 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_model::BrokerId;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 
+use super::calm;
 use super::client::{Client, pause};
+use super::climate::{self, Climate};
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
 use super::faults::Faults;
 use super::fetched::View;
+use super::heirs::Heirs;
 use super::ledger::Ledger;
 use super::machine::Machine;
 use super::nemesis::Nemesis;
 use super::passing;
 use super::producer::Producer;
 use super::replicas;
-use super::setting::{ALONE, Setting, TOPIC};
+use super::setting::{Setting, TOPIC};
 use super::told::Told;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
@@ -36,7 +40,7 @@ const SETUP: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_secs(1);
 
 /// How long things go wrong.
-const CHAOS: Duration = Duration::from_secs(8);
+pub(super) const CHAOS: Duration = Duration::from_secs(8);
 
 /// How often they do.
 const FAULT_EVERY: u64 = 900;
@@ -45,7 +49,7 @@ const FAULT_EVERY: u64 = 900;
 const HEAL: Duration = Duration::from_secs(60);
 
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(20);
+pub(super) const LOOK: Duration = Duration::from_millis(20);
 
 /// The same while things go wrong around transactions: what a client wants to happen between two steps has to come at once.
 const CLOSE_LOOK: Duration = Duration::from_millis(1);
@@ -138,11 +142,14 @@ impl Reader {
     }
 }
 
+/// Those whose work ends, and those who read.
+pub(super) type Clients = (Vec<Outcome<()>>, Vec<Reader>);
+
 /// Producers of the native protocol have numbers from here on.
 pub(super) const FIRST_NATIVE: u32 = 50;
 
 /// Every third producer has no id, nor have those a partition's order of numbers that may abort.
-fn is_idempotent(number: u32) -> bool {
+pub(super) fn is_idempotent(number: u32) -> bool {
     number < FIRST_PRODUCER && (number >= FIRST_NATIVE || !number.is_multiple_of(3))
 }
 
@@ -151,6 +158,11 @@ pub(super) struct History {
     pub(super) world: World,
     machines: Vec<Rc<Machine>>,
     pub(super) setting: Setting,
+    /// Of a cluster that people change.
+    climate: Option<Climate>,
+    heirs: Heirs,
+    /// How often something has happened to a replica that was about to join.
+    pub(super) ambushed: Cell<usize>,
     /// Clients around a topic without replicas, where there is one.
     pub(super) alone: Setting,
     /// The process of the last client.
@@ -161,21 +173,21 @@ impl History {
     fn run(load: Load, seed: u64) -> Result<Summary, Violation> {
         let mut random = fastrand::Rng::with_seed(seed);
         let shards = random.u8(1..=2);
-        // Some have little memory and much to hold.
-        let (memory, padding) = match random.u8(..4) {
-            0 => ("2MiB", 100_000),
-            _ => ("8MiB", 0),
+        let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
+        let of_three = |memory| {
+            format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
         };
-        let mut settings = format!("shard.memory.bytes = \"{memory}\"\n");
+        let (settings, padding, long_records) = match climate {
+            Some(climate) => (climate.settings(), climate::LONG, 0),
+            // Some have little memory and much to hold.
+            None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
+            None => (of_three("8MiB"), 0, 0),
+        };
         let (voters, machines) = match load {
             Load::Records | Load::Transactions => (3, 3),
             // One or two more may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
             Load::Cluster => (3, 5),
-        };
-        settings += match load {
-            Load::Records | Load::Transactions => "offsets.topic.num.partitions = 2\n",
-            Load::Cluster => cluster::SETTINGS,
         };
         let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..));
         let machines: Vec<_> = (1..=machines).map(machine).collect();
@@ -183,6 +195,7 @@ impl History {
         let setting = Setting {
             client: Client {
                 brokers: machines.iter().map(|machine| machine.kafka()).collect(),
+                known: Rc::new(Cell::new(voters as usize)),
                 name: "sim".to_owned(),
                 told: Rc::new(Told::new(&age)),
             },
@@ -196,7 +209,9 @@ impl History {
             partitions: PARTITIONS,
             is_quiet: Rc::default(),
             struck: Rc::default(),
+            strikes_coordinators: climate.is_some_and(|it| it.strikes_coordinators),
             padding,
+            long_records: Rc::new(Cell::new(long_records)),
             // Those beside transactions are only to be there.
             longest_pause_ms: match load {
                 Load::Records => 15,
@@ -211,7 +226,10 @@ impl History {
             load,
             world: World::new(random.u64(..)),
             machines,
-            alone: setting.around(ALONE),
+            climate,
+            heirs: Heirs::default(),
+            ambushed: Cell::default(),
+            alone: cluster::alone(&setting, climate),
             setting,
             clients,
         };
@@ -221,6 +239,10 @@ impl History {
     /// The process of the last client.
     pub(super) fn last_client(&self) -> u32 {
         self.clients.get()
+    }
+
+    pub(super) fn machine(&self, broker: BrokerId) -> Rc<Machine> {
+        Rc::clone(&self.machines[broker.0 as usize - 1])
     }
 
     /// How many brokers run.
@@ -245,37 +267,10 @@ impl History {
         random: &mut fastrand::Rng,
     ) -> Result<Summary, Violation> {
         self.set_up()?;
-        if self.load == Load::Records {
-            self.client(passing::delete_at_once(self.setting.clone()));
-        }
-        self.pass(CALM)?;
-        let mut working = self.produce(random);
-        let mut readers = self.consume();
-        if self.load == Load::Cluster {
-            working.extend(self.produce_natively());
-            readers.extend(self.consume_natively());
-        }
-        match self.load {
-            Load::Records => working.extend(self.commit()),
-            Load::Transactions => working.extend(self.transact()),
-            Load::Cluster => working.extend(self.change_cluster(&mut nemesis)?),
-        }
-        let look = match self.load {
-            Load::Records | Load::Cluster => LOOK,
-            Load::Transactions => CLOSE_LOOK,
+        let (working, readers) = match self.climate {
+            Some(climate) => self.trouble_cluster(climate, &mut nemesis, random)?,
+            None => self.trouble_three(&mut nemesis, random)?,
         };
-        let chaos_ends = self.world.age() + CHAOS;
-        while self.world.age() < chaos_ends {
-            let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
-            while self.world.age() < next {
-                self.pass(look)?;
-                nemesis.mend_due(&self.world);
-                if let Some(broker) = self.setting.struck.take() {
-                    nemesis.strike_at(&self.world, broker);
-                }
-            }
-            nemesis.strike(&self.world);
-        }
         nemesis.end(&self.world);
         self.setting.is_quiet.set(true);
         let heal = match self.load {
@@ -323,7 +318,11 @@ impl History {
             }
             Load::Cluster => {
                 self.wait_for_cluster(&mut nemesis, end)?;
+                let topics = self.topics(end)?;
                 self.check_silence()?;
+                for machine in self.machines.iter().filter(|machine| machine.is_up()) {
+                    passing::check_files(machine, &topics)?;
+                }
             }
         }
         let (acknowledged, read, commits) = self.setting.ledger.sums();
@@ -338,8 +337,41 @@ impl History {
         })
     }
 
+    /// Lets things go wrong with three brokers. Returns whose work ends, and who reads.
+    fn trouble_three(
+        &self,
+        nemesis: &mut Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<Clients, Violation> {
+        let has_transactions = self.load == Load::Transactions;
+        if !has_transactions {
+            self.client(calm::delete_at_once(self.setting.clone()));
+        }
+        self.pass(CALM)?;
+        let mut working = self.produce(random);
+        let readers = self.consume();
+        let (more, look) = match has_transactions {
+            true => (self.transact(), CLOSE_LOOK),
+            false => (self.commit(), LOOK),
+        };
+        working.extend(more);
+        let chaos_ends = self.world.age() + CHAOS;
+        while self.world.age() < chaos_ends {
+            let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
+            while self.world.age() < next {
+                self.pass(look)?;
+                nemesis.mend_due(&self.world);
+                if let Some(broker) = self.setting.struck.take() {
+                    nemesis.strike_at(&self.world, broker);
+                }
+            }
+            nemesis.strike(&self.world);
+        }
+        Ok((working, readers))
+    }
+
     /// Producers of records in no transaction, one or two for each partition.
-    fn produce(&self, random: &mut fastrand::Rng) -> Vec<Outcome<()>> {
+    pub(super) fn produce(&self, random: &mut fastrand::Rng) -> Vec<Outcome<()>> {
         let mut working = Vec::new();
         let mut number = 0;
         for partition in 0..PARTITIONS {
@@ -358,7 +390,7 @@ impl History {
     }
 
     /// Those who read, and who ask where partitions end.
-    fn consume(&self) -> Vec<Reader> {
+    pub(super) fn consume(&self) -> Vec<Reader> {
         let mut readers = Vec::new();
         for partition in 0..PARTITIONS {
             readers.push(self.read(&self.setting, partition, View::All));
@@ -394,7 +426,7 @@ impl History {
 
     /// Groups that commit offsets, beside topics that come and go.
     fn commit(&self) -> Vec<Outcome<()>> {
-        self.client(passing::come_and_go(self.setting.clone()));
+        let passing = self.client(passing::come_and_go(self.setting.clone()));
         let groups = ["billing", "shipping"].into_iter();
         let committers = groups.map(|group| {
             let committer = Committer {
@@ -403,7 +435,7 @@ impl History {
             };
             self.client(committer.run())
         });
-        committers.collect()
+        committers.chain([passing]).collect()
     }
 
     /// Producers in transactions, and who looks at what all replicas make of them.
@@ -490,8 +522,24 @@ impl History {
 
     /// Lets time pass.
     pub(super) fn pass(&self, time: Duration) -> Result<(), Violation> {
-        self.world.run_for(time);
+        let end = self.world.age() + time;
+        // What clients take for the age of the world stands still between two looks.
+        while self.world.age() < end {
+            self.pass_until(LOOK.min(end - self.world.age()), || false)?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass until the next look, but no longer than until something holds.
+    pub(super) fn pass_until(
+        &self,
+        time: Duration,
+        holds: impl FnMut() -> bool,
+    ) -> Result<(), Violation> {
+        self.world.run_until(time, holds);
         self.setting.age.set(self.world.age());
+        let known = self.machines.iter().filter(|machine| machine.belongs());
+        self.setting.client.known.set(known.count());
         for machine in &self.machines {
             if let Err(error) = machine.serves() {
                 return Err(Violation(format!(
@@ -499,6 +547,9 @@ impl History {
                     machine.id
                 )));
             }
+        }
+        if self.load == Load::Cluster {
+            self.heirs.check(&self.machines, &self.setting)?;
         }
         self.check()
     }

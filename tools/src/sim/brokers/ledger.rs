@@ -107,6 +107,17 @@ impl Ledger {
         });
     }
 
+    /// Who leads a partition in an epoch says that this begins at `start`, and that the partition ends at `end`. A leader before it may have
+    /// told any end up to that start, so it is to tell none below (KIP-207).
+    pub(super) fn begins(&self, (partition, epoch): (i32, i32), start: u64, end: u64) {
+        // An epoch whose first records are deleted begins with the log.
+        if end < start && self.kept_from(partition) < start {
+            self.note(Err(Violation(format!(
+                "partition {partition} ends at {end} by its leader in epoch {epoch}, which begins at {start}"
+            ))));
+        }
+    }
+
     /// Who asks the leader of an epoch for the end is told that so much is committed. With records it may for a moment tell less than an
     /// earlier one, as Kafka's leaders do.
     pub(super) fn commits_to(&self, partition: i32, epoch: i32, end: u64) {
@@ -143,6 +154,12 @@ impl Ledger {
     /// The end of what was acknowledged.
     pub(super) fn acknowledged_end(&self, partition: i32) -> u64 {
         self.of(partition, |known| known.end)
+    }
+
+    /// The end of what was acknowledged or read.
+    pub(super) fn committed_end(&self, partition: i32) -> u64 {
+        let last = self.of(partition, |known| known.at.keys().next_back().copied());
+        last.map_or(0, |last| last + 1)
     }
 
     /// Somebody is told that a partition starts there.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use millrace_engine::config::{Config, Layers};
-use millrace_engine::simulated::{Setup, SimulatedBroker};
+use millrace_engine::simulated::{ReplicaView, Setup, SimulatedBroker};
 use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, World};
@@ -180,6 +180,14 @@ impl Machine {
     pub(super) fn needs_restart(&self, world: &World) -> Option<Outcome<bool>> {
         let broker = self.broker.borrow();
         Some(broker.as_ref()?.needs_restart(world, self.process))
+    }
+
+    /// How the partitions of a topic stand at the broker that runs.
+    pub(super) fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
+        let broker = self.broker.borrow();
+        broker
+            .as_ref()
+            .map_or_else(Vec::new, |it| it.replicas(topic))
     }
 
     /// Begins to shut down in good order.

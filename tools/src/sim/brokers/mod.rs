@@ -8,7 +8,7 @@
 //! is made well, and within a bound of virtual time every client must have ended its work.
 //!
 //! In a [`cluster`] that people change there are more brokers, an [`operator`], clients of the [`native`] protocol and members of
-//! [`groups`]; logs rot, and clocks are set.
+//! [`groups`]; logs rot, and clocks are set. Each such history has a [`climate`] of its own, and in some of them faults wait in [`ambush`].
 //!
 //! The checker ([`ledger`]) knows what clients were told and nothing of the product. It holds that
 //! - a record that was acknowledged stands for ever where it was said to stand;
@@ -17,6 +17,8 @@
 //! - an offset that a group committed stays until a later commit;
 //! - a leader has what was acknowledged before its epoch, and says so when it is asked for the end;
 //! - of transactions readers see all or nothing, and so do groups: see [`transactions`];
+//! - whoever may be elected has all that is committed: see [`heirs`], the only checker that looks into brokers;
+//! - while all is well nothing is refused ([`calm`]), and a topic that is deleted leaves nobody waiting and no files ([`passing`]);
 //! - brokers agree about who leads what, and about the metadata: see [`told`];
 //! - no two members of a group read the same partition, and a cluster that is left alone becomes what people wanted: see [`quorum`];
 //! - whoever asks is answered as long as its connection is whole, and in the end every replica is in sync again;
@@ -24,7 +26,10 @@
 //!
 //! Not here: QUIC itself, TLS, and the system's files and sockets.
 
+mod ambush;
+mod calm;
 mod client;
+mod climate;
 mod cluster;
 mod committer;
 mod consumer;
@@ -32,6 +37,7 @@ mod coordinator;
 mod faults;
 mod fetched;
 mod groups;
+mod heirs;
 mod history;
 mod identities;
 mod ledger;
@@ -44,15 +50,15 @@ mod producer;
 mod quorum;
 mod replicas;
 mod rot;
-mod runner;
 mod sending;
 mod setting;
 mod silence;
 mod told;
+mod total;
 mod transactions;
 mod transactor;
 mod watcher;
 
 pub use faults::{Fault, Faults};
 pub use history::{Load, Summary, run_history};
-pub use runner::{Total, run_many};
+pub use total::{Total, run_many};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millrace_model::TopicId;
 use millrace_runtime::simulated::network::Weather;
-use millrace_runtime::simulated::{ProcessId, World};
+use millrace_runtime::simulated::{Overload, ProcessId, World};
 use millrace_storage::disk::memory::Operation;
 
 use super::faults::{Fault, Faults};
@@ -44,7 +44,10 @@ const ALL: [Fault; 11] = [
 ];
 
 /// What does so in a cluster that people change meanwhile.
-const IN_CLUSTER: [Fault; 6] = [
+const IN_CLUSTER: [Fault; 9] = [
+    Fault::Restart,
+    Fault::CrowdedDisk,
+    Fault::Overload,
     Fault::ClientsCut,
     Fault::FailingDisk,
     Fault::BitRot,
@@ -55,6 +58,12 @@ const IN_CLUSTER: [Fault; 6] = [
 
 /// By how much a wall clock is set wrong at most.
 const CLOCK_STEP: Duration = Duration::from_secs(60);
+
+/// A broker with too much to do.
+const OVERLOAD: Overload = Overload {
+    one_in: 6,
+    longest: Duration::from_millis(60),
+};
 
 /// What happens to a broker at a moment that a client has chosen.
 const SUDDEN: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
@@ -74,6 +83,10 @@ pub(super) struct Nemesis {
     /// The id of the topic whose logs rot.
     rotting: Option<String>,
     rot: Vec<Rot>,
+    /// By so much every disk is slower while things go wrong.
+    slow_disks: Duration,
+    /// Who is overloaded and has a crowded disk while things go wrong.
+    burdened: Option<ProcessId>,
     /// The process of the last client.
     clients: Rc<Cell<u32>>,
 }
@@ -95,14 +108,42 @@ impl Nemesis {
             choices: ALL.to_vec(),
             rotting: None,
             rot: Vec::new(),
+            slow_disks: Duration::ZERO,
+            burdened: None,
             clients: Rc::clone(clients),
         }
     }
 
-    /// From now on also that goes wrong which a cluster bears that people change. Logs of this topic rot.
+    /// From now on also that goes wrong which a cluster bears that people change, and some things never do. Logs of this topic rot.
     pub(super) fn widen(&mut self, rotting: TopicId) {
         self.choices.extend(IN_CLUSTER);
+        self.random.shuffle(&mut self.choices);
+        let all = self.choices.len();
+        self.choices.truncate(self.random.usize(all / 3..=all));
+        // Most that people ask for needs a fourth broker.
+        self.choices.push(Fault::AddedBroker);
         self.rotting = Some(rotting.to_string());
+    }
+
+    /// Until the end a write may take so much longer on every disk.
+    pub(super) fn slow_down_disks(&mut self, by: Duration) {
+        self.slow_disks = by;
+        self.machines.iter().for_each(|it| it.pace.slow_down(by));
+    }
+
+    /// Until the end the broker that is reached there is overloaded, and its disk crowded.
+    pub(super) fn burden(&mut self, world: &World, broker: SocketAddr) {
+        let machine = self.machine_at(broker);
+        world.overload(machine.process, Some(OVERLOAD));
+        machine.disk().set_crowded(true);
+        self.burdened = Some(machine.process);
+        self.note(Fault::Overload);
+        self.note(Fault::CrowdedDisk);
+    }
+
+    fn machine_at(&self, broker: SocketAddr) -> Rc<Machine> {
+        let machine = self.machines.iter().find(|it| it.kafka() == broker);
+        Rc::clone(machine.expect("only brokers answer"))
     }
 
     fn up_to(&mut self, longest_ms: u64) -> Duration {
@@ -136,21 +177,25 @@ impl Nemesis {
     /// Makes something go wrong.
     pub(super) fn strike(&mut self, world: &World) {
         let fault = self.choices[self.random.usize(..self.choices.len())];
-        let machine = Rc::clone(&self.machines[self.random.usize(..self.machines.len())]);
+        self.strike_with(world, fault);
+    }
+
+    /// Makes this go wrong, with any broker.
+    pub(super) fn strike_with(&mut self, world: &World, fault: Fault) {
+        // Those that belong come first.
+        let count = self.machines.iter().filter(|it| it.belongs()).count();
+        let machine = Rc::clone(&self.machines[self.random.usize(..count)]);
         self.inflict(world, fault, machine);
     }
 
     /// Makes something go wrong with the broker that is reached there.
     pub(super) fn strike_at(&mut self, world: &World, broker: SocketAddr) {
         let fault = SUDDEN[self.random.usize(..SUDDEN.len())];
-        let mut machines = self.machines.iter();
-        if let Some(machine) = machines.find(|machine| machine.kafka() == broker) {
-            let machine = Rc::clone(machine);
-            self.inflict(world, fault, machine);
-        }
+        self.inflict(world, fault, self.machine_at(broker));
     }
 
-    fn inflict(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
+    /// Makes this go wrong with this broker, if it can.
+    pub(super) fn inflict(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
         if fault == Fault::AddedBroker {
             return self.add_broker(world);
         }
@@ -163,6 +208,10 @@ impl Nemesis {
             return;
         }
         if fault == Fault::BitRot && !self.may_rot(&machine) {
+            return;
+        }
+        let is_burden = matches!(fault, Fault::Overload | Fault::CrowdedDisk);
+        if is_burden && self.burdened == Some(machine.process) {
             return;
         }
         self.note(fault);
@@ -180,10 +229,13 @@ impl Nemesis {
             }
             Fault::FailingOpen => {
                 machine.end(world, End::Kill, &mut self.random);
-                // Behind those of the metadata, without which no broker starts.
-                let after = 12 + self.random.u64(..12);
+                let (place, after) = match &self.rotting {
+                    Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
+                    // Behind those of the metadata, without which no broker starts.
+                    None => (String::new(), 12 + self.random.u64(..12)),
+                };
                 self.later(world, 500, move |world| {
-                    machine.disk().fail(Operation::Open, after);
+                    machine.disk().fail_at(&place, Operation::Open, after);
                     machine.start(world);
                 });
             }
@@ -191,6 +243,18 @@ impl Nemesis {
                 machine.begin_to_stop(world);
                 let start_at = world.age() + self.up_to(2_000);
                 self.stopping.push((start_at, machine));
+            }
+            Fault::Restart => {
+                machine.begin_to_stop(world);
+                self.stopping.push((world.age(), machine));
+            }
+            Fault::Overload => {
+                world.overload(process, Some(OVERLOAD));
+                self.later(world, 2_500, move |world| world.overload(process, None));
+            }
+            Fault::CrowdedDisk => {
+                machine.disk().set_crowded(true);
+                self.later(world, 2_500, move |_| machine.disk().set_crowded(false));
             }
             Fault::Pause => {
                 world.pause(process);
@@ -221,9 +285,8 @@ impl Nemesis {
             }
             Fault::SlowDisk => {
                 machine.pace.slow_down(self.up_to(200));
-                self.later(world, 2_000, move |_| {
-                    machine.pace.slow_down(Duration::ZERO)
-                });
+                let usual = self.slow_disks;
+                self.later(world, 2_000, move |_| machine.pace.slow_down(usual));
             }
             Fault::ClientsCut => {
                 let clients = CLIENTS..=self.clients.get();
@@ -307,6 +370,8 @@ impl Nemesis {
             world.resume(machine.process);
             machine.pace.slow_down(Duration::ZERO);
             machine.disk().set_capacity(None);
+            machine.disk().set_crowded(false);
+            world.overload(machine.process, None);
             machine.start(world);
         }
     }

@@ -15,6 +15,7 @@ use millrace_wire::{
 
 use super::client::{Client, OFFSETS};
 use super::faults::Fault;
+use super::native::NativeLink;
 use super::setting::Setting;
 
 /// The longest pause between two requests, in milliseconds.
@@ -130,7 +131,6 @@ impl Operator {
         self.ask(ask, Fault::MovedLeaders).await
     }
 
-    /// Has another replica lead a partition, and then the one before again: what was under way in its first leadership meets the second.
     async fn toss(&self) -> Option<()> {
         let name = self.setting.topic;
         let topic = self.setting.client.native_metadata(name).await?;
@@ -147,18 +147,7 @@ impl Operator {
             .iter()
             .position(|id| held.leader.broker == Some(*id))?;
         replicas.swap(0, leader);
-        for _ in 0..2 {
-            // Another one, and then the one before.
-            replicas.swap(0, 1.min(held.replicas.len() - 1));
-            let ask = ClusterAsk::Reassign {
-                log,
-                replicas: Some(replicas.clone()),
-            };
-            self.setting.client.ask_cluster(ask).await?;
-            let ask = ClusterAsk::ElectPreferred { logs: vec![log] };
-            self.ask(ask, Fault::MovedLeaders).await?;
-        }
-        Some(())
+        toss(&self.setting, log, replicas).await
     }
 
     async fn change_voters(&self, cluster: &ClusterDescription, votes: bool) -> Option<()> {
@@ -243,6 +232,23 @@ impl Operator {
         }
         Some(())
     }
+}
+
+/// Has the second of these replicas lead a partition, and then the first again, which leads now: what was under way in its first leadership
+/// meets the second.
+pub(super) async fn toss(setting: &Setting, log: LogId, mut replicas: Vec<BrokerId>) -> Option<()> {
+    let link = NativeLink::to(*replicas.first()?).await?;
+    for _ in 0..2 {
+        let second = 1.min(replicas.len() - 1);
+        replicas.swap(0, second);
+        let replicas = Some(replicas.clone());
+        let reassign = ClusterAsk::Reassign { log, replicas };
+        for ask in [reassign, ClusterAsk::ElectPreferred { logs: vec![log] }] {
+            link.ask(&Request::Cluster(ask)).await?.ok()?;
+        }
+        setting.faults.borrow_mut().add(Fault::MovedLeaders);
+    }
+    Some(())
 }
 
 fn serving(cluster: &ClusterDescription) -> impl Iterator<Item = &BrokerStanding> {

@@ -1,32 +1,42 @@
-//! Topics that come and go while somebody writes to them, and records that are deleted as soon as they are acknowledged.
+//! Topics that come and go while somebody writes to them: who waits is told, and their files go.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use futures_lite::future::zip;
 use millrace_kafka::{
-    ApiKey, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteRecordsPartition,
-    DeleteRecordsRequest, DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest,
-    PartitionProduceData, ProduceRequest, Request, Response, TopicProduceData,
+    ApiKey, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteTopicState,
+    DeleteTopicsRequest, PartitionProduceData, ProduceRequest, Request, Response, TopicProduceData,
 };
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Header, Timestamp};
 use millrace_runtime::{random, sleep, wall};
+use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 
-use super::client::{Client, Link, pause};
+use super::client::{Client, NoAnswer, pause, within};
+use super::machine::Machine;
+use super::native::{Leader, Opened, READ_LEN};
 use super::setting::Setting;
-use crate::sim::trace::Violation;
+use crate::sim::trace::{Violation, ensure};
 
-const PRODUCE: i16 = 9;
+pub(super) const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;
 const DELETE_TOPICS: i16 = 6;
-const DELETE_RECORDS: i16 = 2;
 
 /// What a change of the cluster may take.
 const CHANGE: Duration = Duration::from_secs(5);
 
 /// What an answer never takes on a connection that stays whole.
-const UNANSWERED: Duration = Duration::from_secs(20);
+pub(super) const UNANSWERED: Duration = Duration::from_secs(20);
 
-/// Creates a topic with one partition, unless it is there. Whether it is there now.
+/// Batches under way to a topic that is about to go.
+const UNDER_WAY: usize = 4;
+
+/// Who is not answered, for a person.
+const WRITER: &str = "who writes to a topic that is deleted";
+
+/// Creates a topic, unless it is there. Whether it is there now.
 pub(super) async fn create(
     client: &Client,
     name: &str,
@@ -61,22 +71,27 @@ pub(super) async fn create(
     }
 }
 
-fn batch(topic: &str, acks: i16) -> Request {
+/// One record of so many bytes, which nobody will read.
+fn record(len: usize) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let none: [Header<'_>; 0] = [];
     let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
-    let added = builder.append(None, Some(b"passing"), none, now);
+    let added = builder.append(None, Some(&vec![b' '; len]), none, now);
     added.expect("one record is no large batch");
-    let records = builder
-        .build(&BatchSpec::default())
-        .expect("there is a record");
+    builder
+}
+
+/// Sends such a record to a partition.
+pub(super) fn batch((topic, partition): (&str, i32), acks: i16, len: usize) -> Request {
+    let records = record(len).build(&BatchSpec::default());
+    let records = records.expect("there is a record");
     let request = ProduceRequest {
         acks,
         timeout_ms: 2_000,
         topic_data: vec![TopicProduceData {
             name: topic.to_owned(),
             partition_data: vec![PartitionProduceData {
-                index: 0,
+                index: partition,
                 records: Some(Bytes::from(records)),
             }],
             ..TopicProduceData::default()
@@ -86,38 +101,41 @@ fn batch(topic: &str, acks: i16) -> Request {
     request.into()
 }
 
-/// Creates a topic, writes to it, and deletes it meanwhile, again and again.
+/// Creates a topic, writes to it by either protocol, and deletes it meanwhile, again and again until it is quiet.
 pub(super) async fn come_and_go(setting: Setting) {
+    let client = &setting.client;
     for number in 0.. {
+        let name = format!("passing-{number}");
+        while !create(client, &name, 1, 3, &[("min.insync.replicas", "2")]).await {
+            if setting.is_quiet.get() {
+                return;
+            }
+            pause().await;
+        }
+        // Until its leader has begun.
+        pause().await;
+        let writing = async {
+            match random().is_multiple_of(2) {
+                true => write(&setting, &name).await,
+                false => write_natively(&setting, &name).await,
+            }
+        };
+        let deleting = async {
+            sleep(Duration::from_millis(random() % 40)).await;
+            while !delete(client, &name).await {
+                pause().await;
+            }
+        };
+        zip(writing, deleting).await;
         if setting.is_quiet.get() {
             return;
         }
-        let name = format!("passing-{number}");
-        if !create(
-            &setting.client,
-            &name,
-            1,
-            3,
-            &[("min.insync.replicas", "2")],
-        )
-        .await
-        {
-            pause().await;
-            continue;
-        }
-        let writing = write_until_gone(&setting, &name);
-        let deleting = async {
-            sleep(Duration::from_millis(random() % 300)).await;
-            while !delete(&setting.client, &name).await {
-                pause().await;
-            }
-            std::future::pending::<()>().await;
-        };
-        futures_lite::future::or(writing, deleting).await;
+        sleep(Duration::from_millis(random() % 600)).await;
     }
 }
 
-async fn delete(client: &Client, name: &str) -> bool {
+/// Deletes a topic, if it is there. Whether it is gone, as far as one broker knows.
+pub(super) async fn delete(client: &Client, name: &str) -> bool {
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
             name: Some(name.to_owned()),
@@ -138,84 +156,73 @@ async fn delete(client: &Client, name: &str) -> bool {
     }
 }
 
-/// Writes several batches at a time, until there is no such topic.
-async fn write_until_gone(setting: &Setting, name: &str) {
+/// Batches that a topic gets at most: a broker that did not know it yet may have said that it is gone.
+const MOST_BATCHES: usize = 200;
+
+/// Keeps several batches under way, until one is refused.
+async fn write(setting: &Setting, name: &str) -> Option<()> {
+    let (mut link, _) = setting.client.leader(name, 0).await?;
+    let request = batch((name, 0), -1, 1);
+    for sent in 1..=MOST_BATCHES {
+        link.send(PRODUCE, &request).await?;
+        if sent < UNDER_WAY {
+            continue;
+        }
+        let answer = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
+        match answer.map_err(|why| setting.unanswered(why, WRITER)).ok()? {
+            Response::Produce(it) if it.responses[0].partition_responses[0].error_code == 0 => {}
+            Response::Produce(_) => return None,
+            other => panic!("a batch was sent, {other:?} came"),
+        }
+    }
+    Some(())
+}
+
+/// The same on a stream, where no timeout answers in the place of the partition.
+async fn write_natively(setting: &Setting, name: &str) -> Option<()> {
+    let Leader { link, log, .. } = setting.client.native_leader(name, 0).await?;
+    let acks = Acks::All;
+    let open = ProduceOpen { log, acks };
+    let opened = link.open::<ProduceOpened>(StreamKind::Produce, &open);
+    let Opened {
+        send, recv, rest, ..
+    } = opened.await?.ok()?;
+    let mut frame = BytesMut::new();
+    let built = record(1).build_frame(log, &BatchSpec::default(), &mut frame);
+    built.expect("there is a record");
+    let (mut acks, mut under_way, mut sent) = (AckReader::new(rest), 0, 0);
     loop {
-        let Some((mut link, _)) = setting.client.leader(name, 0).await else {
-            let known = setting.client.metadata(name).await;
-            let code = known.and_then(|known| Some(known.topics.first()?.error_code));
-            if code == Some(ErrorCode::UnknownTopicOrPartition as i16) {
-                return;
-            }
-            pause().await;
-            continue;
+        // A broker that reads no more has still to answer what it has read, or to end the stream.
+        while under_way < UNDER_WAY && sent < MOST_BATCHES && send.write(&frame).await.is_ok() {
+            (under_way, sent) = (under_way + 1, sent + 1);
+        }
+        if under_way == 0 {
+            return Some(());
+        }
+        let read = async { Some(recv.read(READ_LEN).await) };
+        let Some(read) = within(UNANSWERED, read).await else {
+            setting.unanswered(NoAnswer::Silence, WRITER);
+            return None;
         };
-        while write_some(setting, &mut link, name).await {}
+        acks.push(read.ok()??);
+        while let Some(ack) = acks.next_ack() {
+            (ack.error() == ErrorCode::None).then_some(())?;
+            under_way -= 1;
+        }
     }
 }
 
-/// Whether it may go on there.
-async fn write_some(setting: &Setting, link: &mut Link, name: &str) -> bool {
-    const AT_A_TIME: usize = 4;
-    for _ in 0..AT_A_TIME {
-        if link.send(PRODUCE, &batch(name, -1)).await.is_none() {
-            return false;
-        }
+/// Whether a machine has logs of these topics only, by their ids.
+pub(super) fn check_files(machine: &Machine, topics: &BTreeSet<String>) -> Result<(), Violation> {
+    for (path, _) in machine.disk().files(Path::new("/data/logs")) {
+        let log = path.parent().and_then(Path::file_name).unwrap_or_default();
+        let log = log.to_string_lossy();
+        ensure!(
+            topics.iter().any(|topic| log.starts_with(topic)),
+            "broker {} keeps {} of a topic that is deleted",
+            machine.id,
+            path.display()
+        );
     }
-    let mut is_good = true;
-    for _ in 0..AT_A_TIME {
-        match link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await {
-            Ok(Response::Produce(response)) => {
-                is_good &= response.responses[0].partition_responses[0].error_code == 0;
-            }
-            Ok(other) => panic!("a batch was sent, {other:?} came"),
-            Err(why) => {
-                setting.unanswered(why, "who writes to a topic that is deleted");
-                return false;
-            }
-        }
-    }
-    is_good
-}
-
-/// Writes to a topic that acknowledges from memory, and deletes all of it at once. To be done while all is well.
-pub(super) async fn delete_at_once(setting: Setting) {
-    const NAME: &str = "cached";
-    while !create(&setting.client, NAME, 1, 1, &[("write.caching", "true")]).await {
-        pause().await;
-    }
-    let mut link = loop {
-        match setting.client.leader(NAME, 0).await {
-            Some((link, _)) => break link,
-            None => pause().await,
-        }
-    };
-    for _ in 0..20 {
-        let Some(Response::Produce(done)) = link.ask(PRODUCE, batch(NAME, 1)).await else {
-            return;
-        };
-        let done = &done.responses[0].partition_responses[0];
-        if done.error_code != 0 {
-            pause().await;
-            continue;
-        }
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: NAME.to_owned(),
-                partitions: vec![DeleteRecordsPartition {
-                    partition_index: 0,
-                    offset: done.base_offset + 1,
-                }],
-            }],
-            timeout_ms: 2_000,
-        };
-        let Some(Response::DeleteRecords(deleted)) = link.ask(DELETE_RECORDS, request).await else {
-            return;
-        };
-        let code = ErrorCode::from_i16(deleted.topics[0].partitions[0].error_code);
-        if code != ErrorCode::None {
-            let violation = format!("records that were acknowledged cannot be deleted: {code:?}");
-            return setting.ledger.note(Err(Violation(violation)));
-        }
-    }
+    Ok(())
 }

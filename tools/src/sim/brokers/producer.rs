@@ -255,7 +255,7 @@ pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -
     let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
     for sent in records {
         let none: [Header<'_>; 0] = [];
-        let text = sent.text() + &" ".repeat(setting.padding);
+        let text = sent.text() + &" ".repeat(setting.next_padding());
         let added = builder.append(None, Some(text.as_bytes()), none, now);
         added.expect("a few records are no large batch");
     }

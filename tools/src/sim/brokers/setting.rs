@@ -40,8 +40,12 @@ pub(super) struct Setting {
     pub(super) is_quiet: Rc<Cell<bool>>,
     /// A broker to which something is to happen at once: the moment lies between two steps that only a client can tell apart.
     pub(super) struck: Rc<Cell<Option<SocketAddr>>>,
-    /// Bytes by which each record is longer than it need be.
+    /// Whether members of groups choose such moments.
+    pub(super) strikes_coordinators: bool,
+    /// Bytes by which a long record is longer than it need be.
     pub(super) padding: usize,
+    /// How many of the next records are long.
+    pub(super) long_records: Rc<Cell<u64>>,
     /// The longest pause of a producer between two batches, in milliseconds.
     pub(super) longest_pause_ms: u64,
 }
@@ -55,6 +59,13 @@ impl Setting {
             transactions: Rc::default(),
             ..self.clone()
         }
+    }
+
+    /// Bytes by which the next record is longer than it need be.
+    pub(super) fn next_padding(&self) -> usize {
+        let left = self.long_records.get();
+        self.long_records.set(left.saturating_sub(1));
+        if left > 0 { self.padding } else { 0 }
     }
 
     pub(super) fn note(&self, result: Result<(), Violation>) {

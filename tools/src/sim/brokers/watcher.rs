@@ -2,13 +2,20 @@
 
 use std::time::Duration;
 
-use millrace_kafka::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, Response};
+use millrace_kafka::{
+    ApiKey, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, Response,
+};
 use millrace_runtime::{random, sleep};
 
-use super::client::Link;
+use super::client::{Link, PATIENCE};
 use super::setting::Setting;
 
 const LIST_OFFSETS: i16 = 6;
+const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
+
+/// How often a leader is asked before somebody else is asked who leads.
+const QUESTIONS: u32 = 8;
 
 /// Stands for the end.
 const LATEST: i64 = -1;
@@ -26,19 +33,77 @@ impl Watcher {
     /// Asks for ever.
     pub(super) async fn run(self) {
         loop {
-            self.ask().await;
-            sleep(Duration::from_millis(random() % 40)).await;
+            match self.meet().await {
+                // Who refuses has a successor, whose first moments matter most.
+                Some((link, epoch)) => drop(self.watch(link, epoch).await),
+                None => self.rest().await,
+            }
         }
     }
 
-    async fn ask(&self) -> Option<()> {
+    async fn rest(&self) {
+        let longest = if self.setting.is_quiet.get() { 400 } else { 40 };
+        sleep(Duration::from_millis(random() % longest)).await;
+    }
+
+    /// Finds the leader, and asks in one breath where its epoch begins and where the partition ends.
+    async fn meet(&self) -> Option<(Link, i32)> {
         let Self { setting, partition } = self;
         let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
         setting.ledger.sighted(*partition, epoch);
-        let end = offset_at(&mut link, setting.topic, (*partition, epoch), LATEST).await?;
-        setting.ledger.ends(*partition, epoch, end);
-        setting.ledger.commits_to(*partition, epoch, end);
+        let questions = [
+            (OFFSET_FOR_LEADER_EPOCH, self.start_of(epoch).into()),
+            (
+                LIST_OFFSETS,
+                question(setting.topic, (*partition, epoch), LATEST).into(),
+            ),
+        ];
+        for (version, question) in &questions {
+            link.send(*version, question).await?;
+        }
+        let api = ApiKey::OffsetForLeaderEpoch;
+        let start = link.receive(api, OFFSET_FOR_LEADER_EPOCH, PATIENCE).await;
+        let Response::OffsetForLeaderEpoch(start) = start.ok()? else {
+            return None;
+        };
+        let end = link.receive(ApiKey::ListOffsets, LIST_OFFSETS, PATIENCE);
+        let end = offset_of(end.await.ok()?)?;
+        self.note(epoch, end);
+        let start = start.topics.first()?.partitions.first()?;
+        if let (0, Ok(start)) = (start.error_code, u64::try_from(start.end_offset)) {
+            setting.ledger.begins((*partition, epoch), start, end);
+        }
+        Some((link, epoch))
+    }
+
+    async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
+        for _ in 0..QUESTIONS {
+            self.rest().await;
+            let at = (self.partition, epoch);
+            let end = offset_at(&mut link, self.setting.topic, at, LATEST).await?;
+            self.note(epoch, end);
+        }
         Some(())
+    }
+
+    fn note(&self, epoch: i32, end: u64) {
+        self.setting.ledger.ends(self.partition, epoch, end);
+        self.setting.ledger.commits_to(self.partition, epoch, end);
+    }
+
+    /// An epoch begins where those before it end.
+    fn start_of(&self, epoch: i32) -> OffsetForLeaderEpochRequest {
+        OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: self.setting.topic.to_owned(),
+                partitions: vec![OffsetForLeaderPartition {
+                    partition: self.partition,
+                    current_leader_epoch: epoch,
+                    leader_epoch: epoch - 1,
+                }],
+            }],
+        }
     }
 }
 
@@ -46,10 +111,14 @@ impl Watcher {
 pub(super) async fn offset_at(
     link: &mut Link,
     topic: &str,
-    (partition, epoch): (i32, i32),
+    led: (i32, i32),
     at: i64,
 ) -> Option<u64> {
-    let request = ListOffsetsRequest {
+    offset_of(link.ask(LIST_OFFSETS, question(topic, led, at)).await?)
+}
+
+fn question(topic: &str, (partition, epoch): (i32, i32), at: i64) -> ListOffsetsRequest {
+    ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic {
             name: topic.to_owned(),
@@ -60,8 +129,11 @@ pub(super) async fn offset_at(
             }],
         }],
         ..ListOffsetsRequest::default()
-    };
-    let Response::ListOffsets(response) = link.ask(LIST_OFFSETS, request).await? else {
+    }
+}
+
+fn offset_of(answer: Response) -> Option<u64> {
+    let Response::ListOffsets(response) = answer else {
         return None;
     };
     let told = response.topics.first()?.partitions.first()?;

@@ -47,6 +47,8 @@ impl Classic {
                 pause().await;
                 continue;
             };
+            // Before anybody commits again.
+            let _ = self.member.look(&mut link).await;
             if self.generation < 0 && self.join(&mut link, coordinator).await.is_none() {
                 pause().await;
                 continue;

@@ -38,6 +38,8 @@ impl Managed {
                 pause().await;
                 continue;
             };
+            // Before anybody commits again.
+            let _ = self.member.look(&mut link).await;
             while self.beat(&mut link, coordinator).await == Beat::Answered {
                 let id = self.member.id();
                 if random().is_multiple_of(2) {

@@ -151,6 +151,7 @@ impl Member {
             coordinator,
             heard: asked,
         };
+        tracing::trace!(number = self.number, ?claim, "a member reads");
         let groups = &self.setting.groups;
         groups.claim((self.protocol, self.number), claim, self.setting.age.get());
     }

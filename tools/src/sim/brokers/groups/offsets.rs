@@ -16,6 +16,9 @@ use crate::sim::trace::{Violation, ensure};
 const OFFSET_COMMIT: i16 = 9;
 const OFFSET_FETCH: i16 = 7;
 
+/// Behind one in so many commits something happens to the coordinator, where it does at all.
+const STRIKE_ONE_IN: u64 = 12;
+
 /// A commit of an offset, and when it happened.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
@@ -108,20 +111,22 @@ impl Member {
         if done.topics.first()?.partitions.first()?.error_code == 0 {
             let now = setting.age.get();
             self.of(|offsets| offsets.is_acknowledged(partition, number, now));
+            if setting.strikes_coordinators && random().is_multiple_of(STRIKE_ONE_IN) {
+                setting.struck.set(Some(link.to()));
+            }
         }
         Some(())
     }
 
-    /// Looks at what the group has committed of some partition.
+    /// Looks at what the group has committed.
     pub(super) async fn look(&self, link: &mut Link) -> Option<()> {
         let setting = &self.setting;
-        let partition = i32::try_from(random() % 3).unwrap_or(0);
         let asked = setting.age.get();
         let request = OffsetFetchRequest {
             group_id: self.protocol.group().to_owned(),
             topics: Some(vec![OffsetFetchRequestTopic {
                 name: setting.topic.to_owned(),
-                partition_indexes: vec![partition],
+                partition_indexes: (0..setting.partitions).collect(),
             }]),
             require_stable: true,
             ..OffsetFetchRequest::default()
@@ -130,10 +135,11 @@ impl Member {
         let Response::OffsetFetch(found) = answer else {
             panic!("an offset was asked for, {answer:?} came");
         };
-        let told = found.topics.first()?.partitions.first()?;
-        if (found.error_code, told.error_code) == (0, 0) {
-            let found = self.of(|offsets| offsets.found(partition, told.committed_offset, asked));
-            setting.note(found);
+        for told in &found.topics.first()?.partitions {
+            if (found.error_code, told.error_code) == (0, 0) {
+                let (partition, offset) = (told.partition_index, told.committed_offset);
+                setting.note(self.of(|offsets| offsets.found(partition, offset, asked)));
+            }
         }
         Some(())
     }

@@ -33,7 +33,7 @@ const CONNECTING: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Bytes read at a time.
-const READ_LEN: usize = 64 << 10;
+pub(super) const READ_LEN: usize = 64 << 10;
 
 /// A connection to a broker.
 pub(super) struct NativeLink(Connection);

@@ -53,6 +53,8 @@ impl NativeProducer {
             {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
                     newest = epoch;
+                    let sighted = i32::try_from(epoch).unwrap_or(i32::MAX);
+                    self.setting.ledger.sighted(self.partition, sighted);
                     self.produce((link, log), stamp, &mut waiting, &mut next)
                         .await;
                     pause().await;

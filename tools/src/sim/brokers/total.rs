@@ -1,11 +1,11 @@
-//! Runs many histories at once.
+//! What many histories come to.
 
 use std::fmt;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::history::{Load, Summary, run_history};
 use crate::sim::Failure;
+use crate::sim::runner::each_seed;
 
 /// What many histories have to say together.
 #[derive(Clone, Debug, Default)]
@@ -60,35 +60,13 @@ pub fn run_many(
     jobs: usize,
     done: impl Fn() + Sync,
 ) -> Result<Total, Box<Failure>> {
-    let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-    let state: Mutex<(Total, Option<Box<Failure>>)> = Mutex::default();
-    let work = || {
-        while !stop.load(Ordering::Relaxed) {
-            let index = next.fetch_add(1, Ordering::Relaxed);
-            if index >= histories {
-                return;
-            }
-            let ran = run_history(load, first.wrapping_add(index));
-            let mut state = state.lock().expect("no thread panics with the lock held");
-            match ran {
-                Ok(summary) => state.0.add(&summary),
-                Err(failure) => {
-                    stop.store(true, Ordering::Relaxed);
-                    let lowest = state.1.as_ref().map(|other| other.seed);
-                    if lowest.is_none_or(|lowest| failure.seed < lowest) {
-                        state.1 = Some(failure);
-                    }
-                }
-            }
-            drop(state);
-            done();
-        }
+    const UNPOISONED: &str = "no thread panics with the lock held";
+    let total = Mutex::new(Total::default());
+    let run = |seed| {
+        let summary = run_history(load, seed)?;
+        total.lock().expect(UNPOISONED).add(&summary);
+        Ok(())
     };
-    std::thread::scope(|scope| {
-        (0..jobs.max(1)).for_each(|_| drop(scope.spawn(work)));
-    });
-    let (total, failed) = state
-        .into_inner()
-        .expect("no thread panics with the lock held");
-    failed.map_or(Ok(total), Err)
+    each_seed(run, (first, histories), jobs, done)?;
+    Ok(total.into_inner().expect(UNPOISONED))
 }

@@ -1,0 +1,114 @@
+//! What is asked for while all is well, and so must not be refused.
+
+use futures_lite::future::zip;
+use millrace_kafka::{
+    ApiKey, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, Response,
+};
+use millrace_model::ErrorCode;
+
+use super::client::{Client, Link, pause};
+use super::passing::{PRODUCE, UNANSWERED, batch, create, delete};
+use super::setting::Setting;
+use crate::sim::trace::{Violation, ensure};
+
+const DELETE_RECORDS: i16 = 2;
+
+/// Batches that each leader is flooded with, and their bytes: three times the memory of a shard that has little.
+const FLOOD: (usize, usize) = (24, 64 << 10);
+
+/// Writes to a topic that acknowledges from memory, and deletes all of it at once.
+pub(super) async fn delete_at_once(setting: Setting) {
+    const NAME: &str = "cached";
+    while !create(&setting.client, NAME, 1, 1, &[("write.caching", "true")]).await {
+        pause().await;
+    }
+    let mut link = leader_that_takes(&setting.client, NAME, 0).await;
+    for _ in 0..20 {
+        let Some(Response::Produce(done)) = link.ask(PRODUCE, batch((NAME, 0), 1, 1)).await else {
+            return;
+        };
+        let done = &done.responses[0].partition_responses[0];
+        if done.error_code != 0 {
+            pause().await;
+            continue;
+        }
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: NAME.to_owned(),
+                partitions: vec![DeleteRecordsPartition {
+                    partition_index: 0,
+                    offset: done.base_offset + 1,
+                }],
+            }],
+            timeout_ms: 2_000,
+        };
+        let Some(Response::DeleteRecords(deleted)) = link.ask(DELETE_RECORDS, request).await else {
+            return;
+        };
+        let code = ErrorCode::from_i16(deleted.topics[0].partitions[0].error_code);
+        if code != ErrorCode::None {
+            let violation = format!("records that were acknowledged cannot be deleted: {code:?}");
+            return setting.ledger.note(Err(Violation(violation)));
+        }
+    }
+}
+
+/// Sends more than their memory holds to three leaders that follow each other, to all at once.
+pub(super) async fn flood(setting: Setting) {
+    const NAME: &str = "flooded";
+    let client = &setting.client;
+    while !create(client, NAME, 3, 3, &[("min.insync.replicas", "3")]).await {
+        pause().await;
+    }
+    let first = leader_that_takes(client, NAME, 0).await;
+    let second = leader_that_takes(client, NAME, 1).await;
+    let third = leader_that_takes(client, NAME, 2).await;
+    let pour = async |link, partition| setting.note(pour(link, (NAME, partition)).await);
+    zip(pour(first, 0), zip(pour(second, 1), pour(third, 2))).await;
+    while !delete(client, NAME).await {
+        pause().await;
+    }
+}
+
+async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
+    let (batches, len) = FLOOD;
+    let request = batch(to, -1, len);
+    for _ in 0..batches {
+        let sent = link.send(PRODUCE, &request).await;
+        ensure!(
+            sent.is_some(),
+            "all is well, and {} reads no more",
+            link.to()
+        );
+    }
+    for _ in 0..batches {
+        let answer = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
+        let code = answer.as_ref().map(code_of);
+        ensure!(
+            code == Ok(ErrorCode::None),
+            "all is well, and who sends much to {} hears {code:?}",
+            link.to()
+        );
+    }
+    Ok(())
+}
+
+/// A connection on which a batch was acknowledged.
+async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
+    loop {
+        if let Some((mut link, _)) = client.leader(topic, partition).await
+            && let Some(answer) = link.ask(PRODUCE, batch((topic, partition), -1, 1)).await
+            && code_of(&answer) == ErrorCode::None
+        {
+            return link;
+        }
+        pause().await;
+    }
+}
+
+fn code_of(answer: &Response) -> ErrorCode {
+    let Response::Produce(answer) = answer else {
+        panic!("a batch was sent, {answer:?} came");
+    };
+    ErrorCode::from_i16(answer.responses[0].partition_responses[0].error_code)
+}

@@ -1,0 +1,56 @@
+//! Whoever may be elected has all that is committed, durably, at every moment.
+//!
+//! Clients would see a breach of this only if the leader failed before the replica has caught up. So this checker, and no other, looks into
+//! the brokers: at what their metadata says of a partition, and at where their logs end.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use millrace_model::PartitionId;
+use millrace_replication::cluster::Partition;
+
+use super::machine::Machine;
+use super::setting::Setting;
+use crate::sim::trace::{Violation, ensure};
+
+/// The newest state of each partition that any broker ever had. No leader has acted on a later one.
+#[derive(Default)]
+pub(super) struct Heirs(RefCell<BTreeMap<PartitionId, Partition>>);
+
+impl Heirs {
+    /// To be called before any broker ends, too.
+    pub(super) fn check(
+        &self,
+        machines: &[Rc<Machine>],
+        setting: &Setting,
+    ) -> Result<(), Violation> {
+        let mut newest = self.0.borrow_mut();
+        let mut ends = Vec::new();
+        for machine in machines {
+            for replica in machine.replicas(setting.topic) {
+                let (partition, state) = (replica.log.partition, replica.state);
+                ends.extend(
+                    replica
+                        .durable_end
+                        .map(|end| (machine.id, partition, end.0)),
+                );
+                let known = newest.get(&partition).map(|known| known.partition_epoch);
+                if known < Some(state.partition_epoch) {
+                    newest.insert(partition, state);
+                }
+            }
+        }
+        for (broker, partition, end) in ends {
+            let state = &newest[&partition];
+            let number = i32::try_from(partition.0).expect("there are few partitions");
+            let committed = setting.ledger.committed_end(number);
+            let may_lead = state.in_sync.contains(&broker) || state.eligible.contains(&broker);
+            ensure!(
+                end >= committed || !may_lead,
+                "broker {broker} may be elected and has partition {partition} up to {end}, and {committed} is committed: {state:?}"
+            );
+        }
+        Ok(())
+    }
+}
