@@ -68,15 +68,15 @@ macro_rules! noticed {
 noticed! { Cluster:
     records_in_memory_that_cannot_be_deleted: storage CachedNotDeleted from 0;
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
-    an_end_that_a_follower_tells: engine EndOfFollowerTold from 0;
+    an_end_that_a_follower_tells: engine EndOfFollowerTold from 4;
     a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
     waiters_of_a_deleted_topic_that_hear_nothing: engine UntoldWaiters from 1;
     #[ignore = "shows in one history of 8, after two simulated minutes"]
     a_replica_that_is_not_opened_again: engine FailedOpeningForgotten from 9;
     #[ignore = "shows in one history of 30"]
     a_batch_that_counts_although_it_was_taken_back: engine TakenBackCounts from 16;
-    #[ignore = "shows in one history of 50"]
-    an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 0;
+    #[ignore = "shows in one history of 100"]
+    an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 39;
 }
 
 noticed! { Transactions:
@@ -84,7 +84,7 @@ noticed! { Transactions:
     a_list_of_aborted_transactions_that_is_one_short: storage ShortAbortedList from 0;
     an_open_transaction_that_a_restart_forgets: storage ForgottenTransaction from 0;
     a_partition_that_joins_late_and_gets_no_marker: transactions LaterPartitionForgotten from 0;
-    an_end_that_another_producer_asks_for: transactions EpochNotCompared from 1;
+    an_end_that_another_producer_asks_for: transactions EpochNotCompared from 5;
     offsets_of_an_aborted_transaction_that_count: groups AbortedOffsetsCount from 0;
     a_commit_that_the_end_of_a_transaction_takes_back: groups MarkerOverridesCommit from 0;
     offsets_that_are_gone_when_their_coordinator_moves: groups OffsetsNotReplayed from 0;

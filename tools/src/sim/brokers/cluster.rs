@@ -284,6 +284,8 @@ impl History {
                 "a replica does not hand out all that is committed"
             );
             self.pass(LOOK)?;
+            // A failure that was planned for a disk may come as late as this.
+            self.restart_failed(nemesis)?;
         }
         Ok(())
     }

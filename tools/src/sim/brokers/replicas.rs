@@ -43,21 +43,23 @@ pub(super) async fn compare(setting: Setting, partitions: i32) {
 /// Reads from every replica whatever nobody has asked to delete, and holds it against what others were handed.
 pub(super) async fn read_kept(setting: Setting) {
     for partition in 0..setting.partitions {
-        let metadata = loop {
-            match setting.client.metadata(setting.topic).await {
-                Some(metadata) => break metadata,
-                None => pause().await,
-            }
-        };
-        let topic = &metadata.topics[0];
-        let mut partitions = topic.partitions.iter();
-        let replicas = partitions
-            .find(|it| it.partition_index == partition)
-            .map(|it| it.replica_nodes.clone());
-        for replica in replicas.unwrap_or_default() {
-            let at = usize::try_from(replica).expect("brokers have numbers") - 1;
-            read_replica(&setting, setting.client.brokers[at], partition).await;
+        for broker in replicas_of(&setting, partition).await {
+            read_replica(&setting, broker, partition).await;
         }
+    }
+}
+
+async fn replicas_of(setting: &Setting, partition: i32) -> Vec<SocketAddr> {
+    loop {
+        let metadata = setting.client.metadata(setting.topic).await;
+        let topics = metadata.into_iter().flat_map(|it| it.topics);
+        let mut partitions = topics.flat_map(|topic| topic.partitions);
+        if let Some(known) = partitions.find(|it| it.partition_index == partition) {
+            let at = |id: &i32| usize::try_from(*id).expect("brokers have numbers") - 1;
+            let replicas = known.replica_nodes.iter();
+            return replicas.map(|id| setting.client.brokers[at(id)]).collect();
+        }
+        pause().await;
     }
 }
 
@@ -83,6 +85,10 @@ async fn read_replica(setting: &Setting, broker: SocketAddr, partition: i32) {
             (data.error_code == 0).then_some(data)
         };
         let Some(data) = asked.await else {
+            // The cluster balances itself meanwhile.
+            if !replicas_of(setting, partition).await.contains(&broker) {
+                return;
+            }
             pause().await;
             continue;
         };
