@@ -198,7 +198,7 @@ impl Shard {
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id);
-        Together::new(others.map(|other| tell(other))).await;
+        Together::new(others.map(&tell)).await;
     }
 
     /// Tells every shard that it is doubtful whether a broker is still there, or not any more.
