@@ -237,6 +237,10 @@ impl Operator {
 /// Has the second of these replicas lead a partition, and then the first again, which leads now: what was under way in its first leadership
 /// meets the second.
 pub(super) async fn toss(setting: &Setting, log: LogId, mut replicas: Vec<BrokerId>) -> Option<()> {
+    // Of a partition that moves, those that go would stay, and a broker that is to leave would find nobody to take over.
+    if replicas.len() > REPLICAS {
+        return None;
+    }
     let link = NativeLink::to(*replicas.first()?).await?;
     for _ in 0..2 {
         let second = 1.min(replicas.len() - 1);
