@@ -610,3 +610,29 @@ async fn answer(socket: UdpSocket, ended: flume::Receiver<()>) {
     };
     or(answering, ended).await;
 }
+
+#[test]
+fn a_file_that_a_shard_lets_go_of_last_is_closed() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_owned();
+    for kind in KINDS.into_iter().cycle().take(40) {
+        let how = Start {
+            name: format!("on {kind}"),
+            core: None,
+            kind,
+        };
+        let locked = path.clone();
+        let shard = millrace_runtime::start(&how, async move || {
+            let file = millrace_runtime::open_directory(&locked).await.unwrap();
+            // SAFETY: a system call with plain numbers.
+            assert_eq!(unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX) }, 0);
+        });
+        shard.unwrap().join().unwrap();
+        let other = std::fs::File::open(&path).unwrap();
+        let mut tries = 0..10_000;
+        while other.try_lock().is_err() {
+            assert!(tries.next().is_some(), "it stays open on {kind}");
+            std::thread::sleep(MILLI);
+        }
+    }
+}

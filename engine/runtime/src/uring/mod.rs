@@ -267,6 +267,8 @@ impl Ring {
         let Some(mut uring) = self.uring.take() else {
             return;
         };
+        // Files that were closed last: they would stay open, and locked, as long as the process lives.
+        submit(&mut uring);
         while operations.borrow().have_memory() {
             let _ = uring.submit_and_wait(1);
             let completions = uring.completion();
