@@ -421,8 +421,8 @@ mod tests {
         shares.look(now, room(8 * GIB), Duration::ZERO);
         shares.grow(now, 0, Duration::from_millis(10));
         shares.lacks(now, 0, 1);
-        assert_eq!(shares.next(now + Duration::from_millis(189)), None);
-        assert_eq!(shares.next(now + Duration::from_millis(190)), Some(0));
+        assert_eq!(shares.next(now + Duration::from_millis(89)), None);
+        assert_eq!(shares.next(now + Duration::from_millis(90)), Some(0));
     }
 
     #[test]
