@@ -103,6 +103,7 @@ def page(result, outcomes, bench):
             f'<p class="soft">{html.escape(place["cpu"])}, {place["cores"]} cores, {place["memory_mib"]:,} MiB, Linux '
             f"{html.escape(place['kernel'])}; commit {html.escape(place['commit'])}; {html.escape(result['made_at'])}</p>\n"
         ),
+        "<p>Millrace has each acknowledged record on the device. Of the others only those that flush or sync have.</p>\n",
         bars.pictures(outcomes, COLOURS),
         *(_chart(load, result["samples"], bench) for load in CHARTS),
         "<h2>All figures</h2>\n",
