@@ -6,11 +6,18 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ListTopicsOptions;
+import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.TopicDescription;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -217,6 +224,18 @@ final class Cluster {
         }
     }
 
+    private static List<TopicPartition> heldBy(Suite.Context context, int broker) throws Exception {
+        Admin admin = Clients.admin(context);
+        Set<String> names = Clients.get(admin.listTopics(new ListTopicsOptions().listInternal(true)).names());
+        List<TopicPartition> held = new ArrayList<>();
+        for (TopicDescription topic : Clients.get(admin.describeTopics(names).allTopicNames()).values()) {
+            for (TopicPartitionInfo each : topic.partitions()) {
+                if (ids(each.replicas()).contains(broker)) held.add(new TopicPartition(topic.name(), each.partition()));
+            }
+        }
+        return held;
+    }
+
     private static void unregister(Suite.Context context) throws Exception {
         String topic = make(context, "dead", 1, 3);
         ProcessHandle.of(broker(context, 3).pid()).orElseThrow().destroyForcibly();
@@ -225,13 +244,11 @@ final class Cluster {
         Tools.says(Tools.run(context, topics, "--describe", "--under-replicated-partitions"), topic);
         Class<?> tool = Tools.find("org.apache.kafka.tools.ClusterTool");
         Tools.says(Tools.run(tool, "", "list-endpoints", "--bootstrap-server", context.bootstrap, "--include-fenced-brokers"), "fenced");
-        // What it holds goes to the others.
-        for (String each : Clients.get(Clients.admin(context).listTopics().names())) {
-            TopicPartitionInfo held = describe(context, each);
-            if (!ids(held.replicas()).contains(3)) continue;
-            move(context, each, List.of(1, 2), "--execute");
-            await(each + " away from the dead broker", () -> ids(describe(context, each).replicas()).equals(List.of(1, 2)));
-        }
+        // What it holds goes to the others, the brokers' own topics too.
+        Map<TopicPartition, Optional<NewPartitionReassignment>> moves = new HashMap<>();
+        for (TopicPartition each : heldBy(context, 3)) moves.put(each, Optional.of(new NewPartitionReassignment(List.of(1, 2))));
+        Clients.get(Clients.admin(context).alterPartitionReassignments(moves).all());
+        await("all replicas away from the dead broker", () -> heldBy(context, 3).isEmpty());
         Tools.says(Tools.run(tool, "", "unregister", "--bootstrap-server", context.bootstrap, "--id", "3"), "Broker 3 is no longer registered.");
         Suite.check(!Tools.run(tool, "", "list-endpoints", "--bootstrap-server", context.bootstrap, "--include-fenced-brokers").contains(broker(context, 3).kafka().split(":")[1]),
             "the broker is still listed");
