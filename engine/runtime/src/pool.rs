@@ -158,13 +158,13 @@ impl std::fmt::Debug for State {
 /// # Panics
 /// If `work` does.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (tell, told) = flume::bounded(1);
+    let (tell, told) = oneshot::async_channel();
     current().run_beside(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         // Who asked may have gone.
         let _ = tell.send(outcome.map_err(|_| "what was done beside the shard has panicked"));
     }));
-    let outcome = across(told.recv_async()).await;
+    let outcome = across(told).await;
     match outcome.expect("what was given to the threads is done") {
         Ok(outcome) => outcome,
         // Anew, so that the process hears of it: a shard that has panicked ends it.

@@ -172,7 +172,7 @@ impl SimulatedBroker {
                 };
                 // One that has ended has nothing to say.
                 let _ = inbox.send_async(Message::Work(Box::new(ask))).await;
-                if answer.recv_async().await == Ok(true) {
+                if answer.await == Ok(true) {
                     return true;
                 }
             }
@@ -192,7 +192,7 @@ impl SimulatedBroker {
             let (reply, broker_epoch) = mesh::reply();
             // One that has ended has nothing to do, nor to say.
             let _ = inboxes[0].send_async(Message::PrepareToStop(reply)).await;
-            let broker_epoch = broker_epoch.recv_async().await.ok().flatten();
+            let broker_epoch = broker_epoch.await.ok().flatten();
             let mut drained = Vec::new();
             for inbox in &inboxes {
                 let (reply, answer) = mesh::reply();
@@ -200,7 +200,7 @@ impl SimulatedBroker {
                 drained.push(answer);
             }
             for answer in drained {
-                let _ = answer.recv_async().await;
+                let _ = answer.await;
             }
             for inbox in &inboxes {
                 let _ = inbox.send_async(Message::Stop).await;

@@ -152,8 +152,7 @@ fn behind_its_producer(shard: &Shard, append: Append) -> Option<Append> {
 /// Whether a batch needs no coordinator: it is in no transaction, or in one that is open here.
 fn is_admitted(partition: &Partition, append: &Append) -> bool {
     append.transaction.is_none()
-        || stamp_of(&append.batch)
-            .is_none_or(|stamp| partition.log().may_append_in_transaction(&stamp, None))
+        || stamp_of(&append.batch).is_none_or(|stamp| partition.is_in_transaction(&stamp))
 }
 
 /// A batch begins the line of its producer.
@@ -231,7 +230,7 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
         Err(refused) => return refuse(next, refused),
     }
     loop {
-        let changed = partition.log().changed();
+        let changed = partition.changed();
         let Some(left) = append_checked(partition, next) else {
             return;
         };

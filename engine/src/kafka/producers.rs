@@ -6,9 +6,7 @@ use millrace_kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerState,
 };
-use millrace_model::{ErrorCode, Timestamp};
-use millrace_net::Stint;
-use millrace_storage::ActiveProducer;
+use millrace_model::ErrorCode;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{InitProducer, Producer, Request, Response};
 
@@ -16,9 +14,8 @@ use super::context::RequestContext;
 use super::fetch::signed;
 use super::transactions::producer;
 use crate::operations::names::{self, Asked};
-use crate::operations::owners::ask_owners_unless;
+use crate::operations::producers::{self, Described};
 use crate::operations::{records, transactions};
-use crate::partition::Partition;
 use crate::shard::Shard;
 
 /// InitProducerId. Without a transactional id: a new id, whatever id the producer had.
@@ -63,10 +60,10 @@ pub(super) async fn init(
     }
 }
 
-/// DescribeProducers, of every replica that is in sync: `kafka-transactions find-hanging` asks each broker.
+/// DescribeProducers.
 pub(super) async fn describe(
     shard: &Rc<Shard>,
-    _: &RequestContext,
+    context: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let mut questions = Vec::new();
@@ -80,18 +77,15 @@ pub(super) async fn describe(
             questions.push(log.map(|log| (log, ())));
         }
     }
-    let list = |shard: Rc<Shard>, log, ()| async move {
-        let replica = shard.in_sync_replica(log).await?;
-        Ok(shard.spawn_catch_up(states(replica)).await)
-    };
-    let mut answers = ask_owners_unless(shard, questions, list).await.into_iter();
+    let answers = producers::describe(shard, &context.caller(), questions).await;
+    let mut answers = answers.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partition_indexes.iter().map(|&partition_index| {
             match answers.next().expect("one answer a partition") {
                 Ok(producers) => DescribeProducersPartitionResponse {
                     partition_index,
-                    active_producers: producers,
+                    active_producers: producers.into_iter().map(state).collect(),
                     ..Default::default()
                 },
                 Err(refusal) => DescribeProducersPartitionResponse {
@@ -113,32 +107,14 @@ pub(super) async fn describe(
     }
 }
 
-/// The idempotent producers of a partition.
-async fn states(replica: Rc<Partition>) -> Vec<ProducerState> {
-    let (mut states, mut stint) = (Vec::new(), Stint::default());
-    for producer in replica.log().producers() {
-        let last_timestamp = last_timestamp(&replica, &producer).await;
-        states.push(ProducerState {
-            producer_id: producer.id.0,
-            producer_epoch: i32::from(producer.epoch.0),
-            last_sequence: producer.last.map_or(-1, |last| last.0),
-            last_timestamp: last_timestamp.0,
-            coordinator_epoch: producer.coordinator_epoch.0,
-            current_txn_start_offset: producer.transaction_start.map_or(-1, signed),
-        });
-        stint.go_on().await;
+fn state(described: Described) -> ProducerState {
+    let producer = described.producer;
+    ProducerState {
+        producer_id: producer.id.0,
+        producer_epoch: i32::from(producer.epoch.0),
+        last_sequence: producer.last.map_or(-1, |last| last.0),
+        last_timestamp: described.last_timestamp.0,
+        coordinator_epoch: producer.coordinator_epoch.0,
+        current_txn_start_offset: producer.transaction_start.map_or(-1, signed),
     }
-    states
-}
-
-/// The largest timestamp of a producer's last batch. That of its append, if the batch cannot be read: it may be gone.
-async fn last_timestamp(replica: &Partition, producer: &ActiveProducer) -> Timestamp {
-    let log = replica.log();
-    let Some(base) = producer.last_base else {
-        return producer.last_appended;
-    };
-    let batch = log.read(base, 1, log.readable_end()).await;
-    let batch = batch.ok().and_then(|runs| runs.into_iter().next());
-    let batch = batch.filter(|run| run.base == base);
-    batch.map_or(producer.last_appended, |run| run.max_timestamp())
 }

@@ -10,32 +10,31 @@
 //! behind reads from the device, in the shard's catch-up queue.
 
 use std::future::Future;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_lite::future::{or, poll_once};
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use futures_lite::future::or;
+use millrace_model::Offset;
 use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
-use millrace_storage::ReadError;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
-use super::aborted::without_aborted;
 use super::callers::Need;
 use super::forward::{self, ForwardedRun};
 use super::quotas::Spending;
 use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until_drain};
-use crate::metrics::{Counter, Gauge, Stage};
+use crate::metrics::{Counter, Gauge};
 use crate::operations::Caller;
+use crate::operations::fetch::{self, Cursor, Opened};
 use crate::operations::names::Operation;
-use crate::operations::readers::{self, Isolation, ReadSource};
-use crate::operations::records::{self, Position};
+use crate::operations::readers::ReadSource;
+use crate::operations::records::Position;
 use crate::pages::home_bytes::share;
-use crate::pages::{Frames, Run, count_out};
-use crate::partition::{Partition, end_unknown, nanos};
+use crate::pages::{Frames, Run};
+use crate::partition::Partition;
 use crate::shard::Shard;
 
 /// Bytes read from the log at a time (a longer frame comes alone): large enough that a read
@@ -46,9 +45,6 @@ pub(super) const RUN_LEN: usize = 256 << 10;
 /// reset takes back all that the client has not read yet, and the records before an error are
 /// as good as any. A client that needs longer comes back for them at its position.
 const DELIVERY: Duration = Duration::from_millis(250);
-
-/// Records whose transaction is open, or was aborted, are never handed out here.
-const COMMITTED: Isolation = Isolation::Committed;
 
 /// The kind of a stream that reads so.
 fn kind(reads: ReadSource) -> StreamKind {
@@ -175,50 +171,17 @@ pub(super) async fn resolve(
     reads: ReadSource,
     on_owning_shard: bool,
 ) -> Result<ConsumeOpened, Refusal> {
-    let start = match (reads, from) {
-        (ReadSource::Leader, from) => find_start(partition, from).await?,
-        (ReadSource::InSync, OffsetSpec::At(offset)) => offset,
-        // Only the leader knows where the log starts and ends for everybody.
-        (ReadSource::InSync, _) => {
-            let message = "a replica is read from an offset, which its leader finds";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
-        }
-    };
-    let log_start = partition.log().log_start();
-    // A lower one would send a consumer away that is further, and end one that wants all there is.
-    let high_watermark = partition.promised_end().ok_or_else(end_unknown)?;
-    if partition.follows() && start > partition.log().accepted_end() {
-        let message = format!("offset {start} has not come to this replica yet");
-        return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
-    }
-    if start < log_start || start > high_watermark && !partition.follows() {
-        let message = format!("offset {start} is not within {log_start} and {high_watermark}");
-        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
-    }
-    // Who wants all there is ends before an open transaction, which may stay so for long.
-    let committed = partition.high_watermark();
-    let stable = partition.log().last_stable_offset(committed);
-    let end = match stable < committed {
-        true => stable,
-        false => high_watermark,
-    };
+    let Opened {
+        start,
+        log_start,
+        end,
+    } = fetch::open(partition, position(from), reads).await?;
     Ok(ConsumeOpened {
         start,
         log_start,
         high_watermark: end,
         on_owning_shard,
     })
-}
-
-/// The offset that a consumer names; the end where no record is as young as it wants.
-async fn find_start(partition: &Partition, from: OffsetSpec) -> Result<Offset, Refusal> {
-    partition.check_leads()?;
-    let found = match records::locate(partition, position(from), COMMITTED).await? {
-        Some(found) => Some(found),
-        None => records::locate(partition, Position::Latest, COMMITTED).await?,
-    };
-    let (offset, _) = found.expect("every log has an end");
-    Ok(offset)
 }
 
 /// What a client looks for.
@@ -255,121 +218,24 @@ pub(super) async fn push(
     sink: &mut impl FrameSink,
 ) -> Result<(), Ending> {
     let pushing = async {
-        let mut cursor = Cursor {
-            shard,
-            partition,
-            position: start,
-            reads,
-            led_in: partition.leads_in(),
-            is_behind: false,
-        };
+        let mut cursor = Cursor::new(shard, partition, start, reads);
         loop {
-            let readable = cursor.wait(sink).await?;
-            if cursor.position > start && partition.is_lost_at(cursor.position) {
-                // Whoever comes to lost records is told; a stream that begins there goes on behind them.
-                return Err(Ending::Reset(ErrorCode::CorruptMessage));
-            }
+            let readable = async { cursor.readable().await.map_err(Ending::Reset) };
+            let closed = async {
+                sink.closed().await;
+                Err(Ending::Gone)
+            };
+            let waited_since = or(readable, closed).await?;
             sink.ready().await?;
-            let runs = cursor.read().await?;
-            cursor.hand_on(runs, sink).await?;
-            if let Some(since) = readable {
-                let (metrics, topic) = (shard.metrics(), partition.id().topic);
-                metrics.record(
-                    Stage::Deliver,
-                    topic,
-                    nanos(millrace_runtime::elapsed(since)),
-                );
+            let runs = cursor.next(RUN_LEN).await.map_err(Ending::Reset)?;
+            sink.send(runs).await?;
+            if let Some(since) = waited_since {
+                fetch::record_delivery(shard, partition, since);
             }
         }
     };
     let ended = async { Err(Ending::Reset(partition.ended().await)) };
     or(ended, pushing).await
-}
-
-struct Cursor<'a> {
-    shard: &'a Rc<Shard>,
-    partition: &'a Rc<Partition>,
-    position: Offset,
-    reads: ReadSource,
-    /// The leadership in which it began.
-    led_in: Option<LeaderEpoch>,
-    /// The last read had to wait for the device.
-    is_behind: bool,
-}
-
-impl Cursor<'_> {
-    /// Waits until there is something to read. Returns since when, if it waited.
-    async fn wait(&mut self, sink: &mut impl FrameSink) -> Result<Option<Instant>, Ending> {
-        let mut waited = false;
-        loop {
-            let changed = self.partition.log().changed();
-            self.check()?;
-            // A read behind the damage of a damaged log says what is wrong.
-            let damaged = self.partition.is_damaged();
-            if self.position < COMMITTED.end(self.partition) || damaged {
-                return Ok(waited.then(|| self.partition.readable_since()));
-            }
-            waited = true;
-            self.is_behind = false;
-            let closed = async {
-                sink.closed().await;
-                Err(Ending::Gone)
-            };
-            let changed = async {
-                changed.await;
-                Ok(())
-            };
-            or(changed, closed).await?;
-        }
-    }
-
-    /// Whether this broker may go on.
-    fn check(&self) -> Result<(), Ending> {
-        match self.reads {
-            ReadSource::Leader if self.partition.leads_in() == self.led_in => Ok(()),
-            ReadSource::Leader => Err(Ending::Reset(ErrorCode::NotLeaderOrFollower)),
-            ReadSource::InSync => {
-                let in_sync = self.reads.check(self.shard, self.partition.id());
-                in_sync.map_err(|refusal| Ending::Reset(refusal.code))
-            }
-        }
-    }
-
-    async fn read(&mut self) -> Result<Vec<Run>, Ending> {
-        let read = read_run(Rc::clone(self.partition), self.position);
-        let (waited, runs) = match self.is_behind {
-            true => self.shard.spawn_catch_up(read).await,
-            false => read.await,
-        };
-        self.is_behind |= waited;
-        self.shard.metrics().count(match waited {
-            true => Counter::CacheMisses,
-            false => Counter::CacheHits,
-        });
-        runs.map_err(|error| Ending::Reset(readers::read_failed(self.partition, &error)))
-    }
-
-    async fn hand_on(&mut self, runs: Vec<Run>, sink: &mut impl FrameSink) -> Result<(), Ending> {
-        let metrics = self.shard.metrics();
-        for run in &runs {
-            count_out(metrics, run, self.partition.follows());
-            self.position = run.next;
-        }
-        let runs = without_aborted(self.partition, runs).await;
-        let runs =
-            runs.map_err(|error| Ending::Reset(readers::read_failed(self.partition, &error)))?;
-        sink.send(runs).await
-    }
-}
-
-/// Reads, and tells whether it had to wait for the device.
-async fn read_run(partition: Rc<Partition>, from: Offset) -> (bool, Result<Vec<Run>, ReadError>) {
-    let below = COMMITTED.end(&partition);
-    let mut read = pin!(partition.log().read(from, RUN_LEN, below));
-    match poll_once(read.as_mut()).await {
-        Some(runs) => (false, runs),
-        None => (true, read.await),
-    }
 }
 
 /// Hands pages to quinn by reference.

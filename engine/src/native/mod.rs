@@ -4,7 +4,6 @@
 //! partition, by a client that does not carry on what it began ([`crate::stall`]), or
 //! by the shutdown of the broker; never by another stream.
 
-mod aborted;
 mod access;
 mod allowance;
 mod callers;

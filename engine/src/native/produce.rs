@@ -325,9 +325,8 @@ impl Reader<'_> {
 
     /// Memory for the whole of a frame. Until it is there, nothing more is read.
     async fn memory_for(&self, header: &FrameHeader) -> Result<Permit, ErrorCode> {
-        if header.batch_len > self.max_batch_len {
-            return Err(ErrorCode::MessageTooLarge);
-        }
+        let (len, longest) = (header.batch_len as usize, self.max_batch_len as usize);
+        records::check_batch_len(len, longest).map_err(|refusal| refusal.code)?;
         let budget = self.shard.budget();
         let refusal = |error| match error {
             BudgetError::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -463,14 +462,14 @@ pub(super) fn sent(frame: &[Bytes], keys: Result<(), ErrorCode>, leave: Leave) -
 /// Refuses a frame that does not come as far as the log.
 pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, place: Place) {
     partition.count_refused(code);
-    lane.settle(place, Outcome::refused(code, partition.log().log_start()));
+    lane.settle(place, Outcome::refused(code, partition.log_start()));
 }
 
 /// Appends a frame, or refuses it. Either way its place in the lane will be settled.
 pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lane: &Lane) {
     let place = produced.place;
     if let Err(refusal) = partition.append(produced) {
-        let log_start = partition.log().log_start();
+        let log_start = partition.log_start();
         lane.settle(place, Outcome::refused(refusal.code, log_start));
     }
 }

@@ -17,6 +17,8 @@
 //! | `progress` | how far groups have come, to send them elsewhere |
 //! | `timeline` | how much was written when |
 //! | `readers` | to read partitions: from which replicas |
+//! | `fetch` | to consume a partition |
+//! | `producers` | who produces to a partition |
 //! | `groups` | to ask the coordinators of consumer groups |
 //! | `transactions` | to ask their coordinators, to end them in partitions |
 //! | `rules` | to list access rules, and to exchange them |
@@ -37,6 +39,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod browse;
 mod caller;
 pub(crate) mod cluster;
+pub(crate) mod fetch;
 pub(crate) mod figures;
 mod group_rights;
 pub(crate) mod groups;
@@ -46,6 +49,7 @@ pub(crate) mod logins;
 pub(crate) mod names;
 pub(crate) mod owners;
 pub(crate) mod produce;
+pub(crate) mod producers;
 pub(crate) mod progress;
 pub(crate) mod quotas;
 pub(crate) mod readers;

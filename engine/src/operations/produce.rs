@@ -44,11 +44,7 @@ pub(crate) async fn produce(
     let takes = records::admit_producer(shard, caller, log)?;
     shard.metadata().led(log)?;
     let batch = batch(record)?;
-    if batch.len() > takes.longest_batch {
-        let (len, most) = (batch.len(), takes.longest_batch);
-        let message = format!("the record takes {len} bytes, max.message.bytes allows {most}");
-        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
-    }
+    records::check_batch_len(batch.len(), takes.longest_batch)?;
     let append = async move |shard: Rc<Shard>| append(&shard, log, batch).await;
     ask_owner(shard, log, append).await
 }

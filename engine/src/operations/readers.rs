@@ -1,10 +1,9 @@
-//! Who reads a partition: from which replica, up to where, and what a consumer is told whose read has failed.
+//! Who reads a partition: from which replica, and up to where.
 
 use std::rc::Rc;
 
-use millrace_model::{ErrorCode, LogId, Offset};
+use millrace_model::{LogId, Offset};
 use millrace_replication::Refusal;
-use millrace_storage::ReadError;
 
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -63,13 +62,4 @@ impl ReadSource {
             Self::InSync => shard.in_sync_replica(log).await,
         }
     }
-}
-
-/// The code for a consumer whose read has failed.
-pub(crate) fn read_failed(partition: &Partition, error: &ReadError) -> ErrorCode {
-    let code = partition.read_failed(error);
-    if code != ErrorCode::OffsetOutOfRange {
-        tracing::debug!(partition = partition.name(), %error, "a consumer cannot be served");
-    }
-    code
 }

@@ -130,7 +130,7 @@ pub(crate) async fn delete_before(
 }
 
 /// The questions, refused where the caller may not ask them.
-fn allowed<Q>(
+pub(super) fn allowed<Q>(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -166,6 +166,18 @@ pub(crate) fn admit_producer(
         longest_batch: longest_batch(shard, &settings),
         settings,
     })
+}
+
+/// Refuses a batch of `len` bytes that is longer than its partition takes ([`Takes::longest_batch`]).
+///
+/// # Errors
+/// It is.
+pub(crate) fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
+    if len <= longest {
+        return Ok(());
+    }
+    let message = format!("the batch has {len} bytes, max.message.bytes allows {longest}");
+    Err(Refusal::new(ErrorCode::MessageTooLarge, message))
 }
 
 /// An identity for an idempotent producer, which nobody had before.
@@ -240,7 +252,7 @@ async fn led(
 }
 
 /// The code for a caller that believes in another leader epoch than the partition's.
-pub(crate) fn check_epoch(
+pub(super) fn check_epoch(
     partition: &Partition,
     claimed: Option<LeaderEpoch>,
 ) -> Result<(), ErrorCode> {

@@ -228,6 +228,20 @@ impl Partition {
         &self.log
     }
 
+    pub(crate) fn log_start(&self) -> Offset {
+        self.log.log_start()
+    }
+
+    /// Resolves when an end of its log has moved since this call. May resolve without that.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        self.log.changed()
+    }
+
+    /// Whether a batch with this stamp belongs to a transaction that is open here, so that no coordinator has to be asked.
+    pub(crate) fn is_in_transaction(&self, stamp: &ProducerStamp) -> bool {
+        self.log.may_append_in_transaction(stamp, None)
+    }
+
     /// What producers have sent since it was opened.
     pub(crate) fn taken(&self) -> Taken {
         self.taken.get()

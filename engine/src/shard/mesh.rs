@@ -37,18 +37,18 @@ use crate::metrics::{Counter, ShardMetrics};
 const INBOX_SLOTS: usize = 1024;
 
 /// Where an answer goes.
-pub(crate) struct Reply<T>(flume::Sender<T>);
+pub(crate) struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
     /// Answers. Whoever asked may have gone; that is no error.
     pub(crate) fn send(self, answer: T) {
-        let _ = self.0.try_send(answer);
+        let _ = self.0.send(answer);
     }
 }
 
 /// Where an answer goes, and where it comes.
-pub(crate) fn reply<T>() -> (Reply<T>, flume::Receiver<T>) {
-    let (reply, answer) = flume::bounded(1);
+pub(crate) fn reply<T>() -> (Reply<T>, oneshot::AsyncReceiver<T>) {
+    let (reply, answer) = oneshot::async_channel();
     (Reply(reply), answer)
 }
 
@@ -133,15 +133,17 @@ impl Mesh {
         to: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, ShardEnded> {
+        let (reply, answer) = reply();
+        self.send(to, message(reply)).await?;
+        across(answer).await.map_err(|_| ShardEnded(to))
+    }
+
+    /// Apart from [`Self::ask`], so that it is compiled once and not for each type of answer.
+    async fn send(&self, to: ShardId, message: Message) -> Result<(), ShardEnded> {
         self.metrics.count(Counter::MeshMessages);
-        let (reply, answer) = flume::bounded(1);
         let inbox = &self.inboxes[usize::from(to.0)];
-        across(inbox.send_async(message(Reply(reply))))
-            .await
-            .map_err(|_| ShardEnded(to))?;
-        across(answer.recv_async())
-            .await
-            .map_err(|_| ShardEnded(to))
+        let sent = across(inbox.send_async(message)).await;
+        sent.map_err(|_| ShardEnded(to))
     }
 }
 
@@ -150,7 +152,7 @@ pub(crate) fn ask_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,
 ) -> Option<T> {
-    let (reply, answer) = flume::bounded(1);
+    let (reply, answer) = oneshot::channel();
     inbox.send(message(Reply(reply))).ok()?;
     answer.recv().ok()
 }

@@ -96,7 +96,7 @@ impl Switchboard {
             }
         }
         for answer in answers {
-            let _ = across(answer.recv_async()).await;
+            let _ = across(answer).await;
         }
         true
     }

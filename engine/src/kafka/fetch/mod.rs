@@ -7,7 +7,6 @@
 //! A client that can be sent to another replica (version 11 and later) is also served by one that follows,
 //! while that is in sync, up to its own high watermark (KIP-392).
 
-mod nearest;
 mod read;
 mod records;
 mod session;

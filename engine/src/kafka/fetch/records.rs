@@ -20,8 +20,20 @@ const COPY_BELOW: usize = 2 << 10;
 /// Where a batch says how many bytes of it follow.
 const LENGTH_AT: usize = 8;
 
+/// The batches of these runs that have records. Where none has, the last of them takes the client to the end.
+pub(super) fn of(runs: Vec<Run>) -> RecordSet {
+    let (mut records, last) = (RecordSet::default(), runs.last().cloned());
+    for run in runs {
+        add(&mut records, run);
+    }
+    if let Some(last) = last.filter(|_| records.is_empty()) {
+        records.push(last_batch(last));
+    }
+    records
+}
+
 /// Adds the batches of a run that have records.
-pub(super) fn add(records: &mut RecordSet, run: Run) {
+fn add(records: &mut RecordSet, run: Run) {
     let bytes = run.as_bytes();
     let batches = run.batches();
     let batches = batches.filter(|batch| records_in(&bytes[batch.clone()]) > 0);
@@ -44,7 +56,7 @@ pub(super) fn add(records: &mut RecordSet, run: Run) {
 }
 
 /// The last batch of a run, with records or without.
-pub(super) fn last_batch(run: Run) -> Bytes {
+fn last_batch(run: Run) -> Bytes {
     let last = run.batches().last();
     share(Frames(run)).slice(last.expect("a run has at least one frame"))
 }

@@ -465,13 +465,7 @@ fn check(
         let message = "the base offset of a producer's batch is 0";
         return refuse(ErrorCode::InvalidRecord, message);
     }
-    if header.len > limit {
-        let message = format!(
-            "the batch has {} bytes, max.message.bytes allows {limit}",
-            header.len
-        );
-        return refuse(ErrorCode::MessageTooLarge, &message);
-    }
+    records::check_batch_len(header.len, limit)?;
     if header.compression == Compression::Zstd && version < FIRST_WITH_ZSTD {
         let message = "zstd is for Produce from version 7 on";
         return refuse(ErrorCode::UnsupportedCompressionType, message);

@@ -1,9 +1,10 @@
 //! Leaves the records of aborted transactions out of what a consumer is handed. Their markers stay: clients pass over them, and
 //! their position moves on.
 
-use millrace_model::BatchHeader;
-use millrace_storage::{AbortedTransaction, ReadError};
+use millrace_model::{BatchHeader, ErrorCode};
+use millrace_storage::AbortedTransaction;
 
+use super::aborted_in;
 use crate::pages::Run;
 use crate::partition::Partition;
 
@@ -14,7 +15,7 @@ use crate::partition::Partition;
 pub(super) async fn without_aborted(
     partition: &Partition,
     runs: Vec<Run>,
-) -> Result<Vec<Run>, ReadError> {
+) -> Result<Vec<Run>, ErrorCode> {
     let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
         return Ok(runs);
     };
@@ -22,7 +23,7 @@ pub(super) async fn without_aborted(
         return Ok(runs);
     }
     let range = first.base..last.next;
-    let aborted = partition.log().aborted_transactions(range).await?;
+    let aborted = aborted_in(partition, range).await?;
     match aborted.is_empty() {
         true => Ok(runs),
         false => Ok(runs.iter().flat_map(|run| cut(run, &aborted)).collect()),

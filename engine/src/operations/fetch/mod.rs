@@ -1,0 +1,118 @@
+//! What a consumer is handed of a partition, on the shard that owns it.
+//!
+//! A consumer asks for each portion ([`fetch`]), or has them pushed ([`Cursor`]). Both ways check an offset, read, count and fail by the
+//! functions here. The caller's right to read is checked before, on the shard that it has reached.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `request` | one portion, with the ends of the log and the aborted transactions in it |
+//! | `cursor` | one portion after the other, without the records of aborted transactions |
+//! | `aborted` | leaves those records out |
+//! | `nearest` | finds a replica in the consumer's rack |
+
+mod aborted;
+mod cursor;
+mod nearest;
+mod request;
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Instant;
+
+use futures_lite::future::poll_once;
+use millrace_model::{ErrorCode, Offset};
+use millrace_replication::Refusal;
+use millrace_storage::{AbortedTransaction, ReadError};
+
+use crate::metrics::{Counter, Stage};
+use crate::pages::Run;
+use crate::partition::{Partition, nanos};
+use crate::shard::Shard;
+
+pub(crate) use cursor::{Cursor, Opened, open};
+pub(crate) use request::{Fetch, Fetched, Portion, fetch};
+
+/// Refuses an offset at which no consumer of this replica can stand. The leader takes those up to `end`.
+fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
+    let log = partition.log();
+    if partition.follows() && offset > log.accepted_end() {
+        let message = format!("offset {offset} has not come to this replica yet");
+        return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
+    }
+    let log_start = log.log_start();
+    if offset < log_start || offset > end && !partition.follows() {
+        let message = format!("offset {offset} is not within {log_start} and {end}");
+        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
+    }
+    Ok(())
+}
+
+/// Where the frames of a read have come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Memory,
+    Device,
+}
+
+/// Reads frames of `range`: up to `limit` bytes, or one that is longer.
+///
+/// What is in memory is read in the foreground, unless the consumer has had to wait for the device `before`; the rest among the cold reads.
+async fn read(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    range: Range<Offset>,
+    limit: usize,
+    before: Source,
+) -> Result<(Vec<Run>, Source), ErrorCode> {
+    let reader = Rc::clone(partition);
+    let mut reading =
+        Box::pin(async move { reader.log().read(range.start, limit, range.end).await });
+    let at_once = match before {
+        Source::Memory => poll_once(reading.as_mut()).await,
+        Source::Device => None,
+    };
+    let (runs, source) = match at_once {
+        Some(runs) => (runs, Source::Memory),
+        None => {
+            let cold = async move {
+                match poll_once(reading.as_mut()).await {
+                    Some(runs) if before == Source::Device => (runs, Source::Memory),
+                    Some(runs) => (runs, Source::Device),
+                    None => (reading.await, Source::Device),
+                }
+            };
+            shard.spawn_catch_up(cold).await
+        }
+    };
+    shard.metrics().count(match source {
+        Source::Memory => Counter::CacheHits,
+        Source::Device => Counter::CacheMisses,
+    });
+    Ok((runs.map_err(|error| failed(partition, &error))?, source))
+}
+
+/// The transactions that were aborted and have records in `range`, or end there.
+async fn aborted_in(
+    partition: &Partition,
+    range: Range<Offset>,
+) -> Result<Vec<AbortedTransaction>, ErrorCode> {
+    let aborted = partition.log().aborted_transactions(range).await;
+    aborted.map_err(|error| failed(partition, &error))
+}
+
+/// The code for a consumer whose read has failed.
+fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
+    let code = partition.read_failed(error);
+    if code != ErrorCode::OffsetOutOfRange {
+        tracing::debug!(partition = partition.name(), %error, "a consumer cannot be served");
+    }
+    code
+}
+
+/// Records how long a consumer that waited has had to wait for records that were readable `since` then.
+pub(crate) fn record_delivery(shard: &Shard, partition: &Partition, since: Instant) {
+    let took = nanos(millrace_runtime::elapsed(since));
+    shard
+        .metrics()
+        .record(Stage::Deliver, partition.id().topic, took);
+}

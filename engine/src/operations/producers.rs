@@ -1,0 +1,62 @@
+//! Who produces to a partition.
+
+use std::rc::Rc;
+
+use millrace_model::Timestamp;
+use millrace_net::Stint;
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_storage::ActiveProducer;
+
+use super::Caller;
+use super::owners::ask_owners_unless;
+use super::records::{Questions, allowed};
+use crate::partition::Partition;
+use crate::shard::Shard;
+
+/// An idempotent producer of a partition.
+pub(crate) struct Described {
+    pub(crate) producer: ActiveProducer,
+    /// The largest timestamp of its last batch. That of its append, if the batch cannot be read: it may be gone.
+    pub(crate) last_timestamp: Timestamp,
+}
+
+/// Lists the idempotent producers of partitions. Every replica in sync answers: who looks for hanging transactions asks each broker.
+///
+/// # Errors
+/// Of each partition: the caller may not read it, or this broker has no replica of it in sync.
+pub(crate) async fn describe(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    questions: Questions<()>,
+) -> Vec<Result<Vec<Described>, Refusal>> {
+    let questions = allowed(shard, caller, Operation::Read, questions);
+    let list = |shard: Rc<Shard>, log, ()| async move {
+        let replica = shard.in_sync_replica(log).await?;
+        Ok(shard.spawn_catch_up(producers_of(replica)).await)
+    };
+    ask_owners_unless(shard, questions, list).await
+}
+
+async fn producers_of(replica: Rc<Partition>) -> Vec<Described> {
+    let (mut described, mut stint) = (Vec::new(), Stint::default());
+    for producer in replica.log().producers() {
+        described.push(Described {
+            last_timestamp: last_timestamp(&replica, &producer).await,
+            producer,
+        });
+        stint.go_on().await;
+    }
+    described
+}
+
+async fn last_timestamp(replica: &Partition, producer: &ActiveProducer) -> Timestamp {
+    let log = replica.log();
+    let Some(base) = producer.last_base else {
+        return producer.last_appended;
+    };
+    let batch = log.read(base, 1, log.readable_end()).await;
+    let batch = batch.ok().and_then(|runs| runs.into_iter().next());
+    let batch = batch.filter(|run| run.base == base);
+    batch.map_or(producer.last_appended, |run| run.max_timestamp())
+}
