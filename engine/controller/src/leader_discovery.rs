@@ -9,7 +9,8 @@
 //! Before it asks, it compares its metadata with that of the other: one of another cluster that carries the same id is not
 //! joined ([`super::foundings`]).
 //!
-//! Who is a member waits first: it hears of the next leader by the quorum itself.
+//! A member waits first: it hears of the next leader by the quorum itself. It asks too when it hears a leader and cannot reach it:
+//! the leader may have joined or moved while this broker was away, and then only others know its address.
 //!
 //! Who hears again and again that it leads itself, and does not, has the number of another process: that
 //! one leads, and so cannot be asked to refuse the registration.
@@ -54,6 +55,8 @@ enum Question {
 pub(super) struct LeaderDiscovery {
     /// Since when no leader is heard of.
     leaderless: Option<Timestamp>,
+    /// A leader that is heard, and since when it answers no call.
+    unreached: Option<(BrokerId, Timestamp)>,
     /// Who leads by the word of another broker.
     told: Option<BrokerId>,
     /// Who else there is by such words.
@@ -70,6 +73,7 @@ impl LeaderDiscovery {
     pub(super) fn new(now: Timestamp) -> Self {
         Self {
             leaderless: None,
+            unreached: None,
             told: None,
             acquaintances: BTreeSet::new(),
             asking: None,
@@ -88,6 +92,11 @@ impl Core {
 
     /// Who was asked does not lead, or is not reached.
     pub(super) fn misdirected(&mut self, now: Timestamp, to: Option<BrokerId>) {
+        if let Some(leader) = self.quorum().leader()
+            && to.is_none_or(|to| to == leader)
+        {
+            self.leader_discovery.unreached.get_or_insert((leader, now));
+        }
         if self.leader_discovery.told.is_some()
             && (to.is_none() || self.leader_discovery.told == to)
         {
@@ -96,21 +105,30 @@ impl Core {
         }
     }
 
+    /// The leader has answered a heartbeat.
+    pub(super) fn leader_reached(&mut self) {
+        self.leader_discovery.unreached = None;
+    }
+
     pub(super) fn tend_leader_discovery(&mut self, now: Timestamp) {
         if self.is_alone() {
             return;
         }
-        if self.quorum().leader().is_some() {
-            self.leader_discovery.leaderless = None;
-            self.leader_discovery.mistaken = None;
-            self.leader_discovery.told = None;
-            return;
+        let leader = self.quorum().leader();
+        let discovery = &mut self.leader_discovery;
+        discovery.unreached.take_if(|(of, _)| Some(*of) != leader);
+        if leader.is_some() {
+            discovery.leaderless = None;
+            discovery.mistaken = None;
+            discovery.told = None;
+        } else {
+            discovery.leaderless.get_or_insert(now);
         }
-        self.leader_discovery.leaderless.get_or_insert(now);
         if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
         }
         self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
+        self.leader_discovery.unreached = None;
         let Some(to) = self.next_to_meet() else {
             return;
         };
@@ -121,13 +139,14 @@ impl Core {
     /// When somebody is to be asked, if nothing else comes first.
     pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
-        let since = leader_discovery.leaderless?;
+        let unreached = leader_discovery.unreached.map(|(_, since)| since);
+        let since = leader_discovery.leaderless.or(unreached)?;
         if leader_discovery.asking.is_some() || leader_discovery.told.is_some() {
             return None;
         }
         let me = self.identity().broker;
         let is_member = self.quorum().status().membership.contains(me) && !self.is_invited();
-        let patient = match is_member {
+        let patient = match is_member || leader_discovery.leaderless.is_none() {
             true => later(since, LOST_MS),
             false => since,
         };

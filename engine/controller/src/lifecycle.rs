@@ -265,6 +265,7 @@ impl Core {
         self.lifecycle.beating = None;
         match result {
             Ok(PeerAnswer::Heartbeat { code, may_stop, .. }) => {
+                self.leader_reached();
                 match code {
                     ErrorCode::None => {}
                     // The leader that was asked has been replaced, or is about to find out.

@@ -330,3 +330,14 @@ fn a_broker_whose_journal_fails_is_fenced_and_its_partitions_go_on() {
         );
     }
 }
+
+#[test]
+fn a_broker_that_hears_the_leader_and_has_no_address_of_it_asks_others() {
+    let world = started(1);
+    let leads = leader(&world);
+    let away = other_than(&world, leads);
+    world.hide_address(away, leads);
+    world.pass(10_000);
+    assert_eq!(leader(&world), leads);
+    request(&world, away, create("orders", 1, 1, 3)).unwrap();
+}

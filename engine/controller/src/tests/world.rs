@@ -13,7 +13,8 @@ use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LeaderEpoch, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerRequest, VoterSettings,
+    Acquaintance, ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerRequest,
+    VoterSettings,
 };
 use millrace_replication::quorum::QuorumSettings;
 use millrace_replication::{Override, Refusal};
@@ -89,6 +90,8 @@ struct Network {
     running: RefCell<BTreeMap<BrokerId, ControllerClient>>,
     /// Brokers that reach nobody and are reached by nobody.
     cut: RefCell<BTreeSet<BrokerId>>,
+    /// The first does not know where the second is, until somebody tells it.
+    strangers: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
     /// Hosts say that nobody has a port.
     tells: Cell<bool>,
 }
@@ -97,6 +100,7 @@ impl Network {
     fn reach(&self, from: BrokerId, to: BrokerId) -> Option<ControllerClient> {
         let cut = self.cut.borrow();
         let whole = !cut.contains(&from) && !cut.contains(&to);
+        let whole = whole && !self.strangers.borrow().contains(&(from, to));
         whole.then(|| self.running.borrow().get(&to).cloned())?
     }
 }
@@ -124,6 +128,13 @@ impl PeerTransport for Line {
 
     fn claim(&self, claim: FoundingClaim) {
         self.claim.set(claim);
+    }
+
+    fn meet(&self, brokers: &[Acquaintance]) {
+        let mut strangers = self.network.strangers.borrow_mut();
+        for met in brokers {
+            strangers.remove(&(self.from, met.broker));
+        }
     }
 
     async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
@@ -350,6 +361,11 @@ impl World {
 
     pub(super) fn cut(&self, id: BrokerId) {
         self.network.cut.borrow_mut().insert(id);
+    }
+
+    /// A broker hears the other, and has no address of it.
+    pub(super) fn hide_address(&self, from: BrokerId, of: BrokerId) {
+        self.network.strangers.borrow_mut().insert((from, of));
     }
 
     pub(super) fn heal(&self) {
