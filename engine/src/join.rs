@@ -1,6 +1,5 @@
 //! Futures that go on together.
 
-use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -102,19 +101,12 @@ pub(crate) async fn all<T, F: Future<Output = T>>(
     let mut given = Vec::new();
     let mut futures = futures.into_iter().peekable();
     while futures.peek().is_some() {
-        let results = RefCell::new(Vec::new());
-        let some = (0_usize..).zip(futures.by_ref().take(at_a_time));
-        Together::new(some.map(|(at, future)| {
-            let results = &results;
-            async move {
-                let result = future.await;
-                results.borrow_mut().push((at, result));
-            }
-        }))
-        .await;
-        let mut results = results.into_inner();
-        results.sort_unstable_by_key(|(at, _)| *at);
-        given.extend(results.into_iter().map(|(_, result)| result));
+        let some: Vec<F> = futures.by_ref().take(at_a_time).collect();
+        let mut results: Vec<Option<T>> = some.iter().map(|_| None).collect();
+        let each = some.into_iter().zip(&mut results);
+        Together::new(each.map(|(future, result)| async move { *result = Some(future.await) }))
+            .await;
+        given.extend(results.into_iter().flatten());
     }
     given
 }

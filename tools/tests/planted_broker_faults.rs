@@ -6,7 +6,7 @@
 //!
 //! Whole brokers do not show every fault. These are noticed in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
-//!   `FallingHighWatermark` and `ForgottenProposal`: `replication/tests/partition_simulation/planted.rs`;
+//!   `FallingHighWatermark`, `ForgottenProposal` and `SkippedDivergence`: `replication/tests/partition_simulation/planted.rs`;
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
@@ -116,8 +116,6 @@ noticed! { Cluster:
     an_answer_of_a_group_before_its_write: groups AnswerBeforeWritten from 1;
     #[ignore = "shows in one history of 10"]
     a_truncation_to_the_high_watermark: replicas TruncateToHighWatermark from 13;
-    #[ignore = "takes minutes"]
-    a_skipped_comparison_of_epochs: replicas SkippedDivergence from 5;
     #[ignore = "shows in one history of 6, after two simulated minutes"]
     a_skipped_fencing: replicas SkippedFencing from 8;
     #[ignore = "shows in one history of 6"]
