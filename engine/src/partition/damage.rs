@@ -4,6 +4,10 @@
 //! takes it out of the in-sync set. Only after that is the log cut before the damage, and copied from there on, so that
 //! nobody ever counts on what is missing here. Where nobody else surely has them, they are lost: they are skipped, and what
 //! lies before and behind is served.
+//!
+//! An eligible replica that is away has all that was acknowledged too. The last replica in sync goes on leading without skipping
+//! anything, until that one is in sync again or shows that it lacks the same records. This cannot be done where recovery has found the
+//! damage, for such a log cannot be led as it is.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -28,7 +32,7 @@ pub(crate) enum Remedy {
     Skip,
     /// This replica is not in sync: copy them from the leader.
     Copy,
-    /// Others have them, and somebody counts on this replica: it has to leave the in-sync set first.
+    /// Others have them, and somebody counts on this replica: it has to be neither in sync nor eligible first.
     Leave,
 }
 
@@ -68,11 +72,20 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
 }
 
 impl Partition {
-    /// Notes what follows for damage from who is in sync.
-    pub(super) fn note_in_sync(&self, assignment: &Assignment) {
+    /// Notes what follows for damage from who is in sync, and who is eligible to lead.
+    pub(super) fn note_in_sync(&self, assignment: &Assignment, eligible: &[BrokerId]) {
+        eligible.clone_into(&mut self.other_copies.borrow_mut());
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(self.context.broker, &assignment.in_sync, is_alone);
-        self.remedy.set(remedy);
+        // Cut, and elected before it has copied all again, it would take from the others what they have. Only where the in-sync set
+        // cannot become large enough without it, which ends its eligibility, is there no other way.
+        let least = self.log.settings().min_insync_replicas as usize;
+        let can_wait = assignment.leader.is_none() || assignment.replicas.len() > least;
+        let is_counted_on = eligible.contains(&self.context.broker) && can_wait;
+        self.remedy.set(match remedy {
+            Remedy::Copy if is_counted_on => Remedy::Leave,
+            remedy => remedy,
+        });
     }
 
     /// Whether damage keeps this replica from its part. One that skips what was found while it leads goes on leading.
@@ -92,6 +105,13 @@ impl Partition {
             // The metadata will tell when others know of it.
             return;
         }
+        if self.awaits_other_copy() {
+            if !self.log.is_latched() {
+                self.repaired();
+                self.settle();
+            }
+            return;
+        }
         let Some(partition) = self.me.upgrade().filter(|_| !self.mends.replace(true)) else {
             return;
         };
@@ -103,9 +123,23 @@ impl Partition {
         spawn(Class::CatchUp, mending).detach();
     }
 
+    /// Whether what is damaged is not skipped yet, because a replica that is out of sync may have it.
+    fn awaits_other_copy(&self) -> bool {
+        self.remedy.get() == Remedy::Skip
+            && !self.is_damaged()
+            && !self.other_copies.borrow().is_empty()
+    }
+
+    /// A follower has asked for records that are damaged here, so it has no copy of them.
+    pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
+        self.other_copies.borrow_mut().retain(|id| *id != follower);
+        self.see_to_damage();
+    }
+
     async fn mend(&self) {
         match self.remedy.get() {
             Remedy::Leave => return,
+            Remedy::Skip if self.awaits_other_copy() => {}
             Remedy::Skip => skip_damage(self.name(), &self.log).await,
             Remedy::Copy => match self.log.cut_damage().await {
                 Ok(()) => tracing::warn!(

@@ -34,8 +34,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{
-    ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings, TransactionFlow,
-    TransactionMarker,
+    BrokerId, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings,
+    TransactionFlow, TransactionMarker,
 };
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
@@ -90,6 +90,8 @@ pub(crate) struct Partition {
     remedy: Cell<Remedy>,
     /// That is being done.
     mends: Cell<bool>,
+    /// Eligible replicas that have not shown that they lack what is damaged here.
+    other_copies: RefCell<Vec<BrokerId>>,
     /// Where the transaction begins of which the log has said last that it is open for too long.
     late: Cell<Option<Offset>>,
     /// Who was told which records are lost, by their first offsets.
@@ -207,6 +209,7 @@ impl Partition {
             writer_runs: Cell::new(false),
             trouble: RefCell::default(),
             remedy: Cell::new(Remedy::Leave),
+            other_copies: RefCell::default(),
             mends: Cell::new(false),
             late: Cell::default(),
             told_loss: RefCell::default(),

@@ -15,19 +15,18 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::Refusal;
 use millrace_replication::partition::{
-    Acks, Admission, Assignment, Effect, FollowerInput, FollowerMessage, FramesHeader, Input,
-    LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, Standing,
-    Watermark,
+    Acks, Admission, Effect, FollowerInput, FollowerMessage, FramesHeader, Input, LeaderInput,
+    LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, Standing, Watermark,
 };
+use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch, ReplicaRun};
 
 use super::{Held, Partition, not_admitted};
 use crate::budget::Permit;
 use crate::clock;
-use crate::partition::replicas::{FollowerStream, Job};
+use crate::partition::replicas::{FollowerStream, Job, image};
 
 /// Pause before a truncation that the full disk did not let begin is tried again.
 const CUT_AGAIN: Duration = Duration::from_millis(500);
@@ -95,14 +94,15 @@ impl Partition {
     /// broker, the same whenever this is called.
     pub(crate) fn assigned(
         &self,
-        assignment: Assignment,
+        state: &cluster::Partition,
         standings: BTreeMap<BrokerId, Standing>,
         broker_epoch: BrokerEpoch,
     ) {
+        let assignment = image::assignment(state);
         self.context.broker_epoch.set(broker_epoch);
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
-        self.note_in_sync(&assignment);
+        self.note_in_sync(&assignment, &state.eligible);
         let named = assignment.leader == Some(self.context.broker);
         self.role.named.set(named);
         if self.role.replica.borrow().is_none() {

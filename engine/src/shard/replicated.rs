@@ -114,7 +114,7 @@ impl Shard {
             return;
         };
         let standings = image::standings(&cluster, state);
-        partition.assigned(image::assignment(state), standings, broker_epoch);
+        partition.assigned(state, standings, broker_epoch);
     }
 
     /// Notes that the broker serves in its cluster.

@@ -381,6 +381,9 @@ impl FollowerStream {
                 session: job.session,
                 code: error.code(),
             }));
+        if matches!(error, ReadError::Damaged { .. }) {
+            job.partition.lacks_damaged(self.follower);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Damage on one broker whose records others have.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
@@ -47,12 +48,12 @@ async fn comes_back(world: &World, fates: &Rc<Fates>) {
             let broker = world.broker(n);
             let _ = broker.produce((fates, place * 2 + n as u64), Acks::Leader, "one");
         }
-        millrace_runtime::sleep(std::time::Duration::from_millis(5)).await;
+        millrace_runtime::sleep(Duration::from_millis(5)).await;
     }
     let (first, second) = (world.broker(1), world.broker(2));
     until("both have the same", || {
-        let (one, other) = (&first.partition, &second.partition);
-        first.end() == second.end() && one.high_watermark() == other.high_watermark()
+        let marks = [&first, &second].map(|broker| broker.partition.high_watermark().0);
+        first.end() == second.end() && marks == [first.end(); 2]
     })
     .await;
     assert!(first.end() > BATCHES * 10);
@@ -87,5 +88,75 @@ fn a_leader_hands_over_and_copies_what_is_damaged_from_its_successor() {
         damage(&world, 1).await;
         until("the other leads", || world.leader() == Some(2)).await;
         comes_back(&world, &fates).await;
+    });
+}
+
+#[test]
+fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
+    run(|| async {
+        let world = World::new(2, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        let fates = Rc::<Fates>::default();
+        fill(&world, &leader, &fates).await;
+        world.lose(2);
+        millrace_runtime::sleep(Duration::from_millis(20)).await;
+        damage(&world, 1).await;
+        millrace_runtime::sleep(Duration::from_millis(300)).await;
+        assert_eq!(leader.partition.log().lost(), []);
+        assert!(leader.partition.is_leader());
+        world.find_again(2);
+        comes_back(&world, &fates).await;
+    });
+}
+
+#[test]
+fn what_the_eligible_replica_lacks_too_is_skipped() {
+    run(|| async {
+        let world = World::new(2, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        world.lose(2);
+        let fates = Rc::<Fates>::default();
+        for place in 0..BATCHES {
+            leader
+                .produce((&fates, place), Acks::Leader, "one")
+                .unwrap();
+            if place % 100 == 99 {
+                until("it is acknowledged", || fates.of(place).is_some()).await;
+            }
+        }
+        // To be in sync in a new epoch, the other needs all that came before it.
+        let before = leader.partition.leader_epoch();
+        world.lose(1);
+        world.find_again(1);
+        until("it leads again", || {
+            leader.partition.leads_in() > Some(before)
+        })
+        .await;
+        world.damage(1);
+        world.find_again(2);
+        until("both are in sync", || world.in_sync() == [1, 2]).await;
+        assert_eq!(leader.partition.log().lost().len(), 1);
+    });
+}
+
+#[test]
+fn a_replica_that_may_be_elected_is_not_cut() {
+    run(|| async {
+        let world = World::new(3, 2).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        world.lose(3);
+        fill(&world, &leader, &Rc::default()).await;
+        damage(&world, 1).await;
+        until("the other leads", || world.leader() == Some(2)).await;
+        millrace_runtime::sleep(Duration::from_millis(300)).await;
+        assert!(leader.partition.log().has_damage());
+        assert_eq!(leader.end(), BATCHES * 10);
+        world.find_again(3);
+        until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
+        assert!(!leader.partition.log().has_damage());
+        assert!(leader.bytes().await == world.broker(2).bytes().await);
     });
 }

@@ -345,11 +345,11 @@ impl World {
         for broker in self.brokers.borrow().iter() {
             if cluster.is_active(broker.id) {
                 let standings = image::standings(&cluster, partition);
-                let assignment = image::assignment(partition);
+                let state = partition.clone();
                 let told = Rc::clone(broker);
                 let telling = async move {
                     told.partition
-                        .assigned(assignment, standings, told.broker_epoch);
+                        .assigned(&state, standings, told.broker_epoch);
                 };
                 spawn(Class::Foreground, telling).detach();
             }
