@@ -1,7 +1,7 @@
 //! What clients were told, and whether it fits.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::sim::trace::{Violation, ensure};
 
@@ -35,6 +35,8 @@ struct Partition {
     at: BTreeMap<u64, Sent>,
     /// Where records were said to stand.
     acknowledged: BTreeMap<Sent, Option<u64>>,
+    /// Where the log started when a record was acknowledged, if retention works on it.
+    started: BTreeMap<Sent, u64>,
     /// The end of what was acknowledged.
     end: u64,
     /// For each leader epoch that was seen before all later ones, what was acknowledged by then: its leader has that.
@@ -76,6 +78,19 @@ impl Ledger {
             known.end = known.end.max(offset.map_or(0, |offset| offset + 1));
             offset.map_or(Ok(()), |offset| known.stands(partition, offset, sent))
         }));
+    }
+
+    /// The log started there when this record was acknowledged.
+    pub(super) fn acknowledged_from(&self, partition: i32, sent: Sent, start: u64) {
+        if self.has_retention(partition) {
+            self.of(partition, |known| known.started.insert(sent, start));
+        }
+    }
+
+    /// Whether any record may be removed at any time. A log need not know a producer's batch again that is gone: a new replica never
+    /// had it, and a full disk has no room for a note of it.
+    pub(super) fn has_retention(&self, partition: i32) -> bool {
+        self.kept_from(partition) == u64::MAX
     }
 
     /// A record was read at this offset.
@@ -251,9 +266,15 @@ impl Partition {
         let mut places: BTreeMap<Sent, u64> = BTreeMap::new();
         // Of each producer its last record, and where that stands.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+        // Those that have sent again what retention had taken by then.
+        let mut forgotten = BTreeSet::new();
         for (offset, sent) in self.at.range(..end) {
             let twice = places.insert(*sent, *offset);
-            if !idempotent(sent.producer) {
+            let started = self.started.get(sent);
+            if twice.is_some_and(|first| started.is_some_and(|start| first < *start)) {
+                forgotten.insert(sent.producer);
+            }
+            if !idempotent(sent.producer) || forgotten.contains(&sent.producer) {
                 continue;
             }
             ensure!(

@@ -65,7 +65,7 @@ impl Producer {
         let (mut waiting, mut next) = (VecDeque::new(), 0);
         let mut newest = 0;
         loop {
-            if self.setting.is_quiet.get() && waiting.is_empty() {
+            if self.may_end() && waiting.is_empty() {
                 return;
             }
             tracing::debug!(
@@ -86,6 +86,11 @@ impl Producer {
                 None => pause().await,
             }
         }
+    }
+
+    /// Faults may have kept every batch from a partition, and its readers wait for one.
+    fn may_end(&self) -> bool {
+        self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
     }
 
     async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
@@ -131,7 +136,7 @@ impl Producer {
             let most = if self.is_idempotent { UNDER_WAY } else { 1 };
             while sent < most {
                 if sent == waiting.len() {
-                    if self.setting.is_quiet.get() {
+                    if self.may_end() {
                         break;
                     }
                     let count = 1 + random() % RECORDS;
@@ -198,6 +203,10 @@ impl Producer {
                 "a batch is refused"
             );
         }
+        let code = match self.is_forgotten(code, outcome) {
+            true => ErrorCode::DuplicateSequenceNumber,
+            false => code,
+        };
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 let batch = waiting.pop_front().expect("an answer is to a batch");
@@ -212,6 +221,10 @@ impl Producer {
                     self.setting
                         .ledger
                         .acknowledged(self.partition, sent, offset);
+                    if let Ok(start) = u64::try_from(outcome.log_start_offset) {
+                        let ledger = &self.setting.ledger;
+                        ledger.acknowledged_from(self.partition, sent, start);
+                    }
                 }
                 Next::Go
             }
@@ -233,6 +246,16 @@ impl Producer {
                 Next::Seek
             }
         }
+    }
+
+    /// Whether a batch is refused because the log has later ones of this producer, and retention has taken all it knew of this one.
+    fn is_forgotten(&self, code: ErrorCode, outcome: &PartitionProduceResponse) -> bool {
+        // "sequence 12 of producer 5000 does not follow 17"
+        let words = outcome.error_message.iter().flat_map(|it| it.split(' '));
+        let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
+        code == ErrorCode::OutOfOrderSequenceNumber
+            && self.setting.ledger.has_retention(self.partition)
+            && matches!((numbers.next(), numbers.last()), (Some(first), Some(last)) if first < last)
     }
 
     fn request(&self, batch: &Batch, stamp: Option<(ProducerId, ProducerEpoch)>) -> Request {
