@@ -6,7 +6,7 @@
 //! lies before and behind is served.
 //!
 //! An eligible replica that is away has all that was acknowledged too. The last replica in sync goes on leading without skipping
-//! anything, until that one is in sync again or shows that it lacks the same records. This cannot be done where recovery has found the
+//! anything, until that one is in sync again or shows that it lacks the same records (`other_copies.rs`). This cannot be done where recovery has found the
 //! damage, for such a log cannot be led as it is.
 
 use std::collections::BTreeSet;
@@ -16,6 +16,7 @@ use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
+use millrace_replication::cluster;
 use millrace_replication::partition::{Assignment, Input, LogView};
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ReadError;
@@ -73,15 +74,18 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
 
 impl Partition {
     /// Notes what follows for damage from who is in sync, and who is eligible to lead.
-    pub(super) fn note_in_sync(&self, assignment: &Assignment, eligible: &[BrokerId]) {
-        eligible.clone_into(&mut self.other_copies.borrow_mut());
+    pub(super) fn note_in_sync(&self, assignment: &Assignment, state: &cluster::Partition) {
+        let (me, eligible) = (self.context.broker, &state.eligible);
+        self.other_copies
+            .borrow_mut()
+            .assign(me, &state.replicas, eligible);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(self.context.broker, &assignment.in_sync, is_alone);
         // Cut, and elected before it has copied all again, it would take from the others what they have. Only where the in-sync set
         // cannot become large enough without it, which ends its eligibility, is there no other way.
         let least = self.log.settings().min_insync_replicas as usize;
         let can_wait = assignment.leader.is_none() || assignment.replicas.len() > least;
-        let is_counted_on = eligible.contains(&self.context.broker) && can_wait;
+        let is_counted_on = eligible.contains(&me) && can_wait;
         self.remedy.set(match remedy {
             Remedy::Copy if is_counted_on => Remedy::Leave,
             remedy => remedy,
@@ -127,12 +131,17 @@ impl Partition {
     fn awaits_other_copy(&self) -> bool {
         self.remedy.get() == Remedy::Skip
             && !self.is_damaged()
-            && !self.other_copies.borrow().is_empty()
+            && self
+                .other_copies
+                .borrow()
+                .is_awaited(millrace_runtime::now())
     }
 
     /// A follower has asked for records that are damaged here, so it has no copy of them.
     pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
-        self.other_copies.borrow_mut().retain(|id| *id != follower);
+        self.other_copies
+            .borrow_mut()
+            .lacks(follower, millrace_runtime::now());
         self.see_to_damage();
     }
 

@@ -18,6 +18,7 @@ mod device;
 mod held_back;
 mod journaling;
 mod linger;
+mod other_copies;
 mod records;
 pub(crate) mod replicas;
 mod role;
@@ -34,8 +35,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{
-    BrokerId, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings,
-    TransactionFlow, TransactionMarker,
+    ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings, TransactionFlow,
+    TransactionMarker,
 };
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
@@ -62,6 +63,7 @@ pub(crate) use held_back::HeldBack;
 pub(crate) use journaling::Journaling;
 use journaling::{Member, OwnWrite};
 use linger::WriteLinger;
+use other_copies::OtherCopies;
 pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
 use role::RoleState;
 pub(crate) use sequences::{stamp_of, stamp_of_frame};
@@ -90,8 +92,7 @@ pub(crate) struct Partition {
     remedy: Cell<Remedy>,
     /// That is being done.
     mends: Cell<bool>,
-    /// Eligible replicas that have not shown that they lack what is damaged here.
-    other_copies: RefCell<Vec<BrokerId>>,
+    other_copies: RefCell<OtherCopies>,
     /// Where the transaction begins of which the log has said last that it is open for too long.
     late: Cell<Option<Offset>>,
     /// Who was told which records are lost, by their first offsets.

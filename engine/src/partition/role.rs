@@ -102,7 +102,7 @@ impl Partition {
         self.context.broker_epoch.set(broker_epoch);
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
-        self.note_in_sync(&assignment, &state.eligible);
+        self.note_in_sync(&assignment, state);
         let named = assignment.leader == Some(self.context.broker);
         self.role.named.set(named);
         if self.role.replica.borrow().is_none() {
