@@ -126,6 +126,10 @@ pub struct Consumer {
     decompressed_bytes_max: usize,
 }
 
+// As in the first release. Only the handle of the client keeps it from being so by itself.
+impl std::panic::UnwindSafe for Consumer {}
+impl std::panic::RefUnwindSafe for Consumer {}
+
 /// What the partitions' tasks are given.
 #[derive(Debug)]
 struct Reading {

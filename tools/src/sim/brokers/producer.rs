@@ -255,7 +255,7 @@ impl Producer {
         let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
         code == ErrorCode::OutOfOrderSequenceNumber
             && self.setting.ledger.has_retention(self.partition)
-            && matches!((numbers.next(), numbers.last()), (Some(first), Some(last)) if first < last)
+            && matches!((numbers.next(), numbers.next_back()), (Some(first), Some(last)) if first < last)
     }
 
     fn request(&self, batch: &Batch, stamp: Option<(ProducerId, ProducerEpoch)>) -> Request {
