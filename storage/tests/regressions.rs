@@ -277,6 +277,33 @@ fn segments_that_expire_are_removed_once_whoever_looks() {
     }
 }
 
+/// Retention wants all that is written, the disk is full, and the next segment has a frame and no file yet.
+#[test]
+fn retention_on_a_full_disk_leaves_a_file_that_tells_the_end() {
+    let settings = TopicSettings {
+        segment_ms: 1_000,
+        retention_bytes: Some(1),
+        ..small()
+    };
+    let mut machine = Machine::new(5, settings);
+    let (log, _) = machine.open();
+    machine.fill(&log, 100);
+    let (keeper, later) = (log.clone(), Timestamp(now().0 + 2_000));
+    let sealed = machine.run(async move { keeper.maintain_due(later).await });
+    assert_eq!(sealed.sealed, 1);
+    log.append(later, &[frame(1000, None)]).unwrap();
+    machine.disk.set_capacity(Some(machine.disk.allocated()));
+    assert!(
+        machine
+            .run(async move { log.maintain(later).await })
+            .removed
+            > 0
+    );
+    machine.disk.set_capacity(None);
+    let (log, _) = machine.restart();
+    assert_eq!(log.accepted_end(), Offset(1000));
+}
+
 /// The clock is set back while the disk is full: appends go on when there is room again, not when the clock has caught
 /// up.
 #[test]

@@ -200,8 +200,8 @@ impl<D: Disk> Log<D> {
             return;
         }
         match self.remove_oldest(expired.segments).await {
-            Ok(()) => {
-                done.removed = expired.segments;
+            Ok(removed) => {
+                done.removed = removed;
                 done.records = self.log_start().0.saturating_sub(start.0);
                 done.why = expired.why;
             }
@@ -291,21 +291,27 @@ impl<D: Disk> Log<D> {
     /// Removes the `count` oldest segments, which are sealed: first the log start moves,
     /// durably, then they are out of the list, then their files go. On a full disk, where
     /// nothing can be written but much removed, the first segment that stays tells the start.
-    async fn remove_oldest(&self, count: usize) -> Result<(), DiskError> {
+    /// Returns how many are gone.
+    async fn remove_oldest(&self, count: usize) -> Result<usize, DiskError> {
         // Or they would seem to be the oldest at the next opening.
         self.remove_merged().await?;
         let start = {
             let state = self.shared.state.borrow();
             state.segments[count - 1].end.max(state.log_start)
         };
-        let stays = self.shared.state.borrow().segments.len() > count;
+        // A segment without a file tells nothing: the log would be opened where it was last noted to start.
+        let unnoted = {
+            let state = self.shared.state.borrow();
+            let tells = state.segments.get(count).is_some_and(|next| next.has_file);
+            if tells { count } else { count - 1 }
+        };
         match self.move_start(start, count).await {
-            Err(error) if error.is_full() && stays => {
+            Err(error) if error.is_full() && unnoted > 0 => {
                 self.shared.state.borrow_mut().removing = true;
-                let removed = self.remove_unnoted(count).await;
+                let removed = self.remove_unnoted(unnoted).await;
                 self.shared.state.borrow_mut().removing = false;
                 self.shared.watch.notify();
-                return removed;
+                return removed.map(|()| unnoted);
             }
             moved => moved?,
         }
@@ -314,7 +320,8 @@ impl<D: Disk> Log<D> {
             let Some(segment) = segment else { break };
             self.recycle(&segment).await?;
         }
-        self.shared.storage.disk.sync_dir(&self.shared.dir).await
+        self.shared.storage.disk.sync_dir(&self.shared.dir).await?;
+        Ok(count)
     }
 
     /// Removes the `count` oldest segments without a note of the new log start. It is shown
