@@ -44,7 +44,7 @@ pub(super) struct Addresses {
     registered: BTreeMap<BrokerId, Place>,
     /// Where they take connections of Kafka clients.
     listeners: BTreeMap<BrokerId, (String, u16)>,
-    /// Where they are by the word of another broker, until an image says so.
+    /// Where they are by the word of another broker or of an earlier image, until an image says so.
     told: BTreeMap<BrokerId, Place>,
     /// Where the voters are to be by the configuration: what there is before the first image, and
     /// when all of them have moved.
@@ -84,9 +84,12 @@ impl Addresses {
         // An image that comes is later than what somebody said while there was none.
         self.told
             .retain(|broker, _| !self.registered.contains_key(broker));
-        let mut gone: Vec<BrokerId> = before.into_keys().collect();
-        gone.retain(|broker| !self.registered.contains_key(broker));
-        gone
+        let mut gone = before;
+        gone.retain(|broker, _| !self.registered.contains_key(broker));
+        let brokers = gone.keys().copied().collect();
+        // A broker that is struck off may still vote, and the quorum may need its vote to take that away.
+        self.remember(gone);
+        brokers
     }
 
     /// Where a broker has registered itself.
@@ -124,8 +127,11 @@ impl Addresses {
             port: it.port,
             shards: ShardCount::new(it.shards),
         };
-        self.told
-            .extend(brokers.iter().map(|it| (it.broker, place(it))));
+        self.remember(brokers.iter().map(|it| (it.broker, place(it))));
+    }
+
+    fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, Place)>) {
+        self.told.extend(places);
         while self.told.len() > MAX_ACQUAINTANCES {
             self.told.pop_last();
         }
@@ -247,11 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_is_named_once() {
+    fn who_has_left_is_named_once_and_can_still_be_reached() {
         let mut addresses = Addresses::new(&[]);
         addresses.learn(&image("a", 1));
         assert_eq!(addresses.learn(&Cluster::default()), [ONE]);
         assert!(addresses.learn(&Cluster::default()).is_empty());
-        assert_eq!(addresses.of(ONE, 0), None);
+        assert_eq!(addresses.registered(ONE), None);
+        assert_eq!(addresses.of(ONE, 0).map(|place| place.port), Some(1));
     }
 }
