@@ -226,11 +226,13 @@ impl<M: Machine> Coordinators<M> {
                 Ok(coordinator) => Slot::Loaded(coordinator),
                 Err(refusal) if refusal.code == ErrorCode::NotLeaderOrFollower => {
                     let coordinators = task.coordinators::<M>();
+                    // It may be about to lead, or lead again, and what is due there waits for no request. The slot stays taken
+                    // meanwhile, or a request that waits would begin the next load at once.
+                    coordinators.changed.notify();
+                    sleep(LOAD_PAUSE).await;
                     coordinators.slots.borrow_mut().remove(&log);
                     coordinators.changed.notify();
-                    // It may be about to lead, or lead again, and what is due there waits for no request.
-                    sleep(LOAD_PAUSE).await;
-                    return coordinators.load_if_led(&task, log);
+                    return coordinators.leadership_changed(&task, log);
                 }
                 Err(refusal) => {
                     let name = partition_name(&task.metadata().name(log.topic), log);
@@ -250,13 +252,6 @@ impl<M: Machine> Coordinators<M> {
             // The leadership may have changed while it was loaded.
             coordinators.leadership_changed(&task, log);
         });
-    }
-
-    /// Loads a coordinator that nobody has loaded meanwhile.
-    fn load_if_led(&self, shard: &Rc<Shard>, log: LogId) {
-        if !self.slots.borrow().contains_key(&log) {
-            self.leadership_changed(shard, log);
-        }
     }
 
     /// This broker leads a coordinator's log from now on, in another epoch, or not any more.
