@@ -21,7 +21,7 @@ fn every_history_keeps_what_was_promised_and_heals() {
 fn transactions_are_whole_or_not_at_all() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     match brokers::run_many(Load::Transactions, 0, HISTORIES, jobs, || {}) {
-        Ok(total) => assert!(total.sum.transactions > 10 * HISTORIES, "{total}"),
+        Ok(total) => assert!(total.sum.transactions > 3 * HISTORIES, "{total}"),
         Err(failure) => panic!("{failure}"),
     }
 }

@@ -109,9 +109,10 @@ fn a_number_that_is_given_out_again_is_another_socket() {
         let number = leaving.as_raw_fd();
         assert!(poll_once(readable(number)).await.is_none());
         let elsewhere = leaving.try_clone().unwrap();
-        drop(leaving);
         let new = UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(new.as_raw_fd(), number, "the lowest free number is taken");
+        // Closed and given out again in one step, for other tests open descriptors meanwhile.
+        // SAFETY: both are open, and `leaving` goes on owning its number.
+        assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         sender.send_to(b"for who has left", to_leaving).unwrap();
         let silence = async {
