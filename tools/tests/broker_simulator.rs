@@ -20,8 +20,10 @@ fn every_history_keeps_what_was_promised_and_heals() {
 #[test]
 fn transactions_are_whole_or_not_at_all() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Transactions, 0, HISTORIES, jobs, || {}) {
-        Ok(total) => assert!(total.sum.transactions > 3 * HISTORIES, "{total}"),
+    // What a history commits varies much with its faults.
+    let histories = 3 * HISTORIES;
+    match brokers::run_many(Load::Transactions, 0, histories, jobs, || {}) {
+        Ok(total) => assert!(total.sum.transactions > 10 * histories, "{total}"),
         Err(failure) => panic!("{failure}"),
     }
 }
