@@ -1,7 +1,7 @@
 //! What clients were told, and whether it fits.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::sim::trace::{Violation, ensure};
 
@@ -266,15 +266,15 @@ impl Partition {
         let mut places: BTreeMap<Sent, u64> = BTreeMap::new();
         // Of each producer its last record, and where that stands.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-        // Those that have sent again what retention had taken by then.
-        let mut forgotten = BTreeSet::new();
         for (offset, sent) in self.at.range(..end) {
             let twice = places.insert(*sent, *offset);
+            if !idempotent(sent.producer) {
+                continue;
+            }
             let started = self.started.get(sent);
             if twice.is_some_and(|first| started.is_some_and(|start| first < *start)) {
-                forgotten.insert(sent.producer);
-            }
-            if !idempotent(sent.producer) || forgotten.contains(&sent.producer) {
+                // Retention had taken it when it was sent again. What follows it is held to every rule.
+                last.insert(sent.producer, (sent.number, *offset));
                 continue;
             }
             ensure!(
