@@ -140,6 +140,15 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
             ));
         }
     }
+    let is_registered = |id| found.brokers.iter().any(|it| it.info.id == id);
+    for voter in found.quorum.iter().filter(|it| it.votes) {
+        if !is_registered(voter.broker) && voter.broker != found.broker {
+            problems.push(format!(
+                "broker {} votes in the metadata quorum and is not registered: it has not joined yet, or was struck off and is still to be replaced",
+                voter.broker
+            ));
+        }
+    }
     problems.extend(found.troubled.iter().map(said));
     let counts = found.partitions;
     let all = counts.leaderless.max(counts.under_min_in_sync);
@@ -184,7 +193,7 @@ fn said(partition: &TroubledPartition) -> String {
 mod tests {
     use super::*;
     use millrace_model::{BrokerEpoch, PartitionId};
-    use millrace_wire::{BrokerInfo, BrokerStanding, PartitionCounts};
+    use millrace_wire::{BrokerInfo, BrokerStanding, PartitionCounts, QuorumMember};
 
     fn cluster() -> ClusterDescription {
         ClusterDescription {
@@ -240,6 +249,22 @@ mod tests {
     #[test]
     fn a_cluster_without_trouble_is_healthy() {
         assert!(problems(&cluster()).is_empty());
+    }
+
+    #[test]
+    fn a_new_cluster_is_healthy_when_all_its_voters_have_joined() {
+        let voter = |id| QuorumMember {
+            broker: BrokerId(id),
+            votes: true,
+            lag: None,
+        };
+        let found = ClusterDescription {
+            quorum: vec![voter(1), voter(2)],
+            ..cluster()
+        };
+        let problems = problems(&found);
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        assert!(problems[0].starts_with("broker 2 votes"), "{problems:?}");
     }
 
     #[test]
