@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, LeaderEpoch, LogId, ShardCount};
-use millrace_replication::cluster::TRANSACTIONS;
+use millrace_replication::cluster::{Broker, BrokerState, Cluster, TRANSACTIONS};
 use millrace_runtime::sleep;
 use millrace_wire::{Request, Response, TransactionRequest, TransactionResponse};
 
@@ -72,9 +72,8 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
         let (Some(epoch), Some(rivals)) = (partition.leads_in(), partition.rivals()) else {
             return false;
         };
-        // Earlier releases do not know the question.
-        let is_understood = shard.metadata.cluster().feature_level() >= TRANSACTIONS;
-        if rivals.is_empty() || !is_understood {
+        let rivals = to_ask(&shard.metadata.cluster(), rivals);
+        if rivals.is_empty() {
             return true;
         }
         match ask_all(&shard, partition.id(), epoch, rivals).await {
@@ -84,6 +83,17 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
         }
     }
     false
+}
+
+/// The rivals whose word is needed. That transactions have begun is among what a replaced leader has not heard, so it asks before, too.
+fn to_ask(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    if cluster.feature_level() < TRANSACTIONS {
+        // Earlier releases do not know the question. And without transactions an old answer is better than none while a replica is down.
+        let can_answer =
+            |it: &Broker| it.features.contains(TRANSACTIONS) && it.state != BrokerState::Fenced;
+        rivals.retain(|rival| cluster.broker(*rival).is_some_and(can_answer));
+    }
+    rivals
 }
 
 async fn ask_all(
