@@ -5,7 +5,7 @@ mod support;
 
 use millrace_model::{Offset, Timestamp, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{ChangeError, Latch, Log};
+use millrace_storage::{ChangeError, Latch, Log, Storage, StorageLimits};
 use std::path::PathBuf;
 use std::rc::Rc;
 use support::{ID, Machine, append, expected, frame, now, small, stamp};
@@ -343,4 +343,33 @@ fn a_clock_that_is_set_back_delays_no_flush() {
     let keeper = log.clone();
     machine.run(async move { keeper.maintain(due).await });
     assert_eq!(log.durable_end(), Offset(20));
+}
+
+/// A reader below the place of a truncation reads a block whose end is taken away meanwhile.
+#[test]
+fn a_reader_takes_no_truncation_for_damage() {
+    for delay in 0..200 {
+        let mut machine = Machine::new(delay, small());
+        machine.fill(&machine.open().0, 8);
+        machine.tasks.kill_all();
+        let forgetful = StorageLimits {
+            read_cache_bytes: 0,
+            ..support::limits()
+        };
+        machine.storage = Storage::new(machine.disk.clone(), PathBuf::from("/data"), forgetful);
+        let (log, _) = machine.open();
+        let cut = log.clone();
+        machine
+            .tasks
+            .spawn(async move { cut.truncate(Offset(30)).await.unwrap() });
+        let first = machine.run(async move {
+            for _ in 0..delay {
+                futures_lite::future::yield_now().await;
+            }
+            let runs = log.read(Offset(20), 1, Offset(30)).await;
+            runs.map(|runs| runs[0].base)
+                .map_err(|error| error.to_string())
+        });
+        assert_eq!(first, Ok(Offset(20)), "delay {delay}");
+    }
 }

@@ -99,8 +99,11 @@ impl Partition {
 
     /// Mends the log if it is damaged and that can be done now.
     pub(crate) fn see_to_damage(&self) {
-        if !self.log.has_damage() || self.ended.raised().is_some() {
+        if self.ended.raised().is_some() {
             return;
+        }
+        if !self.log.has_damage() {
+            return self.come_back();
         }
         self.note_trouble();
         // First of all the machine gives up its part, if it has to.
@@ -125,6 +128,16 @@ impl Partition {
         };
         let mending = named(Work::OpenLog.on(self.id), mending);
         spawn(Class::CatchUp, mending).detach();
+    }
+
+    /// A replica that has given up for damage which a truncation has taken away since has nothing to mend.
+    fn come_back(&self) {
+        let is_busy = self.mends.get() || self.role.is_cutting.get();
+        if self.role.failed.get() && !is_busy && !self.log.is_latched() {
+            self.repaired();
+            self.note_trouble();
+            self.settle();
+        }
     }
 
     /// Whether what is damaged is not skipped yet, because a replica that is out of sync may have it.

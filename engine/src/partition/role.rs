@@ -45,6 +45,8 @@ pub(super) struct RoleState {
     pub(super) told: Cell<LogEnds>,
     /// The machine knows that the log takes no more writes.
     pub(super) failed: Cell<bool>,
+    /// The log's end is being taken away.
+    pub(super) is_cutting: Cell<bool>,
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leads: Cell<Option<LeaderEpoch>>,
@@ -75,6 +77,7 @@ impl RoleState {
             busy: Cell::new(false),
             told: Cell::default(),
             failed: Cell::new(false),
+            is_cutting: Cell::new(false),
             high_watermark: Cell::new(high_watermark),
             leads: Cell::new(None),
             class: Cell::new(PullClass::Live),
@@ -569,6 +572,7 @@ impl Partition {
         let Some(partition) = self.me.upgrade() else {
             return;
         };
+        self.role.is_cutting.set(true);
         let cutting = async move { partition.cut_until_done(cut).await };
         let cutting = named(Work::WriteLog.on(self.id), cutting);
         spawn(Class::Foreground, cutting).detach();
@@ -599,6 +603,7 @@ impl Partition {
                     }
                     tracing::warn!(partition = self.name(), %error, "the log is not cut");
                     if !matches!(self.log.latched(), None | Some(Latch::Full)) {
+                        self.role.is_cutting.set(false);
                         self.role.failed.set(true);
                         return self.hear(Input::LogFailed);
                     }
@@ -611,8 +616,10 @@ impl Partition {
         self.held.borrow_mut().clear();
         let ends = self.ends();
         self.role.told.set(ends);
+        self.role.is_cutting.set(false);
         self.hear(Input::Cut(ends));
         self.write();
+        self.see_to_damage();
     }
 
     fn move_start(&self, to: Offset) {

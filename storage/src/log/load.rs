@@ -5,6 +5,7 @@ use super::Log;
 use crate::ReadError;
 use crate::cache::{BlockKey, LoadOrWait, Stretch};
 use crate::disk::{Disk, File};
+use crate::files::SegmentKey;
 use crate::footer::Footer;
 use crate::frames::Run;
 use crate::index::{BlockSpan, Index};
@@ -161,6 +162,9 @@ impl<D: Disk> Log<D> {
         };
         let page = file.read_at(at.0, span.end.block_ceil().since(at)).await?;
         let runs = self.check_blocks(page.as_ref(), at, span);
+        if runs.is_err() && self.was_cut(place.key.segment).await {
+            return Ok(None);
+        }
         let runs = runs.map_err(|(position, stop)| self.damaged(base, position, &stop))?;
         Ok(Some(Stretch {
             key: place.key,
@@ -171,6 +175,14 @@ impl<D: Disk> Log<D> {
             ahead: Cell::default(),
             passes: Cell::default(),
         }))
+    }
+
+    /// Whether a truncation has changed the segment's file under a reader, who then finds no damage. Waits for one that is under way.
+    async fn was_cut(&self, key: SegmentKey) -> bool {
+        while self.shared.state.borrow().is_being_cut() {
+            self.changed().await;
+        }
+        !self.is_current(key)
     }
 
     fn check_blocks(

@@ -162,14 +162,14 @@ impl<D: Disk> Log<D> {
         if self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await.inspect_err(|error| {
                 self.on_error(error);
-                self.shared.state.borrow_mut().truncating = None;
+                self.end_truncating();
             })?;
         }
         Ok(())
     }
 
     fn end_mending(&self, done: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
-        self.shared.state.borrow_mut().truncating = None;
+        self.end_truncating();
         done.inspect_err(|error| {
             if !error.is_full() {
                 self.fail(&error.to_string());

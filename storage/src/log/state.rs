@@ -653,6 +653,11 @@ impl<D: Disk> State<D> {
         self.streamable_end().min(self.truncating())
     }
 
+    /// Whether a truncation is under way, and will end.
+    pub(crate) fn is_being_cut(&self) -> bool {
+        self.truncating.is_some() && matches!(self.latch, None | Some(Latch::Full))
+    }
+
     fn truncating(&self) -> Offset {
         self.truncating.unwrap_or(Offset(u64::MAX))
     }

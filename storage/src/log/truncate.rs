@@ -43,7 +43,7 @@ impl<D: Disk> Log<D> {
         }
         self.truncate_written().await.inspect_err(|_| {
             if self.is_read_only().is_ok() {
-                self.shared.state.borrow_mut().truncating = None;
+                self.end_truncating();
             }
         })?;
         // The damage that it met on its way stays where it is.
@@ -82,7 +82,7 @@ impl<D: Disk> Log<D> {
         };
         self.intend(&start_file).await.inspect_err(|_| {
             if self.is_read_only().is_ok() {
-                self.shared.state.borrow_mut().truncating = None;
+                self.end_truncating();
             }
         })?;
         self.carry_out_truncation()
@@ -216,8 +216,13 @@ impl<D: Disk> Log<D> {
             state.truncating = Some(state.appender.accepted().offset);
         }
         let replayed = self.replay(is_mending).await;
-        shared.state.borrow_mut().truncating = None;
-        shared.watch.notify();
+        self.end_truncating();
         replayed
+    }
+
+    /// Appends and reads go on.
+    pub(super) fn end_truncating(&self) {
+        self.shared.state.borrow_mut().truncating = None;
+        self.shared.watch.notify();
     }
 }
