@@ -162,6 +162,28 @@ fn a_broker_that_was_replaced_and_does_not_know_it_says_nothing_of_the_past() {
     assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{refused:?}");
 }
 
+/// The first transaction may have begun while it stood still.
+#[test]
+fn a_replaced_coordinator_that_knows_of_no_transaction_tells_no_old_offset() {
+    let cluster = Cluster::start();
+    cluster.create("t", &[1, 2, 3]);
+    let group = name_at(&cluster, 1, GROUP);
+    let mut old = cluster.connect(1);
+    assert_eq!(commit(&mut old, &group, "t", 1), ErrorCode::None);
+    cluster.signal(1, "-STOP");
+    eventually("a commit at another coordinator", || {
+        let new = coordinator(&cluster, 2, GROUP, &group).filter(|broker| *broker > 1)?;
+        (commit(&mut cluster.connect(new), &group, "t", 2) == ErrorCode::None).then_some(())
+    });
+    old.send(8, stable_offsets(&group));
+    cluster.signal(1, "-CONT");
+    let Response::OffsetFetch(told) = old.receive(ApiKey::OffsetFetch, 8).1 else {
+        panic!("another response");
+    };
+    let code = ErrorCode::from_i16(told.groups[0].error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator, "{told:?}");
+}
+
 #[test]
 fn a_partition_that_is_slow_holds_back_no_other_transaction() {
     let cluster = Cluster::start_with(&[
@@ -227,4 +249,27 @@ fn a_commit_counts_everywhere_although_its_coordinator_dies() {
             });
         }
     }
+}
+
+#[test]
+fn millctl_reads_at_either_isolation_level_from_leader_and_follower() {
+    let cluster = Cluster::start();
+    cluster.create("t", &[1, 2, 3]);
+    let id = name_at(&cluster, 1, TRANSACTION);
+    let mut kafka = cluster.connect(1);
+    let mut producer = Producer::begin(&mut kafka, &id, Flow::Tv2);
+    for (value, ends) in [("lost", Some(false)), ("kept", Some(true)), ("open", None)] {
+        producer.sequence = 0;
+        assert_eq!(producer.produce(&mut kafka, "t", &[value]), ErrorCode::None);
+        if let Some(committed) = ends {
+            assert_eq!(producer.end(&mut kafka, committed), ErrorCode::None);
+        }
+    }
+    for rack in ["rack-1", "rack-2"] {
+        let read = |level| cluster.consume(&["t", "--rack", rack, "--isolation-level", level]);
+        let mut eager = read("READ-UNCOMMITTED");
+        assert_eq!([(); 3].map(|()| eager.line()), ["lost", "kept", "open"]);
+        assert_eq!(read("read_committed").line(), "kept");
+    }
+    assert!(cluster.metric(2, "millrace_consumed_records_as_follower_total") >= 3);
 }

@@ -30,7 +30,7 @@ use crate::metrics::{Counter, Gauge};
 use crate::operations::Caller;
 use crate::operations::fetch::{self, Cursor, Opened};
 use crate::operations::names::Operation;
-use crate::operations::readers::ReadSource;
+use crate::operations::readers::{Isolation, ReadSource, Reading};
 use crate::operations::records::Position;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
@@ -46,12 +46,35 @@ pub(super) const RUN_LEN: usize = 256 << 10;
 /// as good as any. A client that needs longer comes back for them at its position.
 const DELIVERY: Duration = Duration::from_millis(250);
 
-/// The kind of a stream that reads so.
-fn kind(reads: ReadSource) -> StreamKind {
-    match reads {
-        ReadSource::Leader => StreamKind::Consume,
-        ReadSource::InSync => StreamKind::ConsumeReplica,
-    }
+/// The kinds of consume streams, and how each reads.
+const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
+    (
+        StreamKind::Consume,
+        ReadSource::Leader,
+        Isolation::Committed,
+    ),
+    (
+        StreamKind::ConsumeReplica,
+        ReadSource::InSync,
+        Isolation::Committed,
+    ),
+    (
+        StreamKind::ConsumeUncommitted,
+        ReadSource::Leader,
+        Isolation::Uncommitted,
+    ),
+    (
+        StreamKind::ConsumeReplicaUncommitted,
+        ReadSource::InSync,
+        Isolation::Uncommitted,
+    ),
+];
+
+/// How a consume stream of this kind reads.
+fn reading(kind: StreamKind) -> Reading {
+    let found = KINDS.into_iter().find(|(of, ..)| *of == kind);
+    let (_, source, isolation) = found.expect("it is a consume stream");
+    Reading { source, isolation }
 }
 
 /// What a consumer needs.
@@ -67,10 +90,10 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 pub(super) async fn serve(
     shard: Rc<Shard>,
     (caller, spending): (Caller<'_>, Spending),
-    wanted: (ConsumeOpen, ReadSource),
+    (open, kind): (ConsumeOpen, StreamKind),
     (mut incoming, mut send): (Incoming, SendStream),
 ) {
-    let source = match open_source(&shard, wanted).await {
+    let source = match open_source(&shard, (open, reading(kind))).await {
         Ok(source) => source,
         Err(refusal) => {
             incoming.stop(refusal.code);
@@ -78,8 +101,8 @@ pub(super) async fn serve(
         }
     };
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
-    let ending = serve_from(&shard, source, (wanted.1, &spending), &mut send);
-    let need = need(&wanted.0);
+    let ending = serve_from(&shard, source, (kind, &spending), &mut send);
+    let need = need(&open);
     let ending = or(ending, need.lost(&shard, &caller)).await;
     shard.metrics().lower(Gauge::ConsumeStreams, 1);
     match ending {
@@ -103,11 +126,11 @@ enum Source {
 
 async fn open_source(
     shard: &Rc<Shard>,
-    (open, reads): (ConsumeOpen, ReadSource),
+    (open, reads): (ConsumeOpen, Reading),
 ) -> Result<Source, Refusal> {
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
-        let partition = reads.replica(shard, open.log).await?;
+        let partition = reads.source.replica(shard, open.log).await?;
         let opened = resolve(&partition, open.from, reads, true).await?;
         return Ok(Source::Here(partition, opened));
     }
@@ -119,17 +142,17 @@ async fn open_source(
 async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
-    (reads, spending): (ReadSource, &Spending),
+    (kind, spending): (StreamKind, &Spending),
     send: &mut SendStream,
 ) -> Ending {
     let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
-    if let Err(ending) = send_message(send, kind(reads), opened).await {
+    if let Err(ending) = send_message(send, kind, opened).await {
         return ending;
     }
     let work = async {
         match &source {
             Source::Here(partition, opened) => {
-                let from = (opened.start, reads);
+                let from = (opened.start, reading(kind));
                 push(shard, partition, from, &mut QuicSink::new(send, spending)).await
             }
             Source::Elsewhere(link, _) => relay(link, spending, send).await,
@@ -168,7 +191,7 @@ async fn relay(
 pub(super) async fn resolve(
     partition: &Partition,
     from: OffsetSpec,
-    reads: ReadSource,
+    reads: Reading,
     on_owning_shard: bool,
 ) -> Result<ConsumeOpened, Refusal> {
     let Opened {
@@ -214,7 +237,7 @@ pub(super) trait FrameSink {
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    (start, reads): (Offset, ReadSource),
+    (start, reads): (Offset, Reading),
     sink: &mut impl FrameSink,
 ) -> Result<(), Ending> {
     let pushing = async {

@@ -25,7 +25,7 @@ use crate::budget::Permit;
 use crate::coordinator::transactions::InTransaction;
 use crate::lane::{Lane, Outcome, Place};
 use crate::notice::Signal;
-use crate::operations::readers::ReadSource;
+use crate::operations::readers::Reading;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
 use crate::partition::{Acquaintance, Partition, ProducedBatch, checked};
@@ -76,8 +76,8 @@ pub(super) type ForwardedRun = Result<Bytes, ErrorCode>;
 struct ForwardedConsume {
     /// What the client asked for.
     open: ConsumeOpen,
-    /// Which replica it may come from.
-    reads: ReadSource,
+    /// Which replica it may come from, and what it sees of transactions.
+    reads: Reading,
     /// Frames on loan, or why there are no more. Its few slots are the credit.
     runs: flume::Sender<ForwardedRun>,
     /// Nothing is sent here: it ends when the client's end is gone.
@@ -276,7 +276,7 @@ impl ConsumeLink {
     pub(super) async fn open(
         shard: &Rc<Shard>,
         open: ConsumeOpen,
-        reads: ReadSource,
+        reads: Reading,
     ) -> Result<(Self, ConsumeOpened), Refusal> {
         let (runs, from_owner) = flume::bounded(RUNS_BETWEEN);
         let (alive, client) = flume::bounded(1);
@@ -320,7 +320,7 @@ async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
         reply,
     } = forwarded;
     let opened = async {
-        let partition = reads.replica(&shard, open.log).await?;
+        let partition = reads.source.replica(&shard, open.log).await?;
         let opened = consume::resolve(&partition, open.from, reads, false).await?;
         Ok((partition, opened))
     };

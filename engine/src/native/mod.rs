@@ -39,7 +39,6 @@ use millrace_wire::{
 
 use crate::budget::MemoryBudget;
 use crate::metrics::{Counter, Gauge};
-use crate::operations::readers::ReadSource;
 use crate::partition::replicas::serve_replica_stream;
 use crate::shard::Shard;
 use allowance::Allowance;
@@ -163,20 +162,11 @@ async fn serve_stream(
             let serving = produce::serve(shard, client, open, (incoming, send), rest);
             named(doing, Box::pin(serving)).await;
         }
-        Opened::Consume((open, _)) => {
+        Opened::Consume((open, _), kind) => {
             let doing = Work::Consume.on(open.log);
-            let wanted = (open, ReadSource::Leader);
             let spending = Spending::of(&shard, known, &caller, Way::Out);
             let client = (caller, spending);
-            let serving = consume::serve(shard, client, wanted, (incoming, send));
-            named(doing, Box::pin(serving)).await;
-        }
-        Opened::ConsumeReplica((open, _)) => {
-            let doing = Work::Consume.on(open.log);
-            let wanted = (open, ReadSource::InSync);
-            let spending = Spending::of(&shard, known, &caller, Way::Out);
-            let client = (caller, spending);
-            let serving = consume::serve(shard, client, wanted, (incoming, send));
+            let serving = consume::serve(shard, client, (open, kind), (incoming, send));
             named(doing, Box::pin(serving)).await;
         }
         Opened::Quorum((open, rest)) => {
@@ -235,8 +225,12 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
             let (open, rest) = opened.await?;
             Opened::Produce((open.into(), rest))
         }
-        StreamKind::Consume => Opened::Consume(opening.message(incoming).await?),
-        StreamKind::ConsumeReplica => Opened::ConsumeReplica(opening.message(incoming).await?),
+        StreamKind::Consume
+        | StreamKind::ConsumeReplica
+        | StreamKind::ConsumeUncommitted
+        | StreamKind::ConsumeReplicaUncommitted => {
+            Opened::Consume(opening.message(incoming).await?, preface.kind)
+        }
         StreamKind::Quorum => Opened::Quorum(opening.message(incoming).await?),
         StreamKind::Replicate => Opened::Replicate(opening.message(incoming).await?),
     })
@@ -246,8 +240,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
 enum Opened {
     Control((Request, ChunkQueue)),
     Produce((produce::StreamRequest, ChunkQueue)),
-    Consume((ConsumeOpen, ChunkQueue)),
-    ConsumeReplica((ConsumeOpen, ChunkQueue)),
+    Consume((ConsumeOpen, ChunkQueue), StreamKind),
     Quorum((QuorumOpen, ChunkQueue)),
     Replicate((ReplicaOpen, ChunkQueue)),
 }
@@ -257,7 +250,7 @@ impl Opened {
     fn need(&self) -> Option<Need<'_>> {
         match self {
             Self::Produce((wanted, _)) => Some(wanted.need()),
-            Self::Consume((open, _)) | Self::ConsumeReplica((open, _)) => Some(consume::need(open)),
+            Self::Consume((open, _), _) => Some(consume::need(open)),
             Self::Control(_) | Self::Quorum(_) | Self::Replicate(_) => None,
         }
     }
@@ -285,7 +278,7 @@ impl Opened {
                 }
                 _ => true,
             },
-            Self::Produce(_) | Self::Consume(_) | Self::ConsumeReplica(_) => true,
+            Self::Produce(_) | Self::Consume(..) => true,
             Self::Quorum(_) | Self::Replicate(_) => false,
         }
     }

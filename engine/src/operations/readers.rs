@@ -26,6 +26,13 @@ pub(crate) enum Isolation {
     Committed,
 }
 
+/// How a consumer reads that has its records pushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reading {
+    pub(crate) source: ReadSource,
+    pub(crate) isolation: Isolation,
+}
+
 impl Isolation {
     /// Where a consumer's reading ends for now.
     pub(crate) fn end(self, partition: &Partition) -> Offset {

@@ -153,9 +153,14 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 },
             ))]
         }
-        NativeApi::Consume => [StreamKind::Consume, StreamKind::ConsumeReplica]
-            .map(|kind| Sample::new(Ask::Consume(kind, consume)))
-            .into(),
+        NativeApi::Consume => [
+            StreamKind::Consume,
+            StreamKind::ConsumeReplica,
+            StreamKind::ConsumeUncommitted,
+            StreamKind::ConsumeReplicaUncommitted,
+        ]
+        .map(|kind| Sample::new(Ask::Consume(kind, consume)))
+        .into(),
         NativeApi::Metadata => {
             // Those who may not know of a topic are not told that there is one, by name or not.
             let ask = |topics| request(Request::Metadata { topics }).shows("name: \"t\"");

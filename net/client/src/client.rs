@@ -18,7 +18,7 @@ use crate::link::{Link, Shared};
 use crate::links::Links;
 use crate::{
     AckReceiver, ClientError, ConnectOptions, Consumer, ConsumerOptions, FrameReceiver,
-    FrameSender, Producer, ProducerOptions, control, streams,
+    FrameSender, IsolationLevel, Producer, ProducerOptions, control, streams,
 };
 
 /// An offset that was asked for.
@@ -41,6 +41,7 @@ pub struct FoundOffset {
 #[derive(Clone, Debug)]
 pub struct Client {
     links: Arc<Links>,
+    isolation_level: IsolationLevel,
 }
 
 /// How long [`Client::close`] waits at most. The goodbye is on its way within a fraction of a
@@ -87,6 +88,29 @@ impl Client {
         self.shared().runtime.timeout(FAREWELL, gone).await;
     }
 
+    /// A clone whose consumers, members of groups and raw consume streams read at this level.
+    ///
+    /// ```no_run
+    /// # use millrace_client::{Client, ClientError, Consumer, ConsumerOptions, IsolationLevel};
+    /// # async fn open(client: Client) -> Result<Consumer, ClientError> {
+    /// let eager = client.with_isolation_level(IsolationLevel::ReadUncommitted);
+    /// eager.consumer(ConsumerOptions::new("payments")).await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_isolation_level(&self, isolation_level: IsolationLevel) -> Self {
+        Self {
+            links: Arc::clone(&self.links),
+            isolation_level,
+        }
+    }
+
+    /// The level at which its consumers read.
+    #[must_use]
+    pub fn isolation_level(&self) -> IsolationLevel {
+        self.isolation_level
+    }
+
     /// Whether it says to brokers who its user is.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
@@ -125,6 +149,7 @@ impl Client {
         let links = Links::connect(Arc::new(Shared::new(options, named))).await?;
         Ok(Self {
             links: Arc::new(links),
+            isolation_level: IsolationLevel::default(),
         })
     }
 
@@ -145,6 +170,7 @@ impl Client {
     }
 
     /// Finds an offset. Nothing as late as a timestamp gives the end of the log.
+    /// At either isolation level, that is before the first open transaction.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`, `UNKNOWN_TOPIC_ID`.
@@ -279,7 +305,9 @@ impl Client {
         log: LogId,
         from: OffsetSpec,
     ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
-        let open = |link: Arc<Link>| async move { streams::open_consume(&link, log, from).await };
+        let level = self.isolation_level;
+        let open =
+            |link: Arc<Link>| async move { streams::open_consume(&link, log, from, level).await };
         self.at_leader(log, open).await
     }
 

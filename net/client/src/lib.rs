@@ -58,6 +58,7 @@ mod credentials;
 mod directory;
 mod error;
 mod group;
+mod isolation;
 mod known_brokers;
 mod link;
 mod links;
@@ -86,6 +87,7 @@ pub use group::{
     CommitMode, GroupConsumer, GroupOptions, GroupPartition, GroupRecord, PartitionLag,
     RebalanceListener,
 };
+pub use isolation::IsolationLevel;
 pub use known_brokers::{KnownBroker, KnownBrokers};
 pub use link::bare_connection;
 pub use options::{ConnectOptions, RuntimeKind, Trust};

@@ -13,6 +13,7 @@ use millrace_wire::{
 use quinn::{Connection, ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError};
 
 use crate::ClientError;
+use crate::IsolationLevel;
 use crate::link::{Link, Remote};
 
 /// Most bytes taken off a stream at once.
@@ -233,8 +234,13 @@ pub(crate) async fn open_consume(
     link: &Link,
     log: LogId,
     from: OffsetSpec,
+    level: IsolationLevel,
 ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
-    open_frames(link, StreamKind::Consume, ConsumeOpen { log, from }).await
+    let kind = match level {
+        IsolationLevel::ReadCommitted => StreamKind::Consume,
+        IsolationLevel::ReadUncommitted => StreamKind::ConsumeUncommitted,
+    };
+    open_frames(link, kind, ConsumeOpen { log, from }).await
 }
 
 /// Opens a consume stream at a broker that need not lead, at an offset.
@@ -242,9 +248,14 @@ pub(crate) async fn open_consume_replica(
     link: &Link,
     log: LogId,
     offset: Offset,
+    level: IsolationLevel,
 ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
+    let kind = match level {
+        IsolationLevel::ReadCommitted => StreamKind::ConsumeReplica,
+        IsolationLevel::ReadUncommitted => StreamKind::ConsumeReplicaUncommitted,
+    };
     let from = OffsetSpec::At(offset);
-    open_frames(link, StreamKind::ConsumeReplica, ConsumeOpen { log, from }).await
+    open_frames(link, kind, ConsumeOpen { log, from }).await
 }
 
 async fn open_frames(

@@ -13,6 +13,7 @@
 //! | [`StreamKind::Quorum`] | preface, [`QuorumOpen`], then messages of the quorum, each behind its length | nothing |
 //! | [`StreamKind::ConsumeReplica`] | preface, [`ConsumeOpen`] at an offset | preface, [`ConsumeOpened`], then frames |
 //! | [`StreamKind::ProduceInTransaction`] | preface, [`TransactionalProduceOpen`], then frames | as to [`StreamKind::Produce`] |
+//! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | as on the kinds without the word | the same, and frames of open and aborted transactions too |
 //!
 //! `Replicate` and `Quorum` are between brokers of a cluster, which prove by certificate who they are
 //! ([`PeerName`]); others are refused.

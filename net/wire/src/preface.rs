@@ -23,6 +23,10 @@ pub enum StreamKind {
     ConsumeReplica = 6,
     /// As [`Self::Produce`], of a producer whose batches belong to transactions.
     ProduceInTransaction = 7,
+    /// As [`Self::Consume`], with the records of transactions that are open or aborted.
+    ConsumeUncommitted = 8,
+    /// As [`Self::ConsumeReplica`], with the same.
+    ConsumeReplicaUncommitted = 9,
 }
 
 /// Opens each stream in each direction. Byte map, little-endian:
@@ -95,6 +99,8 @@ impl Preface {
             5 => StreamKind::Quorum,
             6 => StreamKind::ConsumeReplica,
             7 => StreamKind::ProduceInTransaction,
+            8 => StreamKind::ConsumeUncommitted,
+            9 => StreamKind::ConsumeReplicaUncommitted,
             other => return Err(PrefaceError::Kind(other)),
         };
         if message_len as usize > crate::MAX_MESSAGE_LEN {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::{
     Client, ClientError, CommitMode, Consumer, ConsumerOptions, ConsumerRecord, GroupConsumer,
-    GroupOptions, Offset, OffsetReset, OffsetSpec, PartitionId, RecordHeader, Topic,
+    GroupOptions, IsolationLevel, Offset, OffsetReset, OffsetSpec, PartitionId, RecordHeader,
+    Topic,
 };
 use serde::Serialize;
 
@@ -55,6 +56,10 @@ pub(super) struct Consume {
     /// Read from replicas in this rack while they are in sync, instead of from the leaders.
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
+    /// read_committed, or read_uncommitted for the records of open and aborted transactions too.
+    #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = parse_isolation_level)]
+    #[allow(clippy::doc_markdown, reason = "it is the text of --help")]
+    isolation_level: IsolationLevel,
     /// Read as a member of this group, which shares the partitions among its members.
     ///
     /// Begins where the group has left off, and at --from (earliest or latest) where it has committed
@@ -177,6 +182,14 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
     outcome
 }
 
+fn parse_isolation_level(text: &str) -> Result<IsolationLevel, String> {
+    match text.trim().to_lowercase().replace('-', "_").as_str() {
+        "read_committed" => Ok(IsolationLevel::ReadCommitted),
+        "read_uncommitted" => Ok(IsolationLevel::ReadUncommitted),
+        _ => Err("it is read_committed or read_uncommitted".to_owned()),
+    }
+}
+
 async fn open(client: &Client, consume: &Consume, topic: &Topic) -> Result<Consumer, Failure> {
     let mut options = ConsumerOptions::new(&consume.topic).from(consume.from);
     options.rack.clone_from(&consume.rack);
@@ -184,6 +197,7 @@ async fn open(client: &Client, consume: &Consume, topic: &Topic) -> Result<Consu
         topic::log_of(topic, partition)?;
         options = options.partitions([PartitionId(partition)]);
     }
+    let client = client.with_isolation_level(consume.isolation_level);
     let opened = client.consumer(options).await;
     opened.map_err(|error| match consume.from {
         OffsetSpec::At(offset) if offset >= OLDEST_TIME => {
@@ -214,6 +228,7 @@ async fn join(client: &Client, consume: &Consume, group: &str) -> Result<GroupCo
         offset_reset,
         ..GroupOptions::new(group).topic(&consume.topic)
     };
+    let client = client.with_isolation_level(consume.isolation_level);
     let joined = client.group_consumer(options).await;
     joined.map_err(|error| failure(&error))
 }

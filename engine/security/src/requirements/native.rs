@@ -97,7 +97,10 @@ impl NativeApi {
             StreamKind::Control => None,
             StreamKind::Produce => Some(Self::Produce),
             StreamKind::ProduceInTransaction => Some(Self::ProduceInTransaction),
-            StreamKind::Consume | StreamKind::ConsumeReplica => Some(Self::Consume),
+            StreamKind::Consume
+            | StreamKind::ConsumeReplica
+            | StreamKind::ConsumeUncommitted
+            | StreamKind::ConsumeReplicaUncommitted => Some(Self::Consume),
             StreamKind::Replicate | StreamKind::Quorum => Some(Self::BetweenBrokers),
         }
     }

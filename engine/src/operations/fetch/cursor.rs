@@ -8,14 +8,11 @@ use millrace_replication::Refusal;
 
 use super::aborted::without_aborted;
 use super::{Source, check_offset, read};
-use crate::operations::readers::{Isolation, ReadSource};
+use crate::operations::readers::{Isolation, ReadSource, Reading};
 use crate::operations::records::{Position, locate};
 use crate::pages::{Run, count_out};
 use crate::partition::{Partition, end_unknown};
 use crate::shard::Shard;
-
-/// Records whose transaction is open, or was aborted, are never handed out here.
-const COMMITTED: Isolation = Isolation::Committed;
 
 /// Where a consumer begins.
 #[derive(Clone, Copy, Debug)]
@@ -33,10 +30,10 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     partition: &Partition,
     from: Position,
-    reads: ReadSource,
+    reads: Reading,
 ) -> Result<Opened, Refusal> {
-    let start = match (reads, from) {
-        (ReadSource::Leader, from) => find_start(partition, from).await?,
+    let start = match (reads.source, from) {
+        (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
         (ReadSource::InSync, Position::At(offset)) => offset,
         // Only the leader knows where the log starts and ends for everybody.
         (ReadSource::InSync, _) => {
@@ -50,19 +47,24 @@ pub(crate) async fn open(
     // An open transaction may stay so for long.
     let committed = partition.high_watermark();
     let stable = partition.log().last_stable_offset(committed);
+    let is_held_back = reads.isolation == Isolation::Committed && stable < committed;
     Ok(Opened {
         start,
         log_start: partition.log().log_start(),
-        end: if stable < committed { stable } else { promised },
+        end: if is_held_back { stable } else { promised },
     })
 }
 
 /// The offset that a consumer names; the end where no record is as young as it wants.
-async fn find_start(partition: &Partition, from: Position) -> Result<Offset, Refusal> {
+async fn find_start(
+    partition: &Partition,
+    from: Position,
+    isolation: Isolation,
+) -> Result<Offset, Refusal> {
     partition.check_leads()?;
-    let found = match locate(partition, from, COMMITTED).await? {
+    let found = match locate(partition, from, isolation).await? {
         Some(found) => Some(found),
-        None => locate(partition, Position::Latest, COMMITTED).await?,
+        None => locate(partition, Position::Latest, isolation).await?,
     };
     let (offset, _) = found.expect("every log has an end");
     Ok(offset)
@@ -72,7 +74,7 @@ async fn find_start(partition: &Partition, from: Position) -> Result<Offset, Ref
 pub(crate) struct Cursor<'a> {
     shard: &'a Shard,
     partition: &'a Rc<Partition>,
-    reads: ReadSource,
+    reads: Reading,
     start: Offset,
     position: Offset,
     /// The leadership in which it began.
@@ -86,7 +88,7 @@ impl<'a> Cursor<'a> {
         shard: &'a Shard,
         partition: &'a Rc<Partition>,
         start: Offset,
-        reads: ReadSource,
+        reads: Reading,
     ) -> Self {
         Self {
             shard,
@@ -109,7 +111,9 @@ impl<'a> Cursor<'a> {
             let changed = self.partition.changed();
             self.check_replica()?;
             // A read behind the damage of a damaged log says what is wrong.
-            if self.position < COMMITTED.end(self.partition) || self.partition.is_damaged() {
+            if self.position < self.reads.isolation.end(self.partition)
+                || self.partition.is_damaged()
+            {
                 break;
             }
             waited = true;
@@ -128,7 +132,7 @@ impl<'a> Cursor<'a> {
     /// # Errors
     /// The log starts behind them by now, or cannot be read.
     pub(crate) async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
-        let range = self.position..COMMITTED.end(self.partition);
+        let range = self.position..self.reads.isolation.end(self.partition);
         let (runs, source) = read(self.shard, self.partition, range, limit, self.source).await?;
         if source == Source::Device {
             self.source = source;
@@ -137,15 +141,18 @@ impl<'a> Cursor<'a> {
             count_out(self.shard.metrics(), run, self.partition.follows());
             self.position = run.next;
         }
-        without_aborted(self.partition, runs).await
+        match self.reads.isolation {
+            Isolation::Committed => without_aborted(self.partition, runs).await,
+            Isolation::Uncommitted => Ok(runs),
+        }
     }
 
     fn check_replica(&self) -> Result<(), ErrorCode> {
-        match self.reads {
+        match self.reads.source {
             ReadSource::Leader if self.partition.leads_in() == self.led_in => Ok(()),
             ReadSource::Leader => Err(ErrorCode::NotLeaderOrFollower),
             ReadSource::InSync => {
-                let in_sync = self.reads.check(self.shard, self.partition.id());
+                let in_sync = self.reads.source.check(self.shard, self.partition.id());
                 in_sync.map_err(|refusal| refusal.code)
             }
         }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use millrace_client::{
-    Client, CommitMode, ErrorCode, GroupConsumer, GroupOptions, PartitionId, ProducerRecord,
-    TransactionError, TransactionalOptions, TransactionalProducer,
+    Client, CommitMode, ConsumerOptions, ErrorCode, GroupConsumer, GroupOptions, IsolationLevel,
+    Offset, OffsetSpec, PartitionId, ProducerRecord, TransactionError, TransactionalOptions,
+    TransactionalProducer,
 };
 
 use crate::rig::{Rig, consume_all, texts};
@@ -86,6 +87,40 @@ async fn a_transaction_that_is_dropped_is_aborted() {
     kept.unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(committed(&client, "t", 1).await, ["kept"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_reads_uncommitted_sees_open_and_aborted_transactions() {
+    let (_rig, client) = start(&[("t", 1)]).await;
+    let eager = client.with_isolation_level(IsolationLevel::ReadUncommitted);
+    let mut producer = producer(&client, "id").await;
+    let mut transaction = producer.begin().await.unwrap();
+    let sent = transaction.send("t", ProducerRecord::new("aborted")).await;
+    sent.unwrap().await.unwrap();
+    transaction.abort().await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    let sent = transaction.send("t", ProducerRecord::new("open")).await;
+    sent.unwrap().await.unwrap();
+    assert_eq!(texts(&consume_all(&eager, "t").await), ["aborted", "open"]);
+    assert!(consume_all(&client, "t").await.is_empty());
+
+    let options = GroupOptions::new("g").topic("t");
+    let mut member = eager.group_consumer(options).await.unwrap();
+    let first = member.next().await.unwrap();
+    assert_eq!(first.record.value.unwrap(), "aborted");
+
+    // The end is behind the open transaction for one, and before it for the other.
+    let from_now = ConsumerOptions::new("t").from(OffsetSpec::Latest);
+    let mut follower = eager.consumer(from_now.clone()).await.unwrap();
+    let mut careful = client.consumer(from_now).await.unwrap();
+    let sent = transaction.send("t", ProducerRecord::new("more")).await;
+    sent.unwrap().await.unwrap();
+    assert_eq!(follower.next().await.unwrap().value.unwrap(), "more");
+    let back = OffsetSpec::At(Offset(2));
+    follower.seek(PartitionId(0), back).await.unwrap();
+    assert_eq!(follower.next().await.unwrap().value.unwrap(), "open");
+    transaction.commit().await.unwrap();
+    assert_eq!(careful.next().await.unwrap().value.unwrap(), "open");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -120,7 +120,7 @@ impl Fetcher {
             let before = position;
             attempt = attempt.saturating_add(1);
             let link = self.client.link(self.log);
-            let opening = open_consume(&link, self.log, from);
+            let opening = open_consume(&link, self.log, from, self.client.isolation_level());
             let error = match race(opening, self.client.led_elsewhere(self.log, &link)).await {
                 Either::Left(Ok((mut frames, opened))) => {
                     if position.is_none() {

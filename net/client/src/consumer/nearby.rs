@@ -54,15 +54,13 @@ impl Fetcher {
         };
         let start = match from {
             OffsetSpec::At(offset) => offset,
-            other => self.client.list_offset(self.log, other).await?.offset,
+            other => self.client.start_at(self.log, other).await?,
         };
-        let (mut frames, mut opened) = open_consume_replica(&link, self.log, start).await?;
+        let level = self.client.isolation_level();
+        let (mut frames, mut opened) = open_consume_replica(&link, self.log, start, level).await?;
         if position.is_none() {
-            let latest = self
-                .client
-                .list_offset(self.log, OffsetSpec::Latest)
-                .await?;
-            opened.high_watermark = opened.high_watermark.max(latest.offset);
+            let latest = self.client.start_at(self.log, OffsetSpec::Latest).await?;
+            opened.high_watermark = opened.high_watermark.max(latest);
             self.tell(Item::Opened(opened));
         }
         let at = position.insert(opened.start);

@@ -25,8 +25,8 @@ impl Consumer {
     ) -> Result<(), ClientError> {
         let index = self.index_by_id(partition)?;
         if self.partitions[index].paused {
-            let found = self.client.list_offset(self.partitions[index].log, to);
-            self.partitions[index].position = found.await?.offset;
+            let found = self.client.start_at(self.partitions[index].log, to);
+            self.partitions[index].position = found.await?;
             return Ok(());
         }
         self.restart(index, to).await

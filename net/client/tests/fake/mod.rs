@@ -255,6 +255,8 @@ impl Serving {
             StreamKind::Replicate
             | StreamKind::Quorum
             | StreamKind::ConsumeReplica
+            | StreamKind::ConsumeUncommitted
+            | StreamKind::ConsumeReplicaUncommitted
             | StreamKind::ProduceInTransaction => {
                 panic!("a client opens no {kind:?} stream")
             }
