@@ -115,6 +115,7 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
 async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
     let deadline = log.next_deadline();
+    let was_full = log.lacks_space();
     if is_round || log.is_outgrown() && shard.is_short_of_space() {
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
@@ -122,10 +123,15 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.settle();
         partition.write();
     }
-    if log.lacks_space() && shard.free_space().is_none_or(|free| free >= SPACE_BACK) {
+    let is_full = log.lacks_space();
+    if is_full && shard.free_space().is_none_or(|free| free >= SPACE_BACK) {
         log.space_is_back();
         partition.settle();
         partition.write();
+    }
+    if was_full || is_full {
+        // It has left the line of those that the journal has something for, and takes no more while too much of that waits.
+        partition.note_held();
     }
     partition.see_to_damage();
     shard.to_compact.consider(partition);
