@@ -378,7 +378,14 @@ impl Partition {
                 }
                 Sent::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
             };
-            appended.map_err(|error| self.refusal(error.code(), error))
+            match appended.map_err(|error| self.refusal(error.code(), error))? {
+                // Its producer is still remembered to have sent it.
+                known if known.duplicate && self.is_lost_at(known.base_offset) => {
+                    let why = "the batch was stored, and is lost to damage";
+                    Err(self.refusal(ErrorCode::OutOfOrderSequenceNumber, why))
+                }
+                appended => Ok(appended),
+            }
         });
         taken.inspect_err(|refusal| {
             // Who has no room for a batch now keeps it, and comes again; a frame is lost to its producer.

@@ -12,7 +12,7 @@ use crate::index::{BlockSpan, Index};
 use crate::position::Position;
 use crate::scan::{Item, Scanner, Step, Stop};
 use crate::segment::{Segment, Stage};
-use millrace_model::Offset;
+use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -175,6 +175,31 @@ impl<D: Disk> Log<D> {
             ahead: Cell::default(),
             passes: Cell::default(),
         }))
+    }
+
+    /// The frame that begins at `from`, in a block that does not hold as a whole. Nothing of it goes into the cache.
+    pub(super) async fn load_beside_damage(&self, from: Offset) -> Option<(D::Page, Run)> {
+        let Place { key, span, .. } = self.place(from)?;
+        let at = span.start.block_floor();
+        let file = self.file_as(key.segment).await.ok()??;
+        let len = span.end.block_ceil().since(at);
+        let page = file.read_at(at.0, len).await.ok()?;
+        let bytes = page.as_ref().get(..span.end.since(at))?;
+        let seed = self.shared.id.checksum_seed();
+        let frame_at = |start: usize| {
+            let mut scanner = Scanner::inside(seed, at.plus(start), from);
+            match scanner.step(&bytes[start..], true) {
+                Step::Item(_, Item::Frame(frame)) if frame.base == from => Some(Run {
+                    range: start..start + frame.len,
+                    base: frame.base,
+                    next: frame.next,
+                }),
+                _ => None,
+            }
+        };
+        let mut starts = (span.start.since(at)..bytes.len()).step_by(FRAME_ALIGN);
+        let run = starts.find_map(frame_at)?;
+        self.is_current(key.segment).then_some((page, run))
     }
 
     /// Whether a truncation has changed the segment's file under a reader, who then finds no damage. Waits for one that is under way.

@@ -96,6 +96,20 @@ impl<D: Disk> Log<D> {
         Ok(runs)
     }
 
+    /// The frame that begins at `from` in a damaged block, if it is whole.
+    pub(super) async fn read_beside_damage(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        below: Offset,
+    ) -> Option<Vec<FrameRun<D>>> {
+        let (page, run) = self.load_beside_damage(from).await?;
+        let part = run.part(page.as_ref(), from, below, max_bytes, true)?;
+        let mut runs = Vec::new();
+        self.push(&mut runs, from, page, part);
+        Some(runs)
+    }
+
     /// The block that holds the record before `end`, for who reads backwards: `None` at the log start. Reading from its base to
     /// `end` brings all that it has.
     ///

@@ -83,7 +83,8 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow_mut().streams_writes = streams;
     }
 
-    /// As [`Log::read`], for another replica: from [`LogEnds::stored`] up to [`LogEnds::streamable`].
+    /// As [`Log::read`], for another replica: from [`LogEnds::stored`] up to [`LogEnds::streamable`]. Whole frames are handed out
+    /// also from a block that has damage: a replica is refused only where it lacks the damaged frame itself.
     ///
     /// # Errors
     /// As [`Log::read`].
@@ -94,7 +95,14 @@ impl<D: Disk> Log<D> {
         below: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let range = |state: &State<D>| state.stored_start()..state.streamable_range_end();
-        let runs = self.read_up_to(range, (from, max_bytes, below)).await?;
+        let runs = match self.read_up_to(range, (from, max_bytes, below)).await {
+            Err(error @ ReadError::Damaged { .. }) => {
+                let below = below.min(self.shared.state.borrow().streamable_range_end());
+                let runs = self.read_beside_damage(from, max_bytes, below).await;
+                runs.filter(|runs| !runs.is_empty()).ok_or(error)?
+            }
+            runs => runs?,
+        };
         Ok(self.beginning_at(from, runs))
     }
 

@@ -110,6 +110,42 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
     });
 }
 
+/// It asks for what stands behind the damage, in the same block.
+#[test]
+fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_over() {
+    run(|| async {
+        let world = World::new(2, 2).await;
+        let leader = world.broker(1);
+        until("both are in sync", || {
+            leader.partition.is_leader() && world.in_sync() == [1, 2]
+        })
+        .await;
+        let fates = Rc::<Fates>::default();
+        leader.produce((&fates, 0), Acks::All, "one").unwrap();
+        until("it is acknowledged", || fates.of(0).is_some()).await;
+        world.lose(2);
+        for place in 1..BATCHES {
+            leader
+                .produce((&fates, place), Acks::Leader, "one")
+                .unwrap();
+            if place % 100 == 99 {
+                until("it is acknowledged", || fates.of(place).is_some()).await;
+            }
+        }
+        // To be in sync in a new epoch, the other needs all that came before it.
+        let before = leader.partition.leader_epoch();
+        world.lose(1);
+        world.find_again(1);
+        until("it leads again", || {
+            leader.partition.leads_in() > Some(before)
+        })
+        .await;
+        damage(&world, 1).await;
+        world.find_again(2);
+        comes_back(&world, &fates).await;
+    });
+}
+
 #[test]
 fn what_the_eligible_replica_lacks_too_is_skipped() {
     run(|| async {
@@ -138,6 +174,31 @@ fn what_the_eligible_replica_lacks_too_is_skipped() {
         world.find_again(2);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(leader.partition.log().lost().len(), 1);
+    });
+}
+
+#[test]
+fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
+    run(|| async {
+        let world = World::new(1, 1).await;
+        let leader = world.broker(1);
+        until("broker 1 leads", || leader.partition.is_leader()).await;
+        let fates = Rc::<Fates>::default();
+        leader.produce_in_order((&fates, 0), 0).unwrap();
+        for place in 1..BATCHES {
+            leader.produce((&fates, place), Acks::All, "one").unwrap();
+            if place % 100 == 99 {
+                until("it is acknowledged", || fates.of(place).is_some()).await;
+            }
+        }
+        damage(&world, 1).await;
+        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
+        let (end, again) = (leader.end(), leader.produce_in_order((&fates, BATCHES), 0));
+        let is_stored_anew = again.is_ok() && leader.end() > end;
+        assert!(
+            is_stored_anew || again == Err(ErrorCode::OutOfOrderSequenceNumber),
+            "{again:?}"
+        );
     });
 }
 
