@@ -5,7 +5,8 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest, Registration,
+    Answer, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
+    Registration,
 };
 use millrace_replication::quorum::{Input, PeerStatus};
 
@@ -53,6 +54,8 @@ pub(super) struct Lifecycle {
     /// The call of the heartbeat on its way.
     beating: Option<u64>,
     stop: Option<Stop>,
+    /// The uptime that the leader does not know. Who is struck off is no member of the quorum, so its own metadata may never say so.
+    struck_off: Option<BrokerEpoch>,
     /// How often it was registered without hearing of it.
     unheard: u32,
     /// What was last said about registering, so that it is said once.
@@ -88,6 +91,7 @@ impl Lifecycle {
             beat_at: now,
             beating: None,
             stop: None,
+            struck_off: None,
             unheard: 0,
             complaint: None,
             refusals: 0,
@@ -115,7 +119,7 @@ impl Core {
         if self.is_alone() {
             return self.tend_stop(now);
         }
-        match self.broker_epoch() {
+        match self.registered_as() {
             Some(epoch) => {
                 self.lifecycle.unheard = 0;
                 self.beat_when_due(now, epoch);
@@ -127,7 +131,7 @@ impl Core {
 
     pub(super) fn lifecycle_deadline(&self) -> Timestamp {
         let lifecycle = &self.lifecycle;
-        let next = match self.broker_epoch() {
+        let next = match self.registered_as() {
             Some(_) if lifecycle.beating.is_some() => Timestamp(i64::MAX),
             Some(_) => lifecycle.beat_at,
             None if lifecycle.registering => Timestamp(i64::MAX),
@@ -139,6 +143,11 @@ impl Core {
             .filter(|it| !it.waiting.is_empty())
             .map_or(Timestamp(i64::MAX), Stop::deadline);
         next.min(stop)
+    }
+
+    fn registered_as(&self) -> Option<BrokerEpoch> {
+        self.broker_epoch()
+            .filter(|epoch| self.lifecycle.struck_off != Some(*epoch))
     }
 
     fn register_when_due(&mut self, now: Timestamp) {
@@ -176,9 +185,13 @@ impl Core {
         let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
         self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
         match outcome {
-            Ok(_) => {
+            Ok(answer) => {
                 self.lifecycle.complaint = None;
                 self.lifecycle.refusals = 0;
+                // The same uptime again: it was registered all along.
+                self.lifecycle
+                    .struck_off
+                    .take_if(|epoch| *answer == Answer::Registered(*epoch));
                 self.lifecycle.beat_at = now;
                 self.lifecycle.unheard += 1;
                 match self.lifecycle.unheard {
@@ -273,7 +286,14 @@ impl Core {
                         self.misdirected(now, None);
                         self.lifecycle.beat_at = later(now, 50);
                     }
-                    code => self.complain(&Refusal::new(code, "a heartbeat does not count")),
+                    code => {
+                        // One that stops is meant to be gone.
+                        if code == ErrorCode::BrokerIdNotRegistered && self.lifecycle.stop.is_none()
+                        {
+                            self.lifecycle.struck_off = self.broker_epoch();
+                        }
+                        self.complain(&Refusal::new(code, "a heartbeat does not count"));
+                    }
                 }
                 self.may_stop(may_stop);
             }
