@@ -413,6 +413,7 @@ async fn commit_here(
     let stamp = partition.log().next_stamp(commit.producer, commit.epoch);
     let guard = match admit(shard, partition, &transaction, &stamp).await {
         Ok(guard) => guard,
+        Err(ErrorCode::NotLeaderOrFollower) => return moved(),
         Err(code) => {
             let refusal = refusal_of_transaction(code);
             return Response::Failed(Failure {

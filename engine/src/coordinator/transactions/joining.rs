@@ -39,6 +39,7 @@ pub(crate) async fn admit(
         Verification::Done => return Ok(None),
         Verification::Needed(guard) => guard,
     };
+    let epoch = partition.leader_epoch();
     layout::say(shard).await.map_err(|refusal| refusal.code)?;
     let id = partition.id();
     let request = TransactionRequest::Join {
@@ -54,6 +55,8 @@ pub(crate) async fn admit(
         joins: transaction.flow == TransactionFlow::Tv2,
     };
     match shard.transactions().ask(request).await {
+        // The guard is void if the log has followed another leader meanwhile, which is not the producer's fault.
+        Ok(_) if partition.leader_epoch() != epoch => Err(ErrorCode::NotLeaderOrFollower),
         Ok(_) => Ok(Some(guard)),
         Err(refusal) => Err(refusal.code),
     }
