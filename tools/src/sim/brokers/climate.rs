@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+/// For so long a follower that stores nothing may hold an acknowledgement up, in the most patient of climates.
+pub(super) const LONGEST_LAG_MS: u32 = 30_000;
+
 /// Bytes by which a long record is longer than others: twenty fill the memory of a shard that has little.
 pub(super) const LONG: usize = 25_000;
 
@@ -42,7 +45,7 @@ impl Climate {
             has_passing_topics: one_in(4),
             strikes_coordinators: one_in(3),
             deletes_cached: one_in(4),
-            lag_ms: [300, 1_200, 30_000][random.usize(..3)],
+            lag_ms: [300, 1_200, LONGEST_LAG_MS][random.usize(..3)],
             slow_disks: Duration::from_millis([0, 0, 10, 50][random.usize(..4)]),
             fault_every_ms: random.u64(600..1_800),
         }

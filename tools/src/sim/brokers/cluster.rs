@@ -146,7 +146,7 @@ impl History {
         });
         let end = self.world.age() + SETUP;
         let (topic, alone) = self.wait_for(&prepared, end, "the cluster is not prepared")?;
-        nemesis.widen(topic);
+        nemesis.widen(topic, &self.setting.ledger);
         nemesis.slow_down_disks(climate.slow_disks);
         if climate.is_burdened {
             nemesis.burden(&self.world, alone);
@@ -258,6 +258,9 @@ impl History {
             self.pass(LOOK)?;
             let Self { setting, .. } = self;
             let missing = match asked.take().flatten() {
+                _ if self.machines.iter().any(|it| it.is_stopping()) => {
+                    Some("a broker has not stopped".to_owned())
+                }
                 Some(cluster) => setting.wishes.missing(&cluster),
                 None => Some("nobody describes the cluster".to_owned()),
             };

@@ -156,7 +156,7 @@ pub(super) fn is_idempotent(number: u32) -> bool {
 pub(super) struct History {
     load: Load,
     pub(super) world: World,
-    machines: Vec<Rc<Machine>>,
+    pub(super) machines: Vec<Rc<Machine>>,
     pub(super) setting: Setting,
     /// Of a cluster that people change.
     climate: Option<Climate>,

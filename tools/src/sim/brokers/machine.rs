@@ -41,6 +41,8 @@ pub(super) struct Machine {
     disk: RefCell<MemoryDisk>,
     pub(super) pace: Pace,
     lives: Cell<u32>,
+    /// The last of them that was told to stop.
+    stops_in: Cell<Option<u32>>,
     broker: RefCell<Option<SimulatedBroker>>,
     stopped: Rc<Cell<Option<Option<BrokerEpoch>>>>,
     clean_from: Cell<Option<BrokerEpoch>>,
@@ -66,6 +68,7 @@ impl Machine {
             disk: RefCell::new(MemoryDisk::new(seed)),
             pace: Pace::default(),
             lives: Cell::new(0),
+            stops_in: Cell::new(None),
             broker: RefCell::default(),
             stopped: Rc::default(),
             clean_from: Cell::default(),
@@ -90,6 +93,11 @@ impl Machine {
 
     pub(super) fn is_up(&self) -> bool {
         self.broker.borrow().is_some()
+    }
+
+    /// Whether the broker that runs here was told to stop.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_up() && self.stops_in.get() == Some(self.lives.get())
     }
 
     /// Whether a broker ever ran here.
@@ -194,6 +202,7 @@ impl Machine {
     pub(super) fn begin_to_stop(&self, world: &World) {
         if let Some(broker) = &*self.broker.borrow() {
             self.stopped.set(None);
+            self.stops_in.set(Some(self.lives.get()));
             broker.stop(world, self.process, Rc::clone(&self.stopped));
         }
     }

@@ -13,6 +13,7 @@ use millrace_storage::disk::memory::Operation;
 
 use super::faults::{Fault, Faults};
 use super::history::CLIENTS;
+use super::ledger::Ledger;
 use super::machine::{End, Machine};
 use super::rot::Rot;
 
@@ -82,6 +83,8 @@ pub(super) struct Nemesis {
     choices: Vec<Fault>,
     /// The id of the topic whose logs rot.
     rotting: Option<String>,
+    /// What is known of that topic.
+    ledger: Rc<Ledger>,
     rot: Vec<Rot>,
     /// By so much every disk is slower while things go wrong.
     slow_disks: Duration,
@@ -107,6 +110,7 @@ impl Nemesis {
             count: 0,
             choices: ALL.to_vec(),
             rotting: None,
+            ledger: Rc::default(),
             rot: Vec::new(),
             slow_disks: Duration::ZERO,
             burdened: None,
@@ -115,7 +119,8 @@ impl Nemesis {
     }
 
     /// From now on also that goes wrong which a cluster bears that people change, and some things never do. Logs of this topic rot.
-    pub(super) fn widen(&mut self, rotting: TopicId) {
+    pub(super) fn widen(&mut self, rotting: TopicId, ledger: &Rc<Ledger>) {
+        self.ledger = Rc::clone(ledger);
         self.choices.extend(IN_CLUSTER);
         self.random.shuffle(&mut self.choices);
         let all = self.choices.len();
@@ -312,7 +317,7 @@ impl Nemesis {
                 machine.end(world, End::PowerLoss, &mut self.random);
                 let topic = self.rotting.as_deref().unwrap_or_default();
                 self.rot
-                    .extend(Rot::turn(&machine, topic, &mut self.random));
+                    .extend(Rot::turn(&machine, (topic, &self.ledger), &mut self.random));
                 self.later(world, 2_500, move |world| machine.start(world));
             }
             Fault::ClockStep => {

@@ -171,6 +171,14 @@ impl Operator {
     /// Begins to empty a broker, or takes that back.
     async fn decommission(&mut self, cluster: &ClusterDescription) -> Option<()> {
         if let Some(broker) = self.leaving {
+            // Its successor may vote already, and both stay.
+            if cluster
+                .quorum
+                .iter()
+                .any(|it| it.broker == broker && it.votes)
+            {
+                self.setting.wishes.asked(broker, true);
+            }
             let ask = ClusterAsk::Cordon {
                 broker,
                 cordoned: false,

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use millrace_model::{FRAME_ALIGN, FrameHeader, LogId};
 use millrace_storage::disk::memory::MemoryDisk;
 
+use super::ledger::Ledger;
 use super::machine::Machine;
 
 /// See the module's documentation.
@@ -18,10 +20,11 @@ pub(super) struct Rot {
 }
 
 impl Rot {
-    /// Turns a bit of something that became durable long ago, in a log of the topic with this id. `None`: there is no such thing.
+    /// Turns a bit of something that became durable long ago, in a log of the topic with this id. `None`: there is no such thing,
+    /// or it may be the only copy of records that are not committed, which are then lost by design.
     pub(super) fn turn(
         machine: &Rc<Machine>,
-        topic: &str,
+        (topic, ledger): (&str, &Ledger),
         random: &mut fastrand::Rng,
     ) -> Option<Self> {
         let disk = machine.disk();
@@ -43,6 +46,9 @@ impl Rot {
         let at = *older.get(random.usize(..older.len().max(1)))?;
         let (path, len) = files.swap_remove(at);
         let (byte, bit) = (random.u64(..len), random.u8(..8));
+        if !is_committed(&disk, &path, byte, ledger)? {
+            return None;
+        }
         disk.flip(&path, byte, bit).ok()?;
         tracing::debug!(broker = %machine.id, ?path, byte, bit, "a bit turns");
         let value = byte_at(&disk, &path, byte);
@@ -63,6 +69,24 @@ impl Rot {
             let _ = disk.flip(&self.path, self.byte, self.bit);
         }
     }
+}
+
+/// Whether the batch is committed to which this byte of a segment belongs, or else the last one before it.
+fn is_committed(disk: &MemoryDisk, path: &Path, byte: u64, ledger: &Ledger) -> Option<bool> {
+    let directory = path.parent()?.file_name()?.to_str()?;
+    let (topic, partition) = directory.rsplit_once('-')?;
+    let log = LogId {
+        topic: topic.parse().ok()?,
+        partition: partition.parse().ok()?,
+    };
+    let content = disk.content(path).ok()?;
+    let header_at = |at| FrameHeader::parse(content.get(at..)?, log.checksum_seed()).ok();
+    let mut starts = (0..=usize::try_from(byte).ok()?)
+        .rev()
+        .filter(|at| at.is_multiple_of(FRAME_ALIGN));
+    let end = ledger.committed_end(log.partition.0.try_into().ok()?);
+    let last = starts.find_map(header_at);
+    Some(last.is_none_or(|frame| frame.next_offset().0 <= end))
 }
 
 fn byte_at(disk: &MemoryDisk, path: &Path, byte: u64) -> Option<u8> {

@@ -12,6 +12,7 @@ use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Respon
 
 use super::{Leader, NativeLink, Opened, READ_LEN};
 use crate::sim::brokers::client::{NoAnswer, pause, within};
+use crate::sim::brokers::climate::LONGEST_LAG_MS;
 use crate::sim::brokers::ledger::Sent;
 use crate::sim::brokers::producer::batch_of;
 use crate::sim::brokers::setting::Setting;
@@ -23,8 +24,9 @@ const UNDER_WAY: usize = 5;
 /// Records of a batch at most.
 const RECORDS: u64 = 3;
 
-/// What a broker never takes on a connection that stays whole, whatever goes wrong meanwhile.
-const UNANSWERED: Duration = Duration::from_secs(20);
+/// What a broker never takes on a connection that stays whole, whatever goes wrong meanwhile. On a stream no timeout answers
+/// in the place of a follower that stands still.
+const UNANSWERED: Duration = Duration::from_millis(LONGEST_LAG_MS as u64 + 20_000);
 
 /// Its first record, and how many there are.
 #[derive(Clone, Copy)]
