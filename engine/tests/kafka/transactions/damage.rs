@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use millrace_model::ErrorCode;
 
 use super::ends::wait_until;
-use super::producer::{COMMITTED, Flow, Producer, end_for, seen};
+use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, seen};
 use crate::client::Kafka;
 use crate::rig::Rig;
 
@@ -52,6 +52,10 @@ fn a_damaged_record_costs_what_it_said_and_producers_go_on() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     assert_eq!(producer.produce(&mut kafka, "t", &["d"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
-    wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == 8);
+    // The marker of "c" is there twice if the broker was stopped before its coordinator had noted it.
+    wait_until(&mut || {
+        let end = end_for(&mut kafka, "t", UNCOMMITTED);
+        (8..=9).contains(&end) && end_for(&mut kafka, "t", COMMITTED) == end
+    });
     assert_eq!(seen(&mut kafka, "t", COMMITTED), ["a", "b", "c", "d"]);
 }
