@@ -474,6 +474,29 @@ fn a_broken_log_keeps_no_chunk_from_the_others() {
 }
 
 #[test]
+fn a_crash_while_runs_are_carried_keeps_no_chunk_from_the_others() {
+    let machine = Machine::new(29, small());
+    journal(&machine, &journaled(&machine));
+    let machine = after_crash(&machine, 30);
+    open_journal(&machine);
+    let passing = other(&machine);
+    machine.disk.record();
+    while machine.storage.journal_stats().unwrap().carried_bytes == 0 {
+        pass_through(&machine, &passing);
+    }
+    for changes in 0..=machine.disk.recorded() {
+        let disk = machine.disk.prefix(changes, 31);
+        let machine = Machine::on(disk, 31, small(), machine.epoch + 1);
+        open_journal(&machine);
+        let other = other(&machine);
+        let passed = (0..60).filter(|_| pass_through(&machine, &other)).count();
+        assert!(passed > 30, "{passed} of 60 after {changes} changes");
+        let (log, _) = machine.open();
+        assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
+    }
+}
+
+#[test]
 fn a_log_that_was_removed_is_carried_until_its_owner_knows() {
     let machine = Machine::new(25, small());
     let log = journaled(&machine);

@@ -11,7 +11,7 @@ use crate::disk::BLOCK_LEN;
 use crate::planted::{Planted, is_planted};
 use millrace_model::{LogId, Offset};
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// How far a log is, as its runs need to know.
@@ -92,7 +92,8 @@ pub(super) struct Held {
 
 impl Held {
     /// What was found, all of which is needed until its logs say otherwise.
-    pub(super) fn new(found: Vec<FoundWrite>) -> Self {
+    pub(super) fn new(mut found: Vec<FoundWrite>) -> Self {
+        drop_carried(&mut found);
         let mut held = Self::default();
         held.is_due.set(true);
         for write in found {
@@ -259,8 +260,19 @@ impl Held {
     }
 }
 
+/// Leaves the last copy of each run. One that was carried stands twice until a later write states the tail, and the room that was
+/// kept for carrying it is spent.
+fn drop_carried(found: &mut [FoundWrite]) {
+    let mut later = BTreeSet::new();
+    for write in found.iter_mut().rev() {
+        let is_last =
+            |FoundRun { run, .. }: &FoundRun| later.insert((run.log, run.life, run.base, run.next));
+        write.runs.retain(is_last);
+    }
+}
+
 /// The first `count` different ones.
 fn distinct(logs: impl Iterator<Item = LogId>, count: usize) -> Vec<LogId> {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     logs.filter(|log| seen.insert(*log)).take(count).collect()
 }
