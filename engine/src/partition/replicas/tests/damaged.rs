@@ -110,6 +110,25 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
     });
 }
 
+/// Broker 1 takes the batches from `first` on by itself, and then leads in a new epoch.
+async fn leads_again_with_more(world: &World, fates: &Rc<Fates>, first: u64) {
+    let leader = world.broker(1);
+    for place in first..BATCHES {
+        leader.produce((fates, place), Acks::Leader, "one").unwrap();
+        if place % 100 == 99 {
+            until("it is acknowledged", || fates.of(place).is_some()).await;
+        }
+    }
+    // To be in sync in a new epoch, the other needs all that came before it.
+    let before = leader.partition.leader_epoch();
+    world.lose(1);
+    world.find_again(1);
+    until("it leads again", || {
+        leader.partition.leads_in() > Some(before)
+    })
+    .await;
+}
+
 /// It asks for what stands behind the damage, in the same block.
 #[test]
 fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_over() {
@@ -124,22 +143,7 @@ fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_ove
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || fates.of(0).is_some()).await;
         world.lose(2);
-        for place in 1..BATCHES {
-            leader
-                .produce((&fates, place), Acks::Leader, "one")
-                .unwrap();
-            if place % 100 == 99 {
-                until("it is acknowledged", || fates.of(place).is_some()).await;
-            }
-        }
-        // To be in sync in a new epoch, the other needs all that came before it.
-        let before = leader.partition.leader_epoch();
-        world.lose(1);
-        world.find_again(1);
-        until("it leads again", || {
-            leader.partition.leads_in() > Some(before)
-        })
-        .await;
+        leads_again_with_more(&world, &fates, 1).await;
         damage(&world, 1).await;
         world.find_again(2);
         comes_back(&world, &fates).await;
@@ -154,22 +158,7 @@ fn what_the_eligible_replica_lacks_too_is_skipped() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
         let fates = Rc::<Fates>::default();
-        for place in 0..BATCHES {
-            leader
-                .produce((&fates, place), Acks::Leader, "one")
-                .unwrap();
-            if place % 100 == 99 {
-                until("it is acknowledged", || fates.of(place).is_some()).await;
-            }
-        }
-        // To be in sync in a new epoch, the other needs all that came before it.
-        let before = leader.partition.leader_epoch();
-        world.lose(1);
-        world.find_again(1);
-        until("it leads again", || {
-            leader.partition.leads_in() > Some(before)
-        })
-        .await;
+        leads_again_with_more(&world, &fates, 0).await;
         world.damage(1);
         world.find_again(2);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
