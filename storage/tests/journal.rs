@@ -81,6 +81,32 @@ fn what_only_the_journal_holds_is_read_and_comes_back() {
 }
 
 #[test]
+fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
+    const BLOCK: usize = 4096;
+    let machine = Machine::new(1, small());
+    let log = journaled(&machine);
+    for _ in 0..5 {
+        journal(&machine, &log);
+    }
+    assert!(log.pending_bytes() < BLOCK, "each run is a part of a block");
+    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK);
+    // Each run that comes back is read with its own blocks.
+    let machine = after_crash(&machine, 2);
+    open_journal(&machine);
+    let (log, _) = machine.open();
+    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK);
+    // Logs that share a block count it once.
+    let other = other(&machine);
+    append(&log, 50);
+    let batch = support::batch(0, None);
+    other.append_batch(now(), &[batch]).unwrap();
+    assert!(log.join_journal() && other.join_journal());
+    write_journal(&machine);
+    let added = machine.storage.stats().tail_bytes - 5 * BLOCK;
+    assert!((BLOCK..BLOCK + 2).contains(&added), "{added} bytes");
+}
+
+#[test]
 fn a_full_journal_leaves_the_logs_to_themselves() {
     let machine = Machine::new(4, small());
     let log = journaled(&machine);

@@ -229,7 +229,7 @@ impl<D: Disk> Journal<D> {
                 break;
             };
             (carried, last_len) = (0, write.page.as_ref().len());
-            write.begins();
+            write.begins(storage.disk.memory_of(&write.page));
             if is_planted(Planted::JournalNotAwaited) {
                 write.arrived();
             }
@@ -451,10 +451,13 @@ struct Write<D: Disk> {
 }
 
 impl<D: Disk> Write<D> {
-    /// The logs learn that their runs are on their way.
-    fn begins(&self) {
+    /// The logs learn that their runs are on their way. Their tails keep the page, so they share its `memory` by the lengths of their
+    /// runs: one small record keeps a whole block.
+    fn begins(&self, memory: usize) {
+        let all: usize = self.runs.iter().map(|flying| flying.frames.len()).sum();
         for (log, flying) in self.logs() {
-            log.journaling(&flying.run, &self.page, flying.frames.clone());
+            let share = (memory * flying.frames.len()).div_ceil(all);
+            log.journaling(&flying.run, &self.page, flying.frames.clone(), share);
         }
     }
 

@@ -159,10 +159,16 @@ impl<D: Disk> Log<D> {
     }
 
     /// A run is being written, the frames of which stand there in `page`. That cannot lack space, and if it fails they go to
-    /// the log as they are: other replicas may have them from now on.
-    pub(crate) fn journaling(&self, run: &JournalRun, page: &D::Page, range: Range<usize>) {
+    /// the log as they are: other replicas may have them from now on. `memory` is the run's share of what the page keeps.
+    pub(crate) fn journaling(
+        &self,
+        run: &JournalRun,
+        page: &D::Page,
+        range: Range<usize>,
+        memory: usize,
+    ) {
         let (base, next) = (run.base, run.next);
-        self.show(page, range.len(), Run { range, base, next });
+        self.show(page, memory, Run { range, base, next });
         self.begins_surely(run.next);
     }
 
@@ -235,7 +241,7 @@ impl<D: Disk> Log<D> {
             };
             let part = whole.part(page.as_ref(), end, reached, usize::MAX, true);
             if let Some(part) = part.filter(|_| reached > end) {
-                self.show(&page, part.range.len(), part);
+                self.show(&page, self.shared.storage.disk.memory_of(&page), part);
             }
             if let Err(error) = replayed {
                 self.misses(reached, &error.to_string());
@@ -299,7 +305,8 @@ impl<D: Disk> Log<D> {
         };
         let (base, next, range) = (from, to, 0..filler.len());
         let page = self.shared.storage.page_of(&filler);
-        self.show(&page, range.len(), Run { range, base, next });
+        let memory = self.shared.storage.disk.memory_of(&page);
+        self.show(&page, memory, Run { range, base, next });
         Ok(())
     }
 
