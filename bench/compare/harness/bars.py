@@ -42,5 +42,5 @@ def _picture(title: str, outcome: Outcome, colours: dict[str, int]) -> str:
 
 def pictures(outcomes: list[Outcome], colours: dict[str, int]) -> str:
     """Those for which two brokers or more were measured."""
-    found = {(outcome.row.load, outcome.row.figure): outcome for outcome in outcomes if len(outcome.medians) > 1}
+    found = {(outcome.row.load, outcome.row.figure): outcome for outcome in outcomes if len(outcome.medians) > 1 and not outcome.row.against}
     return f'<div class="figures">{"".join(_picture(title, found[key], colours) for key, title in SHOWN.items() if key in found)}</div>\n'

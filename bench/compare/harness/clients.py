@@ -5,6 +5,7 @@ Throughput is in MB of 1,000,000 value bytes a second, latency in microseconds.
 
 import json
 import os
+import pathlib
 import re
 import subprocess
 
@@ -204,9 +205,10 @@ def rdkafka_latency(program, mode, broker, topic, records, size, *rate):
     return sorted(int(line) / 1000 for line in printed.split())
 
 
-def wakeups(program: object, mode: str, records: int, size: int, *rate: int) -> list[float]:
-    """The same without client and broker."""
-    return sorted(int(line) / 1000 for line in run([program, mode, records, size, *rate]).split())
+def wakeups(program: object, mode: str, records: int, size: int, *rate: int, file: pathlib.Path | None = None) -> list[float]:
+    """The same without client and broker. With a file, which must not be there yet, each record is made durable in it."""
+    durable = ["-w", file] if file else []
+    return sorted(int(line) / 1000 for line in run([program, *durable, mode, records, size, *rate]).split())
 
 
 def rdkafka_transactional_produce(program, broker, topic, records, size, commit_ms):

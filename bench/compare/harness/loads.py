@@ -39,6 +39,12 @@ VOLUME_WRITES = 3000
 # Seconds in which a thousand logs are made on such a volume, and come into a journal.
 VOLUME_WARM_UP = "12s"
 
+# Seconds until a JVM that shares two cores with such a load has compiled what it runs, and has caught up.
+JVM_SPREAD_WARM_UP = "25s"
+
+# A host's pauses come in spells of seconds, which decide a p99.9: so broker and bare threads take so many short turns.
+SINGLES_TURNS = 8
+
 # The memory of a container, and the part of it that another program asks for.
 CONTAINER, ASKED = 2 << 30, 0.9
 
@@ -295,6 +301,7 @@ def wide(broker: Any, options: Any, sizes: Sizes) -> Figures:
 def _spread(partitions, warm_up=None, replicas=1):
     def spread(broker, options, sizes):
         """5,000 records a second from 50 producers, each record a batch, over so many partitions."""
+        is_cold = broker.config == KAFKA and not options.quick
         report = _bench(
             broker,
             options,
@@ -316,7 +323,7 @@ def _spread(partitions, warm_up=None, replicas=1):
             "--duration",
             sizes.seconds,
             "--warm-up",
-            warm_up or sizes.warm_seconds,
+            JVM_SPREAD_WARM_UP if is_cold else warm_up or sizes.warm_seconds,
         )
         return _of_bench(report) | {"report": report}
 
@@ -465,16 +472,30 @@ def pressure(broker: Any, options: Any, sizes: Sizes) -> Figures:
     return {"alone_s": alone, "beside_s": beside, "held_mib": held, "resident_mib": broker.usage()[1]}
 
 
-def _singles(settings: list[tuple[str, str]]) -> Callable[..., Figures]:
-    def singles(broker: Any, _options: Any, sizes: Sizes) -> Figures:
-        """librdkafka with single records, beside threads that only wake each other."""
+def _singles(is_caching: bool) -> Callable[..., Figures]:
+    def in_turns(broker: Any, mode: str, turns: int, records: int, *rate: int) -> Figures:
+        """Quantiles of all turns together, of the broker and of threads that only wake each other."""
+        times: dict[str, list[float]] = {mode: [], f"bare_{mode}": []}
+        for turn in range(turns):
+            topic = f"{mode}-{turn}"
+            broker.create_topic(topic, 1, [("write.caching", "true")] if is_caching else [])
+            times[mode] += clients.rdkafka_latency(install.rdkafka_latency(), mode, broker, topic, records, SIZE, *rate)
+            if broker.config == MILLRACE:
+                file = None if is_caching else broker.directory / f"bare-{topic}"
+                times[f"bare_{mode}"] += clients.wakeups(install.wakeups(), mode, records, SIZE, *rate, file=file)
+        shares = {"p50": 0.5, "p99": 0.99, "p99_9": 0.999, "max": 1}
+        return {f"{who}_{name}_us": clients.quantile(sorted(of), share) for who, of in times.items() if of for name, share in shares.items()}
+
+    def singles(broker: Any, options: Any, sizes: Sizes) -> Figures:
+        """librdkafka with single records."""
+        turns = 1 if options.quick else SINGLES_TURNS
+        if broker.config == KAFKA:  # it has to compile what it runs
+            broker.create_topic("warm", 1)
+            clients.rdkafka_latency(install.rdkafka_latency(), "e2e", broker, "warm", 4 * sizes.singles, SIZE, 2000)
         found: Figures = {}
-        for mode, records, rate in (("ack", 2 * sizes.singles, ()), ("e2e", sizes.singles, (1000,))):
-            broker.create_topic(mode, 1, () if broker.config == KAFKA else settings)
-            times = clients.rdkafka_latency(install.rdkafka_latency(), mode, broker, mode, records, SIZE, *rate)
-            found |= {f"{mode}_{name}_us": clients.quantile(times, share) for name, share in (("p50", 0.5), ("p99", 0.99), ("p99_9", 0.999))}
-            if settings and broker.config == MILLRACE:
-                found[f"bare_{mode}_p99_9_us"] = clients.quantile(clients.wakeups(install.wakeups(), mode, records, SIZE, *rate), 0.999)
+        with metered(broker, found):
+            found |= in_turns(broker, "ack", turns, sizes.singles)
+            found |= in_turns(broker, "e2e", turns, sizes.singles // 3, 1000)
         return found
 
     return singles
@@ -562,8 +583,8 @@ LOADS = {
     "native-tail": Load(_native("consume", "--from", "tail", "--producers", 2, "--partitions", 2, *BENCH_LARGE), OURS),
     "read-back": Load(read_back),
     "pressure": Load(pressure, (MILLRACE,), memory=CONTAINER),
-    "singles": Load(_singles([])),
-    "caching": Load(_singles([("write.caching", "true")]), OURS),
+    "singles": Load(_singles(is_caching=False)),
+    "caching": Load(_singles(is_caching=True), OURS),
     "consume": Load(consume, java=True),
     "consume-bench": Load(consume_bench, (KAFKA, NATS, EARLIER, MILLRACE, SINK)),
     "e2e": Load(e2e, (KAFKA, FLUSH, EARLIER, MILLRACE)),

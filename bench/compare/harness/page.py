@@ -9,7 +9,7 @@ import tempfile
 
 from . import bars, install
 from .loads import EARLIER, FLUSH, KAFKA, MILLRACE, NATS, NATS_DURABLE, PORTABLE, SINK
-from .rows import TITLES, figure_of
+from .rows import TITLES, figure_of, others
 from .table import cells, columns, groups, headings, number
 
 # Loads whose distributions of latency are worth a chart, and the figure that chooses the run to draw.
@@ -33,21 +33,20 @@ WIDTH, HEIGHT, EDGE = 220, 22, 8
 
 def _strip(outcome, samples):
     """Every sample of a row as a dot on a line from zero."""
-    row, dots = outcome.row, []
+    row = outcome.row
+    dots = [("listener", value) for _, value in others(row, samples)]
     for sample in samples:
-        if sample["load"] != row.load:
-            continue
-        for figure, config in ((row.figure, sample["config"]), (row.against, "listener")):
-            value = figure_of(sample["figures"], figure) if figure else None
+        if sample["load"] == row.load and sample["config"] in outcome.medians:
+            value = figure_of(sample["figures"], row.figure)
             if value is not None:
-                dots.append((config, value))
+                dots.append((sample["config"], value))
     if not dots:
         return ""
     most = max(value for _, value in dots) or 1
     out = [(f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" role="img" aria-label="all samples"><path class="grid" d="M{EDGE} {HEIGHT / 2}H{WIDTH - EDGE}"/>')]
     for config, value in dots:
         x = EDGE + value / most * (WIDTH - 2 * EDGE)
-        label = html.escape(f"{NAMES.get(config, 'Kafka listener')}: {number(value)} {row.unit}")
+        label = html.escape(f"{NAMES.get(config, 'against')}: {number(value)} {row.unit}")
         out.append(f'<circle class="f{COLOURS[config]}" fill-opacity=".75" cx="{x:.1f}" cy="{HEIGHT / 2}" r="4.5"><title>{label}</title></circle>')
     return "".join(out) + "</svg>"
 

@@ -2,6 +2,7 @@
 
 import dataclasses
 import statistics
+from collections.abc import Iterator
 
 from .loads import EARLIER, KAFKA, MILLRACE, SINK
 
@@ -15,15 +16,20 @@ class Row:
     load: str
     figure: str
     unit: str
-    # "at most" or "at least" this times Kafka's figure, or None where only the figures are of interest.
+    # "at most" or "at least" this times Kafka's figure, "up to" this figure, or None where only the figures are of interest.
     goal: tuple | None = None
     # The same figure of another broker, as published for a machine of this size, for orientation.
     peer: str = ""
     # The figure of the other side where that is not the same figure of Kafka.
     against: str | None = None
+    # The load of that figure, where it is another one of the same pair.
+    against_load: str | None = None
 
 
-MOST, LEAST, WITHIN = "at most", "at least", "within"
+MOST, LEAST, WITHIN, UP_TO = "at most", "at least", "within", "up to"
+
+# What a thousand partitions are to reach on a cloud volume, in microseconds.
+VOLUME_GOALS = {"ack_p50_us": (UP_TO, 5_000), "ack_p99_us": (UP_TO, 30_000)}
 
 # From this share of what a client reaches against the sink it is the client that limits.
 CLIENT_LIMIT = 0.9
@@ -49,7 +55,7 @@ TITLES = {
     "native-tail": "Over QUIC: consumers at the tail of 2 partitions, beside their producers",
     "read-back": "librdkafka writes to 4 partitions and reads it back, on a broker that has had readers before",
     "pressure": "Another program takes 90 % of a container of 2 GiB; in Kafka's place the same before readers had any of it",
-    "singles": "librdkafka, single records of 1 KiB, acks=all",
+    "singles": "librdkafka, single records of 1 KiB, acks=all; threads that only wake each other and write are what the machine can do",
     "caching": "The same with write.caching; in Kafka's place threads that only wake each other",
     "produce-4-java": "Produce 1 KiB, acks=all, batches of 128 KiB: 4 producer-perf-tests, 4 partitions",
     "consume": "Consume 1 KiB: Kafka's consumer-perf-test, 1 partition",
@@ -97,15 +103,17 @@ ROWS = [
     Row("ack p99.9", "single", "ack_p99_9_us", "us"),
     Row("broker CPU", "single", "cpu_s_per_gb", "CPU-s/GB"),
     *(
-        Row(title, load, figure, unit)
+        Row(title, load, figure, unit, VOLUME_GOALS.get(figure) if load in ("volume-1000", "volume-replicated") else None)
         for load in ("spread-1", "spread-100", "spread-1000", "volume-1", "volume-100", "volume-1000", "volume-replicated")
         for title, figure, unit in (
             ("records", "records_s", "a second"),
             ("ack p50", "ack_p50_us", "us"),
             ("ack p99", "ack_p99_us", "us"),
             ("broker CPU", "broker_cores", "cores"),
+            ("taken by the host", "stolen_cores", "cores"),
         )
     ),
+    Row("ack p50; in Kafka's place 1 partition", "spread-1000", "ack_p50_us", "us", (MOST, 1.5), against="ack_p50_us", against_load="spread-1"),
     Row("throughput", "wide", "many_mb_s", "MB/s", (LEAST, 0.8), against="few_mb_s"),
     Row("broker CPU", "wide", "many_cpu_s_per_gb", "CPU-s/GB", against="few_cpu_s_per_gb"),
     *(Row("throughput", load, "mb_s", "MB/s") for load in ("replicated", "native-4", "native-tail")),
@@ -124,12 +132,23 @@ ROWS = [
     Row("end to end at 1,000 a second, p50", "singles", "e2e_p50_us", "us", peer="435"),
     Row("end to end, p99", "singles", "e2e_p99_us", "us", peer="681"),
     Row("end to end, p99.9", "singles", "e2e_p99_9_us", "us", peer="1,996"),
-    Row("one at a time, p50", "caching", "ack_p50_us", "us"),
-    Row("one at a time, p99", "caching", "ack_p99_us", "us"),
-    Row("one at a time, p99.9", "caching", "ack_p99_9_us", "us", against="bare_ack_p99_9_us", peer="619"),
-    Row("end to end at 1,000 a second, p50", "caching", "e2e_p50_us", "us"),
-    Row("end to end, p99", "caching", "e2e_p99_us", "us"),
-    Row("end to end, p99.9", "caching", "e2e_p99_9_us", "us", against="bare_e2e_p99_9_us", peer="1,996"),
+    *(
+        Row(f"{title}; in Kafka's place threads that write", "singles", figure, "us", against=f"bare_{figure}")
+        for title, figure in (
+            ("one at a time, p50", "ack_p50_us"),
+            ("p99.9", "ack_p99_9_us"),
+            ("end to end, p99.9", "e2e_p99_9_us"),
+            ("the longest", "e2e_max_us"),
+        )
+    ),
+    Row("taken by the host", "singles", "stolen_cores", "cores"),
+    Row("one at a time, p50", "caching", "ack_p50_us", "us", against="bare_ack_p50_us"),
+    Row("one at a time, p99", "caching", "ack_p99_us", "us", against="bare_ack_p99_us"),
+    Row("one at a time, p99.9", "caching", "ack_p99_9_us", "us", (MOST, 1.5), against="bare_ack_p99_9_us", peer="619"),
+    Row("end to end at 1,000 a second, p50", "caching", "e2e_p50_us", "us", against="bare_e2e_p50_us"),
+    Row("end to end, p99", "caching", "e2e_p99_us", "us", against="bare_e2e_p99_us"),
+    Row("end to end, p99.9", "caching", "e2e_p99_9_us", "us", (MOST, 1.5), against="bare_e2e_p99_9_us", peer="1,996"),
+    Row("taken by the host", "caching", "stolen_cores", "cores"),
     Row("throughput", "consume", "mb_s", "MB/s", (LEAST, 1)),
     Row("broker CPU", "consume", "cpu_s_per_gb", "CPU-s/GB"),
     Row("client CPU", "consume", "client_cores", "cores"),
@@ -192,6 +211,15 @@ def figure_of(sample, name):
     return sample.get(name)
 
 
+def others(row: Row, samples: list[dict]) -> Iterator[tuple[int, float]]:
+    """The figure that a row holds Millrace against, in each pair that has it."""
+    for sample in samples:
+        if row.against and (sample["load"], sample["config"]) == (row.against_load or row.load, MILLRACE):
+            value = figure_of(sample["figures"], row.against)
+            if value is not None:
+                yield sample["pair"], value
+
+
 def outcomes(samples):
     """The rows that have samples. A sample is `pair`, `load`, `config` and `figures`."""
     found = []
@@ -204,8 +232,9 @@ def outcomes(samples):
             if value is not None:
                 values.setdefault(config, {})[pair] = value
         if row.against:
-            ours = values.pop(MILLRACE, {})
-            other = {pair: figure_of(by_pair[MILLRACE, pair], row.against) for pair in ours}
+            other = dict(others(row, samples))
+            ours = {pair: value for pair, value in values.get(MILLRACE, {}).items() if pair in other}
+            values = {}
         else:
             ours, other = values.get(MILLRACE, {}), values.get(KAFKA) or values.get(EARLIER, {})
         ratios = [ours[pair] / other[pair] for pair in sorted(ours) if other.get(pair)]
@@ -215,8 +244,10 @@ def outcomes(samples):
         if not medians:
             continue
         outcome = Outcome(row, medians, ratios)
-        if ratios:
-            outcome.ratio = statistics.median(ratios)
+        outcome.ratio = statistics.median(ratios) if ratios else None
+        if row.goal and row.goal[0] == UP_TO:
+            outcome.met = medians[MILLRACE] <= row.goal[1] if MILLRACE in medians else None
+        elif ratios:
             is_of_goal = row.against or KAFKA in medians
             outcome.met = _met(row.goal, outcome.ratio) if is_of_goal else None
             outcome.at_limit = _at_limit(row, medians)
@@ -248,5 +279,7 @@ def goal_text(row):
     kind, bound = row.goal
     if kind == WITHIN:
         return f"within {bound:.0%}"
+    if kind == UP_TO:
+        return f"{kind} {bound:,}"
     factor = f"1/{round(1 / bound)}" if bound <= 1 / 2 else f"{bound:g}"
     return f"{kind} {factor}"

@@ -1,10 +1,13 @@
 /* What latency.c would measure if broker and librdkafka took no time: threads that only wake each other, in as many steps.
  *
- *   wakeups ack RECORDS SIZE          one record at a time: application, client, broker, client, application
- *   wakeups e2e RECORDS SIZE RATE     RATE records a second, from when each was due, the same way to another application
+ *   wakeups [-w FILE] ack RECORDS SIZE          one record at a time: application, client, broker, client, application
+ *   wakeups [-w FILE] e2e RECORDS SIZE RATE     RATE records a second, from when each was due, the same way to another application
  *
+ * With -w the broker's thread makes each record durable in FILE, by a direct write to a block that was written before.
  * Prints one latency a line, in nanoseconds. The first tenth of the records warms up and is not printed.
  */
+#define _GNU_SOURCE
+#include <fcntl.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -15,8 +18,12 @@
 #include <unistd.h>
 
 #define STEPS 4
+#define BROKER 1 /* the step of the broker's thread */
+#define BLOCK 4096
+#define BLOCKS 1024 /* of the file, which is written round and round */
 
-static int ways[STEPS][2], records;
+static int ways[STEPS][2], records, file = -1;
+static _Alignas(BLOCK) char blocks[BLOCKS][BLOCK];
 static size_t size;
 
 static int64_t now_ns(void) {
@@ -35,9 +42,24 @@ static void put(int way, const char *record) { must(write(ways[way][0], record, 
 
 static void take(int way, char *record) { must(recv(ways[way][1], record, size, MSG_WAITALL) == (ssize_t)size, "cannot read"); }
 
+static void make_file(const char *path) {
+    file = open(path, O_CREAT | O_EXCL | O_WRONLY | O_DIRECT | O_DSYNC, 0600);
+    must(file >= 0, "cannot make the file for direct writes");
+    must(pwrite(file, blocks, sizeof blocks, 0) == sizeof blocks, "cannot fill the file");
+}
+
+static void store(int n, const char *record) {
+    memcpy(blocks[0], record, size < BLOCK ? size : BLOCK);
+    must(pwrite(file, blocks[0], BLOCK, (off_t)(n % BLOCKS) * BLOCK) == BLOCK, "cannot write to the file");
+}
+
 static void *pass_on(void *argument) {
     char *record = calloc(1, size);
-    for (int n = 0, way = (int)(intptr_t)argument; n < records; n++) take(way, record), put(way + 1, record);
+    for (int n = 0, way = (int)(intptr_t)argument; n < records; n++) {
+        take(way, record);
+        if (way == BROKER && file >= 0) store(n, record);
+        put(way + 1, record);
+    }
     return NULL;
 }
 
@@ -55,6 +77,7 @@ static void *consume(void *unused) {
 }
 
 int main(int count, char **arguments) {
+    if (count > 2 && strcmp(arguments[1], "-w") == 0) make_file(arguments[2]), count -= 2, arguments += 2;
     int is_paced = count == 5 && strcmp(arguments[1], "e2e") == 0;
     must(is_paced || (count == 4 && strcmp(arguments[1], "ack") == 0), "see the head of wakeups.c");
     int rate = is_paced ? atoi(arguments[4]) : 1;
