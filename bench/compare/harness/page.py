@@ -90,7 +90,8 @@ def page(result, outcomes, bench):
             '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
             '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
             f"<title>Millrace and Apache Kafka</title>\n<style>\n{style}body {{ max-width: 86rem; }}\n"
-            "td, th { white-space: nowrap; }\ntd.dots svg { display: block; width: 13rem; height: auto; }\ntd.dots { padding: .2rem 0 .1rem .7rem; }\n"
+            "td, th { white-space: nowrap; }\ntbody td:first-child { white-space: normal; }\n"
+            "td.dots svg { display: block; width: 13rem; height: auto; }\ntd.dots { padding: .2rem 0 .1rem .7rem; }\n"
             "tr.load td { padding-top: 1.1rem; color: var(--ink); font-weight: 600; text-align: left; }\n</style>\n</head>\n<body>\n"
         ),
         "<h1>Millrace and Apache Kafka, side by side</h1>\n",
