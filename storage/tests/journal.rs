@@ -4,10 +4,10 @@
 mod support;
 
 use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
-use millrace_storage::disk::Disk as _;
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
+use millrace_storage::disk::{Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{JournalDrained, JournalPlan, Latch, Log, Storage};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use support::{ID, Machine, append, expected, now, small};
 
@@ -127,6 +127,43 @@ fn a_full_journal_leaves_the_logs_to_themselves() {
         journal(&machine, &log);
         machine.write(&log);
     }
+}
+
+#[test]
+fn the_journal_of_another_broker_adds_nothing_to_a_replica_of_the_same_partition() {
+    let theirs = Machine::new(31, small());
+    let log = journaled(&theirs);
+    for _ in 0..5 {
+        journal(&theirs, &log);
+    }
+    let (path, _) = theirs.disk.files(Path::new("/data/journal")).remove(0);
+    let bytes = theirs.disk.content(&path).unwrap();
+
+    let machine = Machine::new(32, small());
+    machine.fill(&journaled(&machine), 1);
+    let machine = after_crash(&machine, 33);
+    let disk = machine.disk.clone();
+    machine.run(async move {
+        let mut buffer = disk.buffer(bytes.len());
+        buffer.as_mut()[..bytes.len()].copy_from_slice(&bytes);
+        let page = disk.freeze(buffer, bytes.len());
+        let file = disk
+            .open(&path, OpenMode::Write(Durability::EachWrite))
+            .await
+            .unwrap();
+        file.write_at(&page, 0).await.unwrap();
+    });
+    assert_eq!(runs(&machine), 5);
+    let (log, _) = machine.open();
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
+    assert_eq!(log.accepted_end(), Offset(10));
+    // The file serves this broker from now on.
+    journal(&machine, &log);
+    let machine = after_crash(&machine, 34);
+    open_journal(&machine);
+    let (log, _) = machine.open();
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
+    assert_eq!(log.accepted_end(), Offset(20));
 }
 
 #[test]
