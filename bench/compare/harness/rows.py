@@ -231,16 +231,15 @@ def outcomes(samples):
             value = figure_of(figures, row.figure)
             if value is not None:
                 values.setdefault(config, {})[pair] = value
+        ours, other = values.get(MILLRACE, {}), values.get(KAFKA) or values.get(EARLIER, {})
         if row.against:
             other = dict(others(row, samples))
-            ours = {pair: value for pair, value in values.get(MILLRACE, {}).items() if pair in other}
-            values = {}
-        else:
-            ours, other = values.get(MILLRACE, {}), values.get(KAFKA) or values.get(EARLIER, {})
+            if not other:
+                continue
+            values.pop(KAFKA, None)
+            values["listener"] = other
         ratios = [ours[pair] / other[pair] for pair in sorted(ours) if other.get(pair)]
         medians = {config: statistics.median(of.values()) for config, of in values.items()}
-        if row.against and ours:
-            medians = {MILLRACE: statistics.median(ours.values()), "listener": statistics.median(other.values())}
         if not medians:
             continue
         outcome = Outcome(row, medians, ratios)
