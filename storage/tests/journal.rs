@@ -5,7 +5,7 @@ mod support;
 
 use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
-use millrace_storage::disk::{Disk as _, Durability, File as _, OpenMode};
+use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{JournalDrained, JournalPlan, Latch, Log, Storage};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -55,6 +55,14 @@ fn after_crash(machine: &Machine, seed: u64) -> Machine {
     Machine::on(disk, seed, settings, machine.epoch + 1)
 }
 
+/// The same with its journal and its log open.
+fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
+    let machine = after_crash(machine, seed);
+    open_journal(&machine);
+    let (log, _) = machine.open();
+    (machine, log)
+}
+
 #[test]
 fn what_only_the_journal_holds_is_read_and_comes_back() {
     let machine = Machine::new(1, small());
@@ -82,19 +90,19 @@ fn what_only_the_journal_holds_is_read_and_comes_back() {
 
 #[test]
 fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
-    const BLOCK: usize = 4096;
     let machine = Machine::new(1, small());
     let log = journaled(&machine);
     for _ in 0..5 {
         journal(&machine, &log);
     }
-    assert!(log.pending_bytes() < BLOCK, "each run is a part of a block");
-    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK);
+    assert!(
+        log.pending_bytes() < BLOCK_LEN,
+        "each run is a part of a block"
+    );
+    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK_LEN);
     // Each run that comes back is read with its own blocks.
-    let machine = after_crash(&machine, 2);
-    open_journal(&machine);
-    let (log, _) = machine.open();
-    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK);
+    let (machine, log) = recovered(&machine, 2);
+    assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK_LEN);
     // Logs that share a block count it once.
     let other = other(&machine);
     append(&log, 50);
@@ -102,8 +110,8 @@ fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
     other.append_batch(now(), &[batch]).unwrap();
     assert!(log.join_journal() && other.join_journal());
     write_journal(&machine);
-    let added = machine.storage.stats().tail_bytes - 5 * BLOCK;
-    assert!((BLOCK..BLOCK + 2).contains(&added), "{added} bytes");
+    let added = machine.storage.stats().tail_bytes - 5 * BLOCK_LEN;
+    assert!((BLOCK_LEN..BLOCK_LEN + 2).contains(&added), "{added} bytes");
 }
 
 #[test]
@@ -159,9 +167,7 @@ fn the_journal_of_another_broker_adds_nothing_to_a_replica_of_the_same_partition
     assert_eq!(log.accepted_end(), Offset(10));
     // The file serves this broker from now on.
     journal(&machine, &log);
-    let machine = after_crash(&machine, 34);
-    open_journal(&machine);
-    let (log, _) = machine.open();
+    let (machine, log) = recovered(&machine, 34);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
     assert_eq!(log.accepted_end(), Offset(20));
 }
@@ -201,9 +207,7 @@ fn a_write_that_failed_takes_no_place_of_a_later_one() {
         log.append(now(), &frames).unwrap();
         machine.write(&log);
         let before = machine.records(&log, Offset(0));
-        let machine = after_crash(&machine, seed);
-        open_journal(&machine);
-        let (log, _) = machine.open();
+        let (machine, log) = recovered(&machine, seed);
         assert_eq!(machine.records(&log, Offset(0)), before, "seed {seed}");
         assert_eq!(log.accepted_end(), Offset(20));
     }
@@ -530,9 +534,7 @@ fn a_broken_log_keeps_no_chunk_from_the_others() {
     let stats = machine.storage.journal_stats().unwrap();
     assert!(stats.carried_bytes > 5 * 4096, "{stats:?}");
     // What it holds of the broken log is as good as before.
-    let machine = after_crash(&machine, 24);
-    open_journal(&machine);
-    let (log, _) = machine.open();
+    let (machine, log) = recovered(&machine, 24);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
 }
 
