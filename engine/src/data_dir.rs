@@ -6,6 +6,7 @@
 //! | `meta.properties` | layout version, cluster id, node id, start epoch, checksum |
 //! | `clean-shutdown` | there only between a clean shutdown and the next start; the broker epoch of that life |
 //! | `logs/`, `metadata/` | the partitions and the metadata of the cluster |
+//! | `disk-probe` | one block that a broker of a cluster overwrites to measure its disk; never read |
 //! | `journal/` | batches of many partitions that are not in their logs yet, where a device is short of operations |
 //!
 //! At start, in this order: lock, read, count the epoch up, remove the marker, make both

@@ -17,4 +17,6 @@ millrace_model::planted_faults! {
     AckOfLeaderAlone,
     /// A coordinator is told that a marker is written when only the partition's leader has it.
     HastyMarker,
+    /// A broker with outdated metadata keeps its clients.
+    OutdatedBrokerServes,
 }

@@ -16,4 +16,6 @@ millrace_model::planted_faults! {
     LeaverVotes,
     /// The members of the quorum change again before the change before is committed.
     HastyMembership,
+    /// A broker with a disk fault keeps its leaderships and stays in sync.
+    DiskFaultIgnored,
 }

@@ -55,6 +55,16 @@ fn value<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
 }
 
 #[test]
+fn leader_departures() {
+    play("leader_departures.txt", leader::Machine::default());
+}
+
+#[test]
+fn leader_compacted() {
+    play("leader_compacted.txt", leader::Machine::default());
+}
+
+#[test]
 fn leader_alone() {
     play("leader_alone.txt", leader::Machine::default());
 }

@@ -100,6 +100,7 @@ impl Leader {
             id: BrokerId(id),
             matched: self.status.last,
             heard: self.now,
+            has_lost_entries: false,
         });
     }
 

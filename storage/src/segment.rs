@@ -74,6 +74,8 @@ pub(crate) struct Segment {
     pub(crate) version: u32,
     /// Of what lies below, only the newest records of their keys are left. Zero until the segment is compacted.
     pub(crate) compacted_to: Offset,
+    /// No record is missing from here on. A replica copies compacted frames, so this can be above zero without a pass of its own.
+    pub(crate) complete_from: Offset,
 }
 
 impl Segment {
@@ -90,6 +92,7 @@ impl Segment {
             created: now,
             version: 0,
             compacted_to: Offset::ZERO,
+            complete_from: Offset::ZERO,
         }
     }
 
@@ -109,6 +112,9 @@ impl Segment {
         index.boundary(at, frame.base);
         index.cover(frame.max_timestamp);
         self.max_timestamp = self.max_timestamp.max(frame.max_timestamp);
+        if frame.base.plus(frame.records.into()) < frame.next {
+            self.complete_from = frame.next;
+        }
         self.end = frame.next;
         self.data_end = at.plus(frame.len);
     }
@@ -134,6 +140,7 @@ impl Segment {
         self.end = end;
         self.data_end = data_end;
         self.compacted_to = Offset::ZERO;
+        self.complete_from = self.complete_from.min(end);
         self.stage = Stage::Open;
     }
 

@@ -290,6 +290,32 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
 }
 
 #[test]
+fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
+    let mut cluster = TestCluster::new();
+    cluster
+        .millctl(&["topic", "create", "orders"])
+        .output()
+        .unwrap();
+    cluster.produce("orders", "before\n");
+    let voters = |cluster: &TestCluster| {
+        let listed = cluster.millctl(&["cluster", "voters"]).output().unwrap();
+        String::from_utf8(listed.stdout).unwrap()
+    };
+    // One of the two does not lead the quorum, so its leader remembers what it had confirmed.
+    let mut returned = Vec::new();
+    for broker in [3, 2] {
+        cluster.kill(broker);
+        cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+        let data = cluster.place().join(format!("broker-{broker}/data"));
+        fs::remove_dir_all(data).unwrap();
+        returned.push(cluster.start(broker));
+        cluster.until_healthy();
+        until("it votes again", || !voters(&cluster).contains("learner"));
+    }
+    assert_eq!(cluster.read("orders"), "before\n");
+}
+
+#[test]
 fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back() {
     let mut cluster = TestCluster::new();
     let create = [

@@ -154,6 +154,10 @@ impl Core {
                 let answer = self.heard(now, from, beat);
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
             }
+            Ok(PeerRequest::Condition) => {
+                let answer = PeerAnswer::Condition(self.peer_condition(from));
+                let _ = reply.try_send(Ok(answer.to_bytes().into()));
+            }
             Ok(PeerRequest::Introduce) => {
                 let answer = PeerAnswer::Introduction(self.introduction());
                 let _ = reply.try_send(Ok(answer.to_bytes().into()));
@@ -203,7 +207,10 @@ impl Core {
             }
         } else if let Some(reply) = self.inquiries.remove(&id) {
             let _ = reply.try_send(reported(result));
-        } else if !self.met(now, id, &result) && !self.compared(now, id, &result) {
+        } else if !self.met(now, id, &result)
+            && !self.compared(now, id, &result)
+            && !self.condition_answered(now, id, &result)
+        {
             self.beat_answered(now, id, result);
         }
         self.tend_asks(now);
@@ -288,6 +295,12 @@ impl Core {
     /// Whether something that was proposed here is not yet resolved.
     pub(super) fn has_proposals(&self) -> bool {
         !self.asks.proposed.is_empty()
+    }
+
+    /// Whether something that this node proposed as the leader, for itself, is not yet resolved.
+    pub(super) fn has_own_proposals(&self) -> bool {
+        let mut proposed = self.asks.proposed.values();
+        proposed.any(|it| matches!(it.from, Asker::Own(OwnProposal::Lead)))
     }
 
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
@@ -414,7 +427,7 @@ impl Core {
                 deadline: later(now, ASK_TIMEOUT_MS),
             }),
             Asker::Peer(reply) => tell_peer(&reply, at, outcome),
-            Asker::Own(proposal) => self.own_proposal_done(now, proposal, &outcome),
+            Asker::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
         }
     }
 

@@ -9,6 +9,7 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
 
+use super::condition::{Condition, DiskProbe, FullFiles};
 use super::foundings::CopiesReply;
 use super::inquiries::ReportReply;
 use super::{ControllerSettings, ControllerStatus};
@@ -25,6 +26,8 @@ const MAX_WAITING_MESSAGES: usize = 128;
 pub struct ControllerClient {
     submissions: flume::Sender<Submission>,
     messages: flume::Sender<Arrived>,
+    conditions: flume::Receiver<Condition>,
+    full_files: FullFiles,
 }
 
 /// A request on its way to the controller.
@@ -41,6 +44,8 @@ pub(super) enum Submission {
     Survey(CopiesReply),
     /// It has other settings from now on.
     Configure(ControllerSettings),
+    /// A probe of the disk has begun or ended.
+    Probed(DiskProbe),
     /// This broker wants to stop.
     PrepareToStop(flume::Sender<()>),
 }
@@ -60,19 +65,25 @@ pub(super) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
 pub(super) struct Inbox {
     pub(super) submissions: flume::Receiver<Submission>,
     pub(super) messages: flume::Receiver<Arrived>,
+    /// Holds one; a later one is sent when that is taken.
+    pub(super) conditions: flume::Sender<Condition>,
 }
 
 impl ControllerClient {
-    pub(super) fn new() -> (Self, Inbox) {
+    pub(super) fn new(full_files: FullFiles) -> (Self, Inbox) {
+        let (changed, conditions) = flume::bounded(1);
         let (submissions, asked) = flume::bounded(MAX_WAITING_SUBMISSIONS);
         let (messages, arrived) = flume::bounded(MAX_WAITING_MESSAGES);
         let inbox = Inbox {
             submissions: asked,
             messages: arrived,
+            conditions: changed,
         };
         let client = Self {
             submissions,
             messages,
+            conditions,
+            full_files,
         };
         (client, inbox)
     }
@@ -160,6 +171,23 @@ impl ControllerClient {
             .submissions
             .send_async(Submission::Configure(settings))
             .await;
+    }
+
+    /// Reports the progress of a probe write.
+    pub async fn probed(&self, probe: DiskProbe) {
+        // A controller that has ended judges nothing.
+        let _ = self.submissions.send_async(Submission::Probed(probe)).await;
+    }
+
+    /// Where files that lack space are counted.
+    #[must_use]
+    pub fn full_files(&self) -> &FullFiles {
+        &self.full_files
+    }
+
+    /// The broker's condition when it has changed; `None` when the controller has ended. For one caller, on the controller's shard.
+    pub async fn next_condition(&self) -> Option<Condition> {
+        self.conditions.recv_async().await.ok()
     }
 
     /// Gives up what others can lead: partitions, and the quorum. Returns when nothing depends on

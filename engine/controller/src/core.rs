@@ -19,6 +19,7 @@ use millrace_replication::quorum::{
 };
 
 use super::asks::Asks;
+use super::condition::Monitor;
 use super::foundings::Foundings;
 use super::inquiries::Inquiries;
 use super::leader::Leading;
@@ -69,6 +70,7 @@ pub(super) struct Core {
     pub(super) asks: Asks,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
+    pub(super) monitor: Monitor,
     pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
@@ -107,6 +109,7 @@ impl Core {
             asks: Asks::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
+            monitor: Monitor::new(now),
             port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
             foundings,
@@ -225,6 +228,7 @@ impl Core {
         }
         self.tend_lifecycle(now);
         self.tend_leadership(now);
+        self.tend_condition(now);
         self.tend_port_probes(now);
         self.tend_leader_discovery(now);
         self.tend_asks(now);
@@ -245,6 +249,7 @@ impl Core {
             Some(self.lifecycle_deadline()),
             Some(self.foundings_deadline()),
             leadership,
+            (!self.is_alone()).then_some(self.monitor.deadline()),
             self.port_probes_deadline(),
             self.leader_discovery_deadline(),
             asks,

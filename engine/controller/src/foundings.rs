@@ -21,7 +21,7 @@ use millrace_replication::cluster::{
     Ask, Broker, BrokerState, Cluster, Command, Founding, FoundingClaim, MetadataSummary,
     PeerAnswer, PeerRequest,
 };
-use millrace_replication::quorum::{Entry, Index, LogTail, Message, Payload, Write};
+use millrace_replication::quorum::{Body, Entry, Index, LogTail, Message, Payload, Write};
 
 use super::asks::later;
 use super::core::Core;
@@ -209,7 +209,12 @@ impl Core {
                 self.foundings.look_at = now;
             }
         }
-        own.admits(&claim, &message.body) && (!self.is_invited() || self.is_host(&claim))
+        // A broker that finds its cluster running may have lost its directory. With an empty log it would vote for a candidate that
+        // lacks what it once confirmed.
+        let is_ballot = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
+        own.admits(&claim, &message.body)
+            && !(is_ballot && self.is_unfounded() && claim.is_committed)
+            && (!self.is_invited() || self.is_host(&claim) && !is_ballot)
     }
 
     /// Whether the claim is that of a cluster which is known to be there. Who has its founding in the log, and not yet

@@ -69,6 +69,7 @@ pub(super) fn reported(result: Result<PeerAnswer, Refusal>) -> Result<QuorumRepo
         PeerAnswer::Outcome { outcome: Ok(_), .. }
         | PeerAnswer::Heartbeat { .. }
         | PeerAnswer::Introduction(_)
+        | PeerAnswer::Condition(_)
         | PeerAnswer::Compared(_) => {
             let message = "the leader of the metadata quorum answers something else";
             Err(Refusal::new(ErrorCode::UnknownServerError, message))

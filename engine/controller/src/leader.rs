@@ -6,7 +6,7 @@ use millrace_replication::cluster::{
     Ask, Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING,
     Heartbeat, LeaseEffect, LeaseInput, PeerAnswer,
 };
-use millrace_replication::quorum::{MembershipChange, Term};
+use millrace_replication::quorum::{Index, MembershipChange, Term};
 
 use super::ControllerSettings;
 use super::asks::later;
@@ -25,6 +25,9 @@ const MOVES_AT_A_TIME: usize = 50;
 
 /// Partitions that get other replicas at a time: each is copied as a whole.
 const COPIES_AT_A_TIME: usize = 4;
+
+/// Between two searches for leaderships on brokers with a disk fault. Each reads all partitions.
+const HANDOVER_INTERVAL_MS: u64 = 200;
 
 /// Between two looks at leases.
 const LOOK_MS: u64 = 50;
@@ -45,6 +48,9 @@ pub(super) struct Leading {
     voters_at: Timestamp,
     /// When leases were last looked at.
     looked_at: Timestamp,
+    /// The earliest next search for handovers, and the state in which the last one found none.
+    handover_at: Timestamp,
+    handed_over: Index,
     founding: bool,
     /// Whether its defaults of topics are proposed as those of the cluster.
     defaults_told: bool,
@@ -59,6 +65,8 @@ impl Leading {
             move_at: Timestamp(i64::MAX),
             voters_at: Timestamp(i64::MAX),
             looked_at: Timestamp(i64::MAX),
+            handover_at: Timestamp(i64::MIN),
+            handed_over: Index::ZERO,
             founding: false,
             defaults_told: false,
         }
@@ -123,6 +131,9 @@ impl Core {
         if now >= later(leading.looked_at, LOOK_MS) {
             self.look_at_leases(now, leading.looked_at);
         }
+        if now >= leading.handover_at && self.applied() > leading.handed_over {
+            self.hand_over_partitions(now);
+        }
         if now >= leading.voters_at {
             if let Some(leading) = self.leading.as_mut() {
                 leading.voters_at = later(now, VOTERS_INTERVAL_MS);
@@ -162,6 +173,24 @@ impl Core {
             }
             let owner = ConfigOwner::AllBrokers;
             self.ask_myself(now, Ask::Command(Command::AlterConfigs { owner, changes }));
+        }
+    }
+
+    /// Moves leaderships off brokers with a disk fault. The controller does this because those brokers may not see the metadata.
+    fn hand_over_partitions(&mut self, now: Timestamp) {
+        let (commands, applied) = (self.cluster().handovers(), self.applied());
+        if let Some(leading) = self.leading.as_mut() {
+            leading.handover_at = later(now, HANDOVER_INTERVAL_MS);
+            if commands.is_empty() {
+                leading.handed_over = applied;
+            }
+        }
+        // While earlier ones are uncommitted, they would only be repeated.
+        if self.has_own_proposals() {
+            return;
+        }
+        for command in commands {
+            self.ask_myself(now, Ask::Command(command));
         }
     }
 
@@ -231,16 +260,27 @@ impl Core {
     }
 
     /// Makes a registered broker a member of the quorum that is none: it registers again and again
-    /// because it does not hear the quorum's log.
+    /// because it does not hear the quorum's log. So does a voter that has lost its directory: it becomes a learner, which may
+    /// forget entries, and votes again once it has caught up.
     pub(super) fn welcome(&mut self, from: BrokerId, ask: &Ask) {
         let Ask::Command(Command::Register(registration)) = ask else {
             return;
         };
         let is_registered = self.cluster().is_life_of(from, registration.incarnation);
-        let is_member = || self.quorum().status().membership.contains(from);
-        if self.is_ready_leader() && is_registered && !is_member() {
+        if !self.is_ready_leader() || !is_registered {
+            return;
+        }
+        let status = self.quorum().status();
+        let has_lost_entries = status
+            .peers
+            .iter()
+            .any(|it| it.id == from && it.has_lost_entries);
+        if !status.membership.contains(from) {
             tracing::info!(broker = %from, "joins the metadata quorum as a learner");
             self.change_membership(MembershipChange::AddLearner(from));
+        } else if has_lost_entries && status.membership.voters.contains(&from) {
+            tracing::warn!(broker = %from, "a voter has lost its metadata log and continues as a learner");
+            self.change_membership(MembershipChange::Demote(from));
         }
     }
 

@@ -12,6 +12,7 @@
 //! | `inquiries` | how the quorum stands, as its leader knows it |
 //! | `lifecycle` | this broker's registration, heartbeats and stop |
 //! | `leader` | what falls to the leader: founding, heartbeats of others, balance |
+//! | `condition` | this broker's disk faults, and whether its metadata is outdated |
 //! | `port_probes` | brokers whose process has ended, before their silence tells |
 //! | `foundings` | which brokers are of this cluster, and which only carry its id |
 //! | `leader_discovery` | finds the leader where none is heard of |
@@ -32,6 +33,7 @@
 
 mod asks;
 mod client;
+mod condition;
 mod core;
 mod draw;
 mod foundings;
@@ -55,6 +57,7 @@ use millrace_replication::quorum::{QuorumSettings, QuorumStatus, RecoveryError};
 use millrace_replication::{Override, Refusal};
 
 pub use client::ControllerClient;
+pub use condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
 pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
 pub use journal::{JournalError, LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
 pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER};
@@ -132,6 +135,8 @@ pub struct ControllerIdentity {
     pub leases: LeaseSettings,
     /// How often this broker says that it is alive.
     pub heartbeat_interval_ms: u64,
+    /// `broker.isolation.timeout.ms`; `None` if an isolated broker keeps serving.
+    pub isolation_timeout_ms: Option<u64>,
 }
 
 /// What of that can change while the broker runs.
@@ -145,6 +150,8 @@ pub struct ControllerSettings {
     pub own_replicas: usize,
     /// See [`ControllerIdentity::rebalance`].
     pub rebalance: Rebalance,
+    /// See [`ControllerIdentity::isolation_timeout_ms`].
+    pub isolation_timeout_ms: Option<u64>,
 }
 
 impl ControllerIdentity {
@@ -168,6 +175,7 @@ impl ControllerIdentity {
             quorum: QuorumSettings::default(),
             leases: LeaseSettings::default(),
             heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
+            isolation_timeout_ms: None,
         }
     }
 
@@ -179,6 +187,7 @@ impl ControllerIdentity {
             topic_defaults: settings.topic_defaults,
             own_replicas: settings.own_replicas,
             rebalance: settings.rebalance,
+            isolation_timeout_ms: settings.isolation_timeout_ms,
             ..self
         }
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
-    Registration,
+    Answer, Ask, Command, DiskFault, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer,
+    PeerRequest, Registration,
 };
-use millrace_replication::quorum::{Input, PeerStatus};
+use millrace_replication::quorum::{Index, Input, PeerStatus};
 
 use super::asks::{Asker, later};
 use super::client::Outcome;
@@ -43,6 +43,8 @@ pub(super) enum OwnProposal {
     Register,
     /// What a leader wants. It asks again when it still does.
     Lead,
+    /// To record the state of its disk.
+    ReportDisk(Option<DiskFault>),
 }
 
 /// Where this broker is in its life.
@@ -175,11 +177,19 @@ impl Core {
         &mut self,
         now: Timestamp,
         proposal: OwnProposal,
+        at: Index,
         outcome: &Outcome,
     ) {
-        if proposal == OwnProposal::Lead {
-            return;
+        match proposal {
+            OwnProposal::Register => self.registration_done(now, outcome),
+            OwnProposal::ReportDisk(fault) if outcome.is_ok() => {
+                self.monitor.disk_reported(fault, at)
+            }
+            OwnProposal::ReportDisk(_) | OwnProposal::Lead => {}
         }
+    }
+
+    fn registration_done(&mut self, now: Timestamp, outcome: &Outcome) {
         self.lifecycle.registering = false;
         // Each time is an entry of the metadata's log.
         let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
@@ -197,9 +207,8 @@ impl Core {
                 match self.lifecycle.unheard {
                     1 => tracing::info!("this broker is registered in the cluster"),
                     SOON_HEARD => tracing::error!(
-                        "this broker is registered, and does not hear the metadata of its cluster. If its data directory was \
-                         lost or is an older copy, the quorum does not trust its vote any more: take that away \
-                         (millctl cluster remove-voter {}), and start it again with an empty directory",
+                        "this broker is registered, but does not receive the metadata of its cluster. If its data directory was \
+                         lost or is an older copy, run `millctl cluster remove-voter {}` and start it again with an empty directory",
                         self.identity().broker
                     ),
                     _ => {}
@@ -243,6 +252,7 @@ impl Core {
         let Some(epoch) = self.broker_epoch() else {
             return;
         };
+        self.monitor.lease_renewed(now);
         let beat = self.beat(epoch);
         let answer = self.handle_lease(now, LeaseInput::Heartbeat(beat));
         if let Some(PeerAnswer::Heartbeat { may_stop, .. }) = answer {
@@ -280,7 +290,7 @@ impl Core {
             Ok(PeerAnswer::Heartbeat { code, may_stop, .. }) => {
                 self.leader_reached();
                 match code {
-                    ErrorCode::None => {}
+                    ErrorCode::None => self.monitor.lease_renewed(now),
                     // The leader that was asked has been replaced, or is about to find out.
                     ErrorCode::NotController => {
                         self.misdirected(now, None);
@@ -353,11 +363,12 @@ impl Core {
         }
     }
 
-    /// Gives the lead of the quorum to the voter that has come furthest.
+    /// Gives the lead of the quorum to the voter that has come furthest, among those with a healthy disk.
     pub(super) fn hand_over(&mut self) {
         let status = self.quorum().status();
         let is_voter = |peer: &&PeerStatus| status.membership.voters.contains(&peer.id);
-        let best = status.peers.iter().filter(is_voter);
+        let is_healthy = |peer: &&PeerStatus| self.cluster().disk_fault(peer.id).is_none();
+        let best = status.peers.iter().filter(is_voter).filter(is_healthy);
         if let Some(PeerStatus { id, .. }) = best.max_by_key(|peer| peer.matched) {
             let to: BrokerId = *id;
             self.queue(Input::TransferLeadership { to });

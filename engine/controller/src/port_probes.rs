@@ -35,6 +35,11 @@ impl PortProbes {
             gone: BTreeSet::new(),
         }
     }
+
+    /// Whether the broker's process had ended when its port was last probed.
+    pub(super) fn is_gone(&self, broker: BrokerId) -> bool {
+        self.gone.contains(&broker)
+    }
 }
 
 impl Core {

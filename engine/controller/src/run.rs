@@ -22,7 +22,7 @@ use super::client::{Arrived, Inbox, Submission};
 use super::core::{Call, Core};
 use super::journal::{JournalError, QuorumJournal};
 use super::outside::{PeerTransport, Time};
-use super::{Controller, Published};
+use super::{Condition, Controller, Published};
 
 /// Before a full disk is tried again.
 const FULL_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,12 +66,16 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             calls: Vec::new(),
             port_probes: Vec::new(),
         };
-        let mut claimed = None;
+        let (mut claimed, mut told) = (None, Condition::default());
         loop {
             core.tick(time.now());
             let claim = core.foundings.claim();
             if claimed.replace(claim) != Some(claim) {
                 out.claim(claim);
+            }
+            let condition = core.monitor.condition();
+            if condition != told && inbox.conditions.try_send(condition).is_ok() {
+                told = condition;
             }
             let network = core.take_network_effects();
             for message in network.messages {
@@ -297,6 +301,7 @@ fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
         Submission::Inquire(reply) => core.inquire(now, reply),
         Submission::Survey(reply) => core.survey(now, reply),
         Submission::Configure(settings) => core.configure(settings),
+        Submission::Probed(probe) => core.monitor.probed(probe),
         Submission::PrepareToStop(reply) => core.prepare_to_stop(now, reply),
     }
 }

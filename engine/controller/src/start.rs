@@ -90,7 +90,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             begin_alone(&mut core, &mut journal, former, &time).await?;
         }
         check_cluster(&core)?;
-        let (client, inbox) = ControllerClient::new();
+        let (client, inbox) = ControllerClient::new(core.monitor.full_files());
         Ok(Self {
             core,
             journal,

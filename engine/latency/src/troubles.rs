@@ -16,6 +16,9 @@ pub struct TroublesDocument {
     pub version: u32,
     /// Why the broker takes no work, if so.
     pub not_ready: Option<String>,
+    /// `full`, `hung` or `slow`, if the disk of a broker in a cluster has a fault. Earlier versions do not report it.
+    #[serde(default)]
+    pub disk: Option<String>,
     /// Why new certificates are not taken up, so that the former ones count. Earlier versions do not say it.
     #[serde(default)]
     pub certificates: Vec<String>,
@@ -47,6 +50,9 @@ impl fmt::Display for TroublesDocument {
         match &self.not_ready {
             None => writeln!(f, "ready")?,
             Some(why) => writeln!(f, "{}", visible(why, SHOWN))?,
+        }
+        if let Some(fault) = &self.disk {
+            writeln!(f, "disk: {}", visible(fault, SHOWN))?;
         }
         for why in &self.certificates {
             writeln!(f, "certificates: {}", visible(why, SHOWN))?;

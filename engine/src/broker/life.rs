@@ -38,7 +38,7 @@ use crate::shard::access::SharedRules;
 use crate::shard::mesh::MeshEndpoint;
 use crate::shard::quotas::Accounts;
 use crate::shard::services::Services;
-use crate::shard::{Shard, ShardParts, Switchboard, journal, storage};
+use crate::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
 
 /// Where shard 0 keeps the metadata, inside the data directory.
 const METADATA_DIR: &str = "metadata";
@@ -158,7 +158,7 @@ async fn start(
         None => open_disk(&birth.config).await?.into(),
     };
     let storage = storage(disk.clone(), &birth.config, birth.shards);
-    let (founding, controller) = found(&birth, disk, &storage).await?;
+    let (founding, controller) = found(&birth, disk.clone(), &storage).await?;
     journal::open(&storage, (birth.id, birth.shards), birth.epoch).await?;
     let identity = birth.identity.clone();
     let dev = birth.dev.clone();
@@ -173,6 +173,8 @@ async fn start(
                 let doubt = move |broker, is_doubted| asks.doubt(broker, is_doubted);
                 let out = ControllerPeers::new(peers, doubt);
                 shard.spawn(named(Work::Controller, controller.run(out, publish)));
+                let watching = condition::watch(Rc::clone(&shard), disk);
+                shard.spawn(named(Work::Controller, watching));
             }
         }
     }

@@ -231,6 +231,8 @@ settings! {
     broker_session_timeout: Period = "broker.session.timeout.ms", "900";
     /// How often a broker tells the controller that it lives. At most half of broker.session.timeout.ms.
     broker_heartbeat_interval: Period = "broker.heartbeat.interval.ms", "200";
+    /// A broker whose lease has run out and that reaches no majority of the voters for this long disconnects its clients, so that they use other brokers. With -1 it keeps serving them.
+    broker_isolation_timeout: Unlimited<Period> = "broker.isolation.timeout.ms", "1s";
 
     /// Bytes of produced frames that a shard holds at a time before it stops reading from its streams; and as many of what it
     /// follows, where topics have several replicas.
@@ -342,6 +344,8 @@ settings! {
 
     /// A replica that has not caught up with its leader for so long is no longer in sync.
     replica_lag_time_max: Period = "replica.lag.time.max.ms", "30s";
+    /// A replica that is disconnected from its leader and lacks a record for this long leaves the in-sync set, if at least min.insync.replicas remain.
+    replica_disconnect_timeout: Period = "replica.disconnect.timeout.ms", "1s";
     /// Default of unclean.leader.election.enable: whether a replica out of sync may lead where no other is left, which loses what it does not have. In a cluster that of the broker that leads the metadata's quorum counts for all.
     unclean_leader_election: bool = "unclean.leader.election.enable", "false";
     /// Bytes a second that go to replicas that are far behind, or -1.

@@ -31,7 +31,7 @@ live! {
     tls_certificate tls_key tls_ca tls_client_ca log_level
     security super_users allow_everyone audit_file
     http_hosts max_connections connections_max_idle socket_request_max_bytes shutdown_timeout
-    controller_quorum_voter_target controller_quorum_voter_replace replica_selector
+    controller_quorum_voter_target controller_quorum_voter_replace broker_isolation_timeout replica_selector
     auto_leader_rebalance auto_replica_rebalance replica_catch_up_bytes replica_catch_up_slowdown
     num_partitions default_replication_factor auto_create_topics
     log_retention log_retention_bytes log_retention_check log_segment_bytes log_roll message_max_bytes

@@ -106,6 +106,15 @@ impl Connections {
         }
     }
 
+    /// Ends those on which anything was sent. The silent ones include those by which other brokers watch this process.
+    pub(super) fn end_used(&self) {
+        let all = self.all.borrow();
+        let open = all.iter().filter_map(Weak::upgrade);
+        for connection in open.filter(|connection| connection.was_used()) {
+            connection.end();
+        }
+    }
+
     async fn some_open(&self) {
         loop {
             let opened = self.first_opened.notified();

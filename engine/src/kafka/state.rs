@@ -76,6 +76,10 @@ impl Service for KafkaShard {
         self.issuer.configured();
     }
 
+    fn disconnect_clients(&self) {
+        self.connections.end_used();
+    }
+
     fn awaits_memory(&self) -> bool {
         self.is_overdraft_awaited()
     }

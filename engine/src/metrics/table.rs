@@ -99,6 +99,8 @@ table! {
         "Bytes that readers had of the free memory and gave back, for somebody waited for memory." ReaderMemoryForPressure = "reader_memory_returned_under_pressure", Bytes;
         "Bytes that readers had of the free memory and gave back, for nobody had written for a while." ReaderMemoryIdle = "reader_memory_returned_idle", Bytes;
         "Segments removed by retention." SegmentsRemoved = "segments_removed", Count;
+        "Times an in-sync set has lost replicas, counted by the partition's leader." IsrShrinks = "isr_shrinks", Count;
+        "Times an in-sync set has gained replicas, counted by the partition's leader." IsrExpands = "isr_expands", Count;
         "Passes of compaction over a log." Compactions = "compactions", Count;
         "Passes of compaction that failed." CompactionFailures = "compaction_failures", Count;
         "Bytes of segments that compaction has rewritten." CompactedBytes = "compacted", Bytes;

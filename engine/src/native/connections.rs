@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use std::time::Instant;
 
 use millrace_latency::ConnectionEntry;
-use millrace_model::{BrokerId, Timestamp};
+use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_net::Stint;
 use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
@@ -65,6 +65,16 @@ impl Service for NativeConnections {
             if connection.login.is_revoked(&users) {
                 login::close(&connection.connection, b"the user is gone");
             }
+        }
+    }
+
+    fn disconnect_clients(&self) {
+        let code = super::stream::application_code(ErrorCode::NotLeaderOrFollower);
+        let open = self.alive().into_iter().filter_map(|it| it.upgrade());
+        for client in open.filter(|connection| connection.broker.is_none()) {
+            client
+                .connection
+                .close(code, b"the broker's metadata is outdated");
         }
     }
 

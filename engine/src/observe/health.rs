@@ -1,7 +1,7 @@
 //! Whether the broker takes work, and which of its partitions are in trouble.
 //!
-//! **A broker is not ready** before it has joined its cluster, while the cluster has shut it out, and when it shuts down:
-//! then it serves nobody, and whoever sends clients to brokers should choose another. Everything else is only *told*. One
+//! **A broker is not ready** before it has joined its cluster, while it is fenced, while its disk hangs or its metadata is
+//! outdated, and when it shuts down: then it serves nobody, and whoever sends clients to brokers should choose another. Everything else is only *told*. One
 //! damaged partition of a thousand is no reason to take the other 999 from their clients; nor is a full disk, from which
 //! everything can still be read, and which those who read may help to empty.
 
@@ -12,7 +12,7 @@ use futures_lite::future::or;
 use millrace_latency::{TroubleEntry, TroublesDocument, VERSION};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::BrokerState;
+use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 
 use super::{Query, Shown, Unseen, json, text};
@@ -43,6 +43,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.draining().raised().is_some() {
         return Some("the broker is shutting down");
+    }
+    let condition = shard.condition();
+    if condition.disk == Some(DiskFault::Hung) {
+        return Some("the disk is hung: a write has not completed");
+    }
+    if let Some(outdated) = condition.outdated {
+        return Some(outdated.reason());
     }
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
@@ -122,6 +129,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
     TroublesDocument {
         version: VERSION,
         not_ready: not_ready(shard).map(str::to_owned),
+        disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         certificates: shard.certificates().refused(),
         total,
         troubles,

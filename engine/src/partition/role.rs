@@ -16,8 +16,9 @@ use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::{
-    Acks, Admission, Effect, FollowerInput, FollowerMessage, FramesHeader, Input, LeaderInput,
-    LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, Standing, Watermark,
+    Acks, Admission, Effect, FollowerInput, FollowerMessage, FramesHeader, Input, Leader,
+    LeaderInput, LeaderMessage, LogEnds, LogView, PullClass, Replica, Role, SessionId, Standing,
+    Watermark,
 };
 use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
@@ -58,6 +59,8 @@ pub(super) struct RoleState {
     alone: Cell<bool>,
     /// The metadata has this broker's replica in sync.
     in_sync: Cell<bool>,
+    /// The replicas that the metadata has as in sync or eligible: they have all that was ever committed.
+    complete: RefCell<Vec<BrokerId>>,
     /// The metadata names this broker as the leader.
     named: Cell<bool>,
     /// As a follower: frames that come with the present input, and the memory that they hold.
@@ -84,6 +87,7 @@ impl RoleState {
             epoch: Cell::default(),
             alone: Cell::new(true),
             in_sync: Cell::new(false),
+            complete: RefCell::default(),
             named: Cell::new(false),
             incoming: RefCell::default(),
             followers: RefCell::default(),
@@ -106,6 +110,9 @@ impl Partition {
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
         self.note_in_sync(&assignment, state);
+        self.role
+            .complete
+            .replace([&state.in_sync[..], &state.eligible].concat());
         let named = assignment.leader == Some(self.context.broker);
         self.role.named.set(named);
         if self.role.replica.borrow().is_none() {
@@ -275,14 +282,23 @@ impl Partition {
         (from, stream): (BrokerId, &Rc<FollowerStream>),
         message: FollowerMessage,
     ) {
-        if let FollowerMessage::Subscribe { session, .. } = message {
+        let FollowerMessage::Subscribe { session, .. } = message else {
+            return self.hear(Input::FromFollower { from, message });
+        };
+        {
             let mut followers = self.role.followers.borrow_mut();
             match followers.get(&from) {
                 Some((known, _)) if *known >= session => return,
                 _ => followers.insert(from, (session, Rc::clone(stream))),
             };
         }
+        let compacted_end = match self.role.complete.borrow().contains(&from) {
+            true => Offset::ZERO,
+            false => self.log.compacted_end(),
+        };
+        self.input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
         self.hear(Input::FromFollower { from, message });
+        self.bound_cleanup();
     }
 
     /// The partition is gone: nobody follows it, and it follows nobody.
@@ -464,6 +480,10 @@ impl Partition {
             false => high_watermark,
         });
         let replica = self.role.replica.borrow();
+        let leader = replica.as_ref().and_then(Replica::as_leader);
+        let slowest = leader.and_then(Leader::slowest_end);
+        self.log
+            .keep_tombstones_from(slowest.unwrap_or(Offset(u64::MAX)));
         self.log
             .keep_from(match replica.as_ref().map(Replica::role) {
                 _ if self.is_alone() => Offset(u64::MAX),

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_controller::{FullFile, FullFiles};
 use millrace_model::{LogId, PartitionId, Timestamp, TopicId};
 use millrace_storage::{Latch, Trouble as LogTrouble};
 
@@ -62,12 +63,15 @@ pub(crate) struct Troubles {
     known: RefCell<BTreeMap<LogId, Known>>,
     /// A log has found the disk full, and retention has not heard of it.
     filled: Cell<bool>,
+    full_files: FullFiles,
 }
 
 struct Known {
     kind: TroubleKind,
     since: Timestamp,
     what: Arc<str>,
+    /// Tells the controller that the disk is full.
+    _full: Option<FullFile>,
 }
 
 /// Whether what was said of a log is new.
@@ -82,6 +86,13 @@ pub(crate) enum News {
 }
 
 impl Troubles {
+    pub(crate) fn new(full_files: FullFiles) -> Self {
+        Self {
+            full_files,
+            ..Self::default()
+        }
+    }
+
     /// A log is in such a trouble, or well.
     pub(crate) fn note(&self, log: LogId, trouble: Option<&LogTrouble>, now: Timestamp) -> News {
         let mut known = self.known.borrow_mut();
@@ -100,7 +111,16 @@ impl Troubles {
             Some(_) => News::Nothing,
             None => News::Begins(kind),
         };
-        known.insert(log, Known { kind, since, what });
+        let _full = (kind == TroubleKind::DiskFull).then(|| self.full_files.add());
+        known.insert(
+            log,
+            Known {
+                kind,
+                since,
+                what,
+                _full,
+            },
+        );
         news
     }
 

@@ -113,6 +113,10 @@ pub(crate) fn controller_settings(config: &Config) -> ControllerSettings {
             leaders: config.auto_leader_rebalance,
             replicas: config.auto_replica_rebalance,
         },
+        isolation_timeout_ms: match config.broker_isolation_timeout {
+            Unlimited::Unlimited => None,
+            Unlimited::Limit(timeout) => u64::try_from(timeout.0.as_millis()).ok(),
+        },
     }
 }
 

@@ -19,6 +19,7 @@ use super::compaction::ToCompact;
 use super::deadlines::Deadlines;
 use super::dynamic::{self, LiveConfig};
 use super::mesh::{MeshEndpoint, Message};
+use super::openings::Openings;
 use super::partitions::Partitions;
 use super::presence::Presence;
 use super::producer_ids::ProducerIds;
@@ -111,6 +112,7 @@ impl Shard {
             storage,
             epoch: parts.epoch,
             partitions: Partitions::default(),
+            openings: Openings::new(config.shard_memory_bytes.as_usize()),
             replicas: OnceCell::new(),
             throttle: parts.throttle,
             presence: Presence::default(),
@@ -122,6 +124,7 @@ impl Shard {
             access: Access::new(parts.rules),
             quotas: ShardQuotas::new(parts.accounts),
             controller: parts.controller,
+            condition: Cell::default(),
             broker_epoch: Cell::new(parts.published.broker_epoch),
             producer_ids: ProducerIds::default(),
             mesh,

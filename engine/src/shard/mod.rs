@@ -7,8 +7,10 @@
 pub(crate) mod access;
 pub(crate) mod certificates;
 mod compaction;
+pub(crate) mod condition;
 mod deadlines;
 pub(crate) mod dynamic;
+mod in_sync_changes;
 mod inbox;
 pub(crate) mod journal;
 mod leadership;
@@ -17,6 +19,7 @@ mod maintenance;
 pub(crate) mod mesh;
 mod metadata;
 mod opening;
+mod openings;
 mod partitions;
 pub(crate) mod presence;
 mod producer_ids;
@@ -33,7 +36,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use millrace_controller::ControllerClient;
+use millrace_controller::{Condition, ControllerClient};
 use millrace_model::{
     BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, LogId, ShardCount, ShardId, TopicSettings,
 };
@@ -59,6 +62,7 @@ use compaction::ToCompact;
 use deadlines::Deadlines;
 use dynamic::LiveConfig;
 use mesh::{Mesh, Message, Reply};
+use openings::Openings;
 use partitions::Partitions;
 use presence::Presence;
 use producer_ids::ProducerIds;
@@ -88,6 +92,7 @@ pub(crate) struct Shard {
     /// Larger at each start of the broker.
     epoch: LeaderEpoch,
     partitions: Partitions,
+    openings: Openings,
     /// What the partitions need of the shard, once there is one.
     replicas: OnceCell<Rc<ReplicaContext>>,
     /// How fast the broker's followers catch up.
@@ -97,6 +102,7 @@ pub(crate) struct Shard {
     quotas: ShardQuotas,
     presence: Presence,
     controller: ControllerClient,
+    condition: Cell<Condition>,
     /// This uptime of the broker, once it is registered.
     broker_epoch: Cell<Option<BrokerEpoch>>,
     producer_ids: ProducerIds,
@@ -258,19 +264,18 @@ impl Shard {
         self.joined.awaited()
     }
 
-    /// Refuses who needs an image of the cluster that is up to date, before there is one.
+    /// Refuses who needs an image of the cluster that is up to date, while there is none.
     ///
     /// # Errors
-    /// The broker has not joined its cluster yet.
+    /// The broker has not joined its cluster yet, or its metadata is outdated.
     pub(crate) fn check_joined(&self) -> Result<(), Refusal> {
-        match self.joined.raised() {
-            Some(()) => Ok(()),
-            None => {
-                let message =
-                    "this broker has not joined its cluster yet; ask another one, or later";
-                Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
-            }
-        }
+        let why = match (self.joined.raised(), self.condition().outdated) {
+            (Some(()), None) => return Ok(()),
+            (Some(()), Some(outdated)) => outdated.reason(),
+            (None, _) => "this broker has not joined its cluster yet",
+        };
+        let message = format!("{why}; ask another one, or later");
+        Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
     }
 
     pub(crate) fn draining(&self) -> Awaited<'_, ()> {

@@ -99,6 +99,11 @@ impl Shard {
             &published.cluster,
             &published.changes,
         );
+        self.report_in_sync_changes(
+            &self.metadata.cluster(),
+            &published.cluster,
+            &published.changes,
+        );
         self.metadata
             .become_image(&published.cluster, &published.changes);
         if let Some(peers) = &self.peers {
@@ -114,7 +119,9 @@ impl Shard {
             match change {
                 Changed::TopicDeleted { id, .. } => self.remove_topic(*id),
                 Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
-                Changed::BrokerConfigs(_) => self.apply_settings(None),
+                Changed::BrokerConfigs(None) => self.apply_settings(None),
+                // A disk fault.
+                Changed::BrokerConfigs(Some(_)) => brokers_changed = true,
                 Changed::NamedConfigs(owner) => match owner.kind {
                     NamedKind::Broker => {
                         self.apply_settings(None);
@@ -227,13 +234,25 @@ fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
 }
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
+    let turn = shard.openings.turn().await;
+    // Boxed after the wait, so that an opening that waits takes little memory.
+    let result = Box::pin(recover(&shard, id, settings)).await;
+    drop(turn);
+    finish_opening(shard, id, result).await;
+}
+
+async fn recover(
+    shard: &Rc<Shard>,
+    id: LogId,
+    settings: Rc<TopicSettings>,
+) -> Result<Rc<Partition>, Refusal> {
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
     let result = shard
         .storage
         .open_log(id, of_log(settings, id), epoch, clock::timestamp())
         .await;
-    let result = match result {
+    match result {
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
@@ -251,11 +270,14 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
             &partition_name(&shard.metadata.name(id.topic), id),
             &error,
         )),
-    };
+    }
+}
+
+async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition>, Refusal>) {
     let has_failed = result.is_err();
     if !shard.partitions.opened(id, result) {
         // The partition was taken away meanwhile; its log may have been made again by this.
-        remove_files(&shard, id).await;
+        Box::pin(remove_files(&shard, id)).await;
         shard.partitions.left(id);
         return;
     }

@@ -14,6 +14,7 @@ use millrace_replication::partition::ReplicaSettings;
 use super::opening::remove;
 use super::{MAX_BUDGET_WAITERS, Shard};
 use crate::budget::MemoryBudget;
+use crate::config::Period;
 use crate::partition::replicas::{
     Incoming, Link, Outgoing, ProducerLoad, ReplicaContext, ReplicaContextParts, StreamEnded, image,
 };
@@ -52,7 +53,7 @@ impl Shard {
     fn replica_context_parts(self: &Rc<Self>) -> ReplicaContextParts {
         let shard = Rc::downgrade(self);
         let controller = self.controller.clone();
-        let lag = self.config().replica_lag_time_max.0.as_millis();
+        let millis = |period: Period| i64::try_from(period.0.as_millis()).unwrap_or(i64::MAX);
         ReplicaContextParts {
             broker: self.broker,
             shard: self.id,
@@ -61,7 +62,8 @@ impl Shard {
                 .as_ref()
                 .map_or_else(ClusterId::default, Peers::cluster),
             settings: ReplicaSettings {
-                max_lag_ms: i64::try_from(lag).unwrap_or(i64::MAX),
+                max_lag_ms: millis(self.config().replica_lag_time_max),
+                disconnect_timeout_ms: millis(self.config().replica_disconnect_timeout),
                 ..ReplicaSettings::default()
             },
             throttle: Arc::clone(&self.throttle),
@@ -98,6 +100,7 @@ impl Shard {
                 }
             }),
             data_dir: self.config().data_dir.clone(),
+            full_files: self.controller.full_files().clone(),
             propose: Box::new(move |command| {
                 let controller = controller.clone();
                 Box::pin(async move { controller.propose(command).await })
@@ -192,11 +195,7 @@ impl Shard {
         let is_held = self.metadata.is_held(log);
         let is_ready = self.broker_epoch.get().is_some() && self.partitions.open(log).is_none();
         if is_replicated && is_held && is_ready {
-            let shard = Rc::clone(self);
-            tasks::catch_up_detached(async move {
-                // What cannot be opened was logged.
-                let _ = shard.replica(log).await;
-            });
+            self.open_in_turn(log);
         }
     }
 }

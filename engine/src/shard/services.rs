@@ -27,6 +27,9 @@ pub(crate) trait Service: Any {
         let _ = shard;
     }
 
+    /// The broker's metadata has become outdated: its clients have to use other brokers.
+    fn disconnect_clients(&self) {}
+
     /// The clock was turned, so that what was to come later may be due.
     fn clock_turned(&self) {}
 

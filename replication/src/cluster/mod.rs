@@ -42,6 +42,8 @@ mod broker;
 mod command;
 mod configs;
 mod difference;
+mod disk_faults;
+mod disk_health;
 mod elect;
 mod founding;
 mod leases;
@@ -67,11 +69,14 @@ pub use command::{
     AlterPartition, Command, ConfigChange, ConfigOwner, ElectionKind, InSyncMember, NamedKind,
     NamedOwner, NewTopic, Resignation,
 };
+pub use disk_faults::DiskFault;
+pub use disk_health::{DiskHealth, DiskReport, HUNG_MS};
 pub use founding::{CLAIM_LEN, FOUNDING_SETTING, Founding, FoundingClaim, MetadataSummary};
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
-    Acquaintance, Ask, Introduction, MAX_ACQUAINTANCES, PeerAnswer, PeerCodecError, PeerRequest,
+    Acquaintance, Ask, Introduction, MAX_ACQUAINTANCES, PeerAnswer, PeerCodecError, PeerCondition,
+    PeerRequest,
 };
 pub use plan::ClusterRequest;
 pub use snapshot::ClusterSnapshotError;

@@ -10,8 +10,8 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, ProducerId};
 use rkyv::rancor;
 
 use super::{
-    Acl, Answer, ClusterRequest, Command, Heartbeat, MetadataSummary, Partition, PartitionOutcome,
-    VoterChange,
+    Acl, Answer, ClusterRequest, Command, DiskReport, Heartbeat, MetadataSummary, Partition,
+    PartitionOutcome, VoterChange,
 };
 use crate::metadata::{MAX_BROKERS, PrefixError, Refusal, decode, encode};
 use crate::quorum::{Index, QuorumReport};
@@ -56,6 +56,17 @@ pub struct Introduction {
     pub brokers: Vec<Acquaintance>,
 }
 
+/// What a broker reports to one that doubts its own disk or its lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct PeerCondition {
+    /// The disk of the broker that answers.
+    pub disk: DiskReport,
+    /// The last entry of the metadata log that it has applied.
+    pub applied: u64,
+    /// Whether the broker that asks is fenced as of that entry.
+    pub is_asker_fenced: bool,
+}
+
 /// What one controller asks of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
@@ -74,6 +85,8 @@ pub enum PeerRequest {
     Introduce,
     /// How the sender's metadata is, and how that of the other is. Versions that know no founding refuse it as damaged.
     Compare(MetadataSummary),
+    /// Asks for a [`PeerCondition`]. Earlier versions refuse it as damaged.
+    Condition,
 }
 
 /// What it is told.
@@ -102,6 +115,8 @@ pub enum PeerAnswer {
     Introduction(Introduction),
     /// How the metadata is.
     Compared(MetadataSummary),
+    /// The answer to [`PeerRequest::Condition`].
+    Condition(PeerCondition),
 }
 
 /// Why bytes are no request or answer.
@@ -134,6 +149,7 @@ enum RequestBody {
     Introduce,
     /// In a box, so that those before it keep their layout.
     Compare(Box<MetadataSummary>),
+    Condition,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -175,6 +191,7 @@ enum AnswerBody {
         at: u64,
         acls: Vec<Vec<Acl>>,
     },
+    Condition(Box<PeerCondition>),
 }
 
 impl PeerRequest {
@@ -197,6 +214,7 @@ impl PeerRequest {
             Self::Status => RequestBody::Status,
             Self::Introduce => RequestBody::Introduce,
             Self::Compare(summary) => RequestBody::Compare(Box::new(summary)),
+            Self::Condition => RequestBody::Condition,
         };
         let body = rkyv::to_bytes::<rancor::Error>(&body).expect("memory is the only limit");
         encode(REQUEST_MAGIC, VERSION, &body)
@@ -225,6 +243,7 @@ impl PeerRequest {
             RequestBody::Status => Self::Status,
             RequestBody::Introduce => Self::Introduce,
             RequestBody::Compare(summary) => Self::Compare(*summary),
+            RequestBody::Condition => Self::Condition,
         })
     }
 }
@@ -249,6 +268,7 @@ impl PeerAnswer {
                 AnswerBody::Introduction { leader, brokers }
             }
             Self::Compared(summary) => AnswerBody::Compared(Box::new(summary)),
+            Self::Condition(condition) => AnswerBody::Condition(Box::new(condition)),
         };
         let body = rkyv::to_bytes::<rancor::Error>(&body).expect("memory is the only limit");
         encode(ANSWER_MAGIC, VERSION, &body)
@@ -298,6 +318,7 @@ impl PeerAnswer {
                 return Ok(Self::Introduction(Introduction { leader, brokers }));
             }
             AnswerBody::Compared(summary) => return Ok(Self::Compared(*summary)),
+            AnswerBody::Condition(condition) => return Ok(Self::Condition(*condition)),
             AnswerBody::AclsRemoved { at, acls } => (at, Ok(Answer::AclsRemoved(acls))),
         };
         let at = Index(at);
@@ -383,6 +404,7 @@ mod tests {
             },
             PeerRequest::Introduce,
             PeerRequest::Compare(summary()),
+            PeerRequest::Condition,
         ]
     }
 
@@ -448,7 +470,13 @@ mod tests {
             }],
         });
         let compared = PeerAnswer::Compared(summary());
-        told.chain([beat, report, introduction, compared]).collect()
+        let condition = PeerAnswer::Condition(PeerCondition {
+            disk: DiskReport::default(),
+            applied: 9,
+            is_asker_fenced: true,
+        });
+        told.chain([beat, report, introduction, compared, condition])
+            .collect()
     }
 
     #[test]

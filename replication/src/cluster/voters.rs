@@ -277,6 +277,7 @@ impl View<'_> {
         let serves = |broker: &Broker| broker.state == BrokerState::Active && !broker.cordoned;
         let lag = |peer: &PeerStatus| self.status.last.0.saturating_sub(peer.matched.0);
         self.cluster.broker(id).is_some_and(serves)
+            && self.cluster.disk_fault(id).is_none()
             && self.silence_ms(id) <= VOTER_ALIVE_MS
             && self.peer(id).is_some_and(|it| lag(it) <= MAX_PROMOTION_LAG)
     }

@@ -242,6 +242,7 @@ mod tests {
     const SETTINGS: ReplicaSettings = ReplicaSettings {
         min_in_sync: 2,
         max_lag_ms: 100,
+        disconnect_timeout_ms: 100,
         min_backoff_ms: 10,
         max_backoff_ms: 40,
         subscribe_timeout_ms: 100,

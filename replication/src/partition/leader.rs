@@ -12,6 +12,7 @@ use millrace_model::{
     PartitionEpoch, Timestamp,
 };
 
+use super::departures::Departures;
 use super::in_sync::InSync;
 use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
@@ -57,6 +58,9 @@ pub enum LeaderInput {
         /// See [`LogEnds::stored`].
         stored: Offset,
     },
+    /// Compaction may have removed tombstones and transaction markers below this offset. Given before each subscription; zero
+    /// for a follower that the metadata has as in sync or eligible, which has all that was ever committed.
+    CompactedEnd(Offset),
     /// A follower says something.
     Message {
         /// The follower, as its connection proves.
@@ -132,6 +136,8 @@ pub struct Leader {
     standings: BTreeMap<BrokerId, Standing>,
     in_sync: InSync,
     high_watermark: Offset,
+    /// See [`LeaderInput::CompactedEnd`].
+    compacted_end: Offset,
     settings: ReplicaSettings,
     resigned: bool,
 }
@@ -163,9 +169,10 @@ impl Leader {
         );
         let standing = |replica| leadership.standings.get(replica).copied();
         let others = replicas.iter().filter(|replica| **replica != broker);
+        let grace_ms = settings.disconnect_timeout_ms;
         Self {
             members: others
-                .map(|replica| (*replica, Member::new(standing(replica), now)))
+                .map(|replica| (*replica, Member::new(standing(replica), now, grace_ms)))
                 .collect(),
             broker,
             standings: leadership.standings,
@@ -174,6 +181,7 @@ impl Leader {
             epoch_start: ends.durable,
             in_sync: InSync::new(leadership.in_sync),
             high_watermark: leadership.high_watermark.min(ends.durable),
+            compacted_end: Offset::ZERO,
             log,
             settings,
             resigned: false,
@@ -220,8 +228,9 @@ impl Leader {
             LeaderInput::LocalEnds {
                 durable,
                 streamable,
-            } => self.local_ends(durable, streamable, effects),
+            } => self.local_ends(now, durable, streamable, effects),
             LeaderInput::LogStart { start, stored } => self.log_start(start, stored),
+            LeaderInput::CompactedEnd(end) => self.compacted_end = end,
             LeaderInput::Message { from, message } => self.message(now, from, message, effects),
             LeaderInput::FramesSent { to, session, next } => {
                 if let Some(member) = self.members.get_mut(&to) {
@@ -229,7 +238,7 @@ impl Leader {
                 }
             }
             LeaderInput::SendingFailed { to, session, code } => {
-                if self.stop(to, session) {
+                if self.stop(now, to, session) {
                     send(effects, (to, session), LeaderMessage::Refused(code));
                 }
             }
@@ -251,7 +260,7 @@ impl Leader {
         // First: who was waited for and has just left would join again at once.
         self.advance(effects);
         self.propose_joining(now, effects);
-        self.serve(effects);
+        self.serve(now, effects);
     }
 
     /// Everything below is committed, and may be read.
@@ -305,6 +314,14 @@ impl Leader {
         })
     }
 
+    /// The lowest end among the followers that have subscribed in this epoch, in sync or not. Compaction has to keep tombstones and
+    /// transaction markers from there on.
+    #[must_use]
+    pub fn slowest_end(&self) -> Option<Offset> {
+        let known = self.members.values().filter(|member| member.has_fetched());
+        known.map(Member::end).min()
+    }
+
     /// Who else may lead by now without this leader's knowledge: whoever is in the in-sync set or may have joined it. While that is
     /// smaller than `min.insync.replicas`, so may those that have left it, and all replicas are named.
     #[must_use]
@@ -338,15 +355,11 @@ impl Leader {
             return None;
         }
         let proposals = self.in_sync.next_deadline();
-        let lagging = self.in_sync.committed().iter().filter_map(|replica| {
-            let end = self.log.ends().durable;
-            self.members
-                .get(replica)?
-                .lags_from(end, self.settings.max_lag_ms)
-        });
-        let lagging = lagging.min().filter(|_| self.in_sync.wanted().is_none());
+        let departures = self.departures();
+        let leaving = departures.due().map(|(_, at)| at).min();
+        let leaving = leaving.filter(|_| self.in_sync.wanted().is_none());
         // Without a proposal under way, this is when the next may be made, and before that nobody can be left out.
-        proposals.or(lagging)
+        proposals.or(leaving)
     }
 
     /// Ends the role. Of the log, what was appended and does not count yet is unknown.
@@ -356,7 +369,13 @@ impl Leader {
         self.log
     }
 
-    fn local_ends(&mut self, durable: Offset, streamable: Offset, effects: &mut Vec<Effect>) {
+    fn local_ends(
+        &mut self,
+        now: Timestamp,
+        durable: Offset,
+        streamable: Offset,
+        effects: &mut Vec<Effect>,
+    ) {
         let ends = self.log.ends();
         if durable < ends.durable || streamable < ends.streamable {
             // Alone, it keeps what it has acknowledged as long as it can; nobody else has it.
@@ -366,6 +385,11 @@ impl Leader {
             self.resigned = true;
             effects.push(Effect::Resign);
         } else if durable > ends.durable || streamable > ends.streamable {
+            if !is_planted(Planted::QuietCountsAsLag) {
+                for member in self.members.values_mut() {
+                    member.overtaken(ends.durable, now);
+                }
+            }
             self.log.accepted(streamable, &[self.own_epoch()]);
             self.log.set_ends(LogEnds {
                 durable,
@@ -412,7 +436,7 @@ impl Leader {
                 .check(from, session, epoch)
                 .and_then(|()| self.progress(now, (from, session), end)),
             FollowerMessage::Unsubscribe { .. } => {
-                self.stop(from, session);
+                self.stop(now, from, session);
                 Ok(())
             }
         };
@@ -451,7 +475,12 @@ impl Leader {
         (from, session): (BrokerId, SessionId),
         position: Position,
     ) -> Result<(), LeaderMessage> {
-        let agreement = self.agree(position);
+        let agreement = match self.may_lack_tombstones(from, position) {
+            true => Err(LeaderMessage::OutOfRange {
+                log_start: self.log.ends().stored,
+            }),
+            false => self.agree(position),
+        };
         let leader_end = self.log.ends().durable;
         let Some(member) = self.members.get_mut(&from) else {
             return Ok(());
@@ -464,9 +493,19 @@ impl Leader {
                 member.subscribed(session, position.end);
                 member.reported(leader_end, now);
             }
-            Err(_) => member.diverged(session),
+            Err(_) => member.diverged(session, now),
         }
         agreement
+    }
+
+    /// Whether a follower may hold records whose tombstone or transaction marker this log no longer has.
+    fn may_lack_tombstones(&self, follower: BrokerId, position: Position) -> bool {
+        let is_empty = position.end <= position.log_start.max(self.log.ends().stored);
+        let member = self.members.get(&follower);
+        let were_kept = member.is_some_and(|it| it.has_fetched() && it.end() <= position.end);
+        let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
+        position.end < self.compacted_end
+            && !(is_empty || were_kept || is_in_sync || is_planted(Planted::MissedTombstones))
     }
 
     /// Whether a log that stands there is a beginning of this one.
@@ -515,7 +554,7 @@ impl Leader {
         };
         if end > ends.streamable {
             // Nothing above was ever sent: it is not told the truth.
-            member.stop(session);
+            member.stop(session, now);
             return Err(LeaderMessage::Refused(ErrorCode::InvalidRequest));
         }
         member.progressed(end);
@@ -523,9 +562,9 @@ impl Leader {
         Ok(())
     }
 
-    fn stop(&mut self, replica: BrokerId, session: SessionId) -> bool {
+    fn stop(&mut self, now: Timestamp, replica: BrokerId, session: SessionId) -> bool {
         let member = self.members.get_mut(&replica);
-        member.is_some_and(|member| member.stop(session))
+        member.is_some_and(|member| member.stop(session, now))
     }
 
     fn stand(&mut self, standings: BTreeMap<BrokerId, Standing>) {
@@ -542,7 +581,8 @@ impl Leader {
             let replicas = &assignment.replicas;
             self.members.retain(|replica, _| replicas.contains(replica));
             for replica in replicas.iter().filter(|replica| **replica != self.broker) {
-                let fresh = || Member::new(self.standings.get(replica).copied(), now);
+                let standing = self.standings.get(replica).copied();
+                let fresh = || Member::new(standing, now, self.settings.disconnect_timeout_ms);
                 self.members.entry(*replica).or_insert_with(fresh);
             }
             self.commit(assignment.in_sync_state(), effects);
@@ -570,12 +610,17 @@ impl Leader {
             true => self.high_watermark,
             false => self.high_watermark.max(self.epoch_start),
         };
+        let is_short = self.in_sync.committed().len() < self.departures().floor();
         let committed = self.in_sync.committed();
-        let joining = self
-            .members
-            .iter()
-            .filter(|(replica, member)| !committed.contains(replica) && member.may_join(least));
-        let joining: Vec<_> = joining.map(|(replica, _)| *replica).collect();
+        let mut joining = Vec::new();
+        for (replica, member) in &mut self.members {
+            let is_welcome = is_short || !member.has_disk_fault();
+            if is_welcome && !committed.contains(replica) && member.may_join(least) {
+                // It may never have reached the leader's end, and would leave again at once.
+                member.restart_lag(now);
+                joining.push(*replica);
+            }
+        }
         if !joining.is_empty() {
             let wanted = committed.iter().copied().chain(joining).collect();
             let id = self.in_sync.propose(wanted);
@@ -587,21 +632,22 @@ impl Leader {
         if !self.in_sync.may_propose(now) {
             return;
         }
-        let (end, max_lag) = (self.log.ends().durable, self.settings.max_lag_ms);
-        let lags = |replica: &BrokerId| {
-            let member = self.members.get(replica);
-            let from = member.and_then(|member| member.lags_from(end, max_lag));
-            from.is_some_and(|from| from <= now)
-        };
-        let committed = self.in_sync.committed();
-        let rest: BTreeSet<_> = committed
-            .iter()
-            .copied()
-            .filter(|replica| !lags(replica))
-            .collect();
-        if rest.len() < committed.len() {
+        let mut rest = self.in_sync.committed().clone();
+        for (replica, _) in self.departures().due().filter(|(_, at)| *at <= now) {
+            rest.remove(&replica);
+        }
+        if rest.len() < self.in_sync.committed().len() {
             let id = self.in_sync.propose(rest);
             self.send_proposal(id, effects);
+        }
+    }
+
+    fn departures(&self) -> Departures<'_> {
+        Departures {
+            members: &self.members,
+            in_sync: self.in_sync.committed(),
+            leader_end: self.log.ends().durable,
+            settings: &self.settings,
         }
     }
 
@@ -641,7 +687,7 @@ impl Leader {
         }
     }
 
-    fn serve(&mut self, effects: &mut Vec<Effect>) {
+    fn serve(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let ends = self.log.ends();
         let watermark = Watermark {
             high_watermark: self.high_watermark,
@@ -649,7 +695,7 @@ impl Leader {
             end: ends.streamable,
         };
         for (&to, member) in &mut self.members {
-            match member.next_sending(watermark, ends.stored) {
+            match member.next_sending(watermark, ends.stored, now) {
                 None => {}
                 Some(Sending::Frames(session, from)) => effects.push(Effect::SendFrames {
                     to,

@@ -12,6 +12,8 @@ pub struct Standing {
     pub broker_epoch: BrokerEpoch,
     /// Whether its replicas may be in sync: it is neither fenced nor shutting down.
     pub eligible: bool,
+    /// Whether it has reported a disk fault: its replicas are in sync only where they are needed.
+    pub has_disk_fault: bool,
 }
 
 /// See the module's documentation.
@@ -27,6 +29,8 @@ pub(super) struct Member {
     last_report: Option<(Offset, Timestamp)>,
     pub(super) standing: Option<Standing>,
     sender: Option<Sender>,
+    /// When it last had a session.
+    connected: Timestamp,
 }
 
 /// What goes out to a follower in its session.
@@ -49,8 +53,9 @@ pub(super) enum Sending {
 }
 
 impl Member {
-    /// A follower of which nothing is known but that it may have kept up until now.
-    pub(super) fn new(standing: Option<Standing>, now: Timestamp) -> Self {
+    /// A follower of which nothing is known but that it may have kept up until now. It has `grace_ms` to learn of this leader
+    /// before it counts as disconnected.
+    pub(super) fn new(standing: Option<Standing>, now: Timestamp, grace_ms: i64) -> Self {
         Self {
             session: None,
             end: None,
@@ -58,6 +63,7 @@ impl Member {
             last_report: None,
             standing,
             sender: None,
+            connected: Timestamp(now.0.saturating_add(grace_ms)),
         }
     }
 
@@ -84,10 +90,11 @@ impl Member {
     }
 
     /// A subscription whose log is not: of what it has, nothing is known.
-    pub(super) fn diverged(&mut self, session: SessionId) {
+    pub(super) fn diverged(&mut self, session: SessionId, now: Timestamp) {
         self.session = Some(session);
         self.end = None;
         self.sender = None;
+        self.connected = now;
     }
 
     /// It reported that it has everything below `end`.
@@ -106,6 +113,18 @@ impl Member {
         self.last_report = Some((leader_end, now));
     }
 
+    /// The leader's log grows beyond `leader_end`. A follower that had all of it lags from now on, however long ago it reported.
+    pub(super) fn overtaken(&mut self, leader_end: Offset, now: Timestamp) {
+        if self.behind_since(leader_end).is_none() {
+            self.restart_lag(now);
+        }
+    }
+
+    /// Its lag counts from now on.
+    pub(super) fn restart_lag(&mut self, now: Timestamp) {
+        self.caught_up = self.caught_up.max(now);
+    }
+
     /// Frames up to `next` are on their way.
     pub(super) fn sent(&mut self, session: SessionId, next: Offset) {
         if let Some(sender) = self.sender_of(session) {
@@ -115,20 +134,26 @@ impl Member {
     }
 
     /// Nothing more is sent in this session. Whether it was the present one.
-    pub(super) fn stop(&mut self, session: SessionId) -> bool {
+    pub(super) fn stop(&mut self, session: SessionId, now: Timestamp) -> bool {
         let stopped = self.sender_of(session).is_some();
         if stopped {
             self.sender = None;
+            self.connected = now;
         }
         stopped
     }
 
     /// What to send now, given where the leader stands, and that it has nothing below `stored`. It is taken for sent.
-    pub(super) fn next_sending(&mut self, mark: Watermark, stored: Offset) -> Option<Sending> {
+    pub(super) fn next_sending(
+        &mut self,
+        mark: Watermark,
+        stored: Offset,
+        now: Timestamp,
+    ) -> Option<Sending> {
         let session = self.session?;
         let sender = self.sender.as_mut().filter(|sender| !sender.busy)?;
         if sender.next < stored {
-            self.diverged(session);
+            self.diverged(session, now);
             return Some(Sending::OutOfRange(session));
         }
         if sender.next < mark.end {
@@ -143,25 +168,34 @@ impl Member {
         Some(Sending::Watermark(session))
     }
 
-    /// Whether it may join: eligible in the uptime in which it subscribed (KIP-903), and has
+    /// Whether it may join: eligible in the uptime in which it subscribed (KIP-903), has a session, and has
     /// what it must have.
     pub(super) fn may_join(&self, least: Offset) -> bool {
         let broker_epoch = self.session.map(|session| session.broker_epoch);
         let eligible = self.standing.is_some_and(|standing| {
             standing.eligible && Some(standing.broker_epoch) == broker_epoch
         });
-        eligible && self.end.is_some_and(|end| end >= least)
+        eligible && self.is_connected() && self.end.is_some_and(|end| end >= least)
     }
 
-    /// When it will have lagged for longer than `max_lag_ms`, if it is behind.
-    pub(super) fn lags_from(&self, leader_end: Offset, max_lag_ms: i64) -> Option<Timestamp> {
+    /// When it last had all that the leader had, if it is behind.
+    pub(super) fn behind_since(&self, leader_end: Offset) -> Option<Timestamp> {
         let behind = self.end.is_none_or(|end| end < leader_end);
-        let from = self
-            .caught_up
-            .0
-            .saturating_add(max_lag_ms)
-            .saturating_add(1);
-        behind.then_some(Timestamp(from))
+        behind.then_some(self.caught_up)
+    }
+
+    /// Whether it has a session in which frames are sent.
+    pub(super) fn is_connected(&self) -> bool {
+        self.sender.is_some()
+    }
+
+    /// Since when it has none.
+    pub(super) fn disconnected_since(&self) -> Option<Timestamp> {
+        (!self.is_connected()).then_some(self.connected)
+    }
+
+    pub(super) fn has_disk_fault(&self) -> bool {
+        self.standing.is_some_and(|it| it.has_disk_fault)
     }
 
     /// Its durable end, zero while unknown.

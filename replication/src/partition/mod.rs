@@ -29,6 +29,10 @@
 //! anew at the leader's log start: what it holds below was deleted by the leader, and may never
 //! have been the leader's.
 //!
+//! A follower also starts anew if its log ends below [`LeaderInput::CompactedEnd`]: compaction may have removed a tombstone or a
+//! transaction marker for records that it holds. Once a follower has subscribed, the leader's log keeps those from
+//! [`Leader::slowest_end`] on, so a follower starts anew at most once in a leader epoch.
+//!
 //! # Invariants
 //!
 //! - A follower counts from its first subscription in this leader epoch that the leader found
@@ -67,6 +71,7 @@
 //! Kafka's replication as KIP-101, 279, 320, 841, 903 and 966 state it, and the TLA+ models that
 //! accompany them.
 
+mod departures;
 mod effect;
 mod follower;
 mod in_sync;
@@ -78,6 +83,7 @@ mod pull;
 mod replica;
 mod settings;
 
+pub use departures::in_sync_floor;
 pub use effect::Effect;
 pub use follower::{Follower, FollowerInput};
 pub use in_sync::{AlterAnswer, InSyncState, Proposal, ProposalId};

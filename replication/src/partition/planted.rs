@@ -30,4 +30,10 @@ millrace_model::planted_faults! {
     ForgottenProposal,
     /// The pause after a refused proposal is waited for when it is over.
     PauseWithoutEnd,
+    /// A follower's lag counts from its last report, also if nothing was written since.
+    QuietCountsAsLag,
+    /// A follower without a session stays in sync for `replica.lag.time.max.ms`.
+    DisconnectedStays,
+    /// A follower continues its log although compaction has removed tombstones that it lacks.
+    MissedTombstones,
 }

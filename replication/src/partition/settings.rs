@@ -7,6 +7,8 @@ pub struct ReplicaSettings {
     pub min_in_sync: u32,
     /// `replica.lag.time.max.ms`: who has not caught up for longer is proposed to leave.
     pub max_lag_ms: i64,
+    /// `replica.disconnect.timeout.ms`: the same for a follower without a session, if enough others remain.
+    pub disconnect_timeout_ms: i64,
     /// The first pause before something that failed is tried again. It doubles with each
     /// failure in a row.
     pub min_backoff_ms: i64,
@@ -24,6 +26,7 @@ impl Default for ReplicaSettings {
         Self {
             min_in_sync: 1,
             max_lag_ms: 30_000,
+            disconnect_timeout_ms: 1_000,
             // A follower may hear of a new leader before that does itself.
             min_backoff_ms: 10,
             max_backoff_ms: 1_000,

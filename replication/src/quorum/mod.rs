@@ -41,8 +41,8 @@
 //! - The commands' meaning: [`crate::cluster`].
 //! - Reads through the log. Shards read an image that may be a moment old; whatever must not be
 //!   stale is a command.
-//! - A voter that lost its disk. It must be removed and added again before it comes back, or
-//!   it could vote twice in one term.
+//! - A voter that lost its disk. It could vote twice in one term, so the shell keeps it from voting, and makes it a learner when
+//!   the leader reports it ([`PeerStatus::has_lost_entries`]).
 
 mod election;
 mod entry;
@@ -146,6 +146,8 @@ struct Writes {
     /// Messages of the input in hand.
     outbox: Vec<Message>,
     hard_changed: bool,
+    /// The last write with a hard state.
+    hard_write: WriteId,
     snapshot: Option<SnapshotWrite>,
 }
 
@@ -262,6 +264,9 @@ impl Quorum {
             let id = self.writes.last;
             let end = (id, self.log.last_index(), self.log.last_term());
             self.writes.pending.push_back(end);
+            if hard_state.is_some() {
+                self.writes.hard_write = id;
+            }
             if let Some(SnapshotWrite { snapshot, tail }) = &snapshot {
                 let slot = match tail {
                     LogTail::Discard => &mut self.restoring,
@@ -315,6 +320,17 @@ impl Quorum {
     fn promise(&mut self, to: BrokerId, body: Body) {
         let message = self.message(to, body);
         self.writes.outbox.push(message);
+    }
+
+    /// Whether the current term is durable, and so is the log up to [`Log::durable`].
+    fn is_term_durable(&self) -> bool {
+        let Writes {
+            pending,
+            hard_write,
+            ..
+        } = &self.writes;
+        let is_written = pending.front().is_none_or(|(id, ..)| id > hard_write);
+        is_written && !self.writes.hard_changed && self.restoring.is_none()
     }
 
     fn message(&self, to: BrokerId, body: Body) -> Message {

@@ -37,6 +37,8 @@ pub(super) struct Peer {
     pub(super) told: Index,
     /// When it was last heard of in this term.
     pub(super) heard: Timestamp,
+    /// Its latest answer denies entries that it had confirmed.
+    pub(super) has_lost_entries: bool,
 }
 
 impl Peer {
@@ -47,11 +49,13 @@ impl Peer {
             mode: Mode::Probe { asked: false },
             told: Index::ZERO,
             heard: now,
+            has_lost_entries: false,
         }
     }
 
     /// It has confirmed everything up to here.
     pub(super) fn confirm(&mut self, index: Index) {
+        self.has_lost_entries = false;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched.next());
         let stale = matches!(self.mode, Mode::Snapshot { index: wanted, .. } if index < wanted);

@@ -135,8 +135,10 @@ impl Quorum {
         previous: (Index, Term),
         commit: Index,
         entries: Vec<Entry>,
+        effects: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
         self.hear_leader(now, from);
+        let is_heartbeat = entries.is_empty();
         let (previous, previous_term) = previous;
         let end = Index(previous.0 + entries.len() as u64);
         if previous > self.log.base() && self.log.term_at(previous) != Some(previous_term) {
@@ -163,7 +165,13 @@ impl Quorum {
             self.log.put(entry);
         }
         self.commit = self.commit.max(commit.min(end));
-        self.promise(from, Body::AppendAnswer(Appended::Matched(end)));
+        if is_heartbeat && self.is_term_durable() {
+            // Held behind a slow write, the answer would cost the leader its majority.
+            let answer = Body::AppendAnswer(Appended::Matched(end.min(self.log.durable())));
+            effects.push(Effect::Send(self.message(from, answer)));
+        } else {
+            self.promise(from, Body::AppendAnswer(Appended::Matched(end)));
+        }
         Ok(())
     }
 
@@ -194,6 +202,7 @@ impl Quorum {
                 // Below the base the leader cannot compare: the peer's word is as good.
                 let agreed = if hint < self.log.base() { hint } else { agreed };
                 let votes = self.log.membership().voters.contains(&from);
+                peer.has_lost_entries = hint < peer.matched;
                 match hint < peer.matched && !votes {
                     true => peer.begin_anew(agreed),
                     false => peer.refuse(previous, agreed),

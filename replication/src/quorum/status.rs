@@ -108,6 +108,8 @@ pub struct PeerStatus {
     pub matched: Index,
     /// When it was last heard of.
     pub heard: Timestamp,
+    /// Its latest answer denies entries that it had confirmed: it has lost its disk, or the answer is an old one.
+    pub has_lost_entries: bool,
 }
 
 impl Quorum {
@@ -122,6 +124,7 @@ impl Quorum {
                     id,
                     matched: peer.matched,
                     heard: peer.heard,
+                    has_lost_entries: peer.has_lost_entries,
                 };
                 (RoleName::Leader, leader.peers.iter().map(peer).collect())
             }

@@ -91,11 +91,17 @@ impl Quorum {
             }
             self.follow_term(now, message.term, None);
         }
-        self.dispatch(now, from, message.body)
+        self.dispatch(now, from, message.body, effects)
     }
 
     /// A message of the present term.
-    fn dispatch(&mut self, now: Timestamp, from: BrokerId, body: Body) -> Result<(), Violation> {
+    fn dispatch(
+        &mut self,
+        now: Timestamp,
+        from: BrokerId,
+        body: Body,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Violation> {
         match body {
             Body::PreVote { .. } | Body::PreVoteAnswer { .. } => {}
             Body::Vote {
@@ -111,7 +117,14 @@ impl Quorum {
                 entries,
             } => {
                 self.check_leader(from)?;
-                self.on_append(now, from, (previous, previous_term), commit, entries)?;
+                self.on_append(
+                    now,
+                    from,
+                    (previous, previous_term),
+                    commit,
+                    entries,
+                    effects,
+                )?;
             }
             Body::AppendAnswer(answer) => self.on_append_answer(now, from, answer)?,
             Body::SnapshotPart {

@@ -69,6 +69,7 @@ impl Controller {
         let standing = |broker: &Broker| Standing {
             broker_epoch: BrokerEpoch(broker.broker_epoch),
             eligible: !broker.fenced,
+            has_disk_fault: false,
         };
         Image {
             version: self.version,

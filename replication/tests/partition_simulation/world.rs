@@ -166,6 +166,7 @@ impl World {
             settings: ReplicaSettings {
                 min_in_sync,
                 max_lag_ms: 300,
+                disconnect_timeout_ms: 100,
                 min_backoff_ms: 10,
                 max_backoff_ms: 160,
                 subscribe_timeout_ms: 250,

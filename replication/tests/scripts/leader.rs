@@ -1,11 +1,11 @@
 //! Drives the leader machine. The leader is broker 1, in epoch 5; its log has records of epoch 4
 //! below.
 //!
-//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2`, `alone END`, `local END`,
+//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local END`,
 //! `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]` (subscribes at first, when
-//! told `anew` and in another life; else reports progress), `stand BROKER broker_epoch=N [fenced]`,
+//! told `anew` and in another life; else reports progress), `stand BROKER broker_epoch=N [fenced] [disk-fault]`,
 //! `tick TIME`, `committed ISR version=N`, `answer ID refused|unknown|outdated at=TIME`,
-//! `answer ID ISR version=N`, `delete START`, `lost BROKER`, `min N`. Frames that are to be sent
+//! `answer ID ISR version=N`, `delete START`, `compacted END`, `lost BROKER`, `min N`. Frames that are to be sent
 //! are sent at once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +70,7 @@ impl Machine {
         let standing = Standing {
             broker_epoch: BrokerEpoch(1),
             eligible: true,
+            has_disk_fault: false,
         };
         self.standings = self.replicas.iter().map(|id| (*id, standing)).collect();
         let leadership = Leadership {
@@ -86,7 +87,8 @@ impl Machine {
         };
         let settings = ReplicaSettings {
             min_in_sync: u32::try_from(number("min")).unwrap(),
-            max_lag_ms: 30,
+            max_lag_ms: value(words, "lag").map_or(30, |ms| ms.parse().unwrap()),
+            disconnect_timeout_ms: 30,
             min_backoff_ms: 10,
             max_backoff_ms: 40,
             subscribe_timeout_ms: 100,
@@ -163,6 +165,7 @@ impl Machine {
                 let standing = Standing {
                     broker_epoch: BrokerEpoch(number(value(words, "life").unwrap())),
                     eligible: !words.contains(&"fenced"),
+                    has_disk_fault: words.contains(&"disk-fault"),
                 };
                 self.standings
                     .insert(BrokerId(broker.parse().unwrap()), standing);
@@ -194,7 +197,8 @@ impl Machine {
                     isr => AlterAnswer::Committed(state(isr)),
                 },
             },
-            ["lost", broker] => {
+            ["compacted", end] => LeaderInput::CompactedEnd(Offset(number(end))),
+            ["lost", broker, ..] => {
                 let to = BrokerId(broker.parse().unwrap());
                 LeaderInput::SendingFailed {
                     to,

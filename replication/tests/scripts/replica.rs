@@ -90,6 +90,7 @@ impl Machine {
         let settings = ReplicaSettings {
             min_in_sync: 1,
             max_lag_ms: 30,
+            disconnect_timeout_ms: 30,
             min_backoff_ms: 10,
             max_backoff_ms: 40,
             subscribe_timeout_ms: 100,

@@ -11,6 +11,8 @@ pub(crate) struct Judge {
     pub(crate) newest: NewestOffsets,
     /// The newest record of each key below is known, and everything older goes in this pass.
     pub(crate) covered_to: Offset,
+    /// Tombstones and markers from here on stay, for a replica that has not copied them.
+    pub(crate) tombstones_from: Offset,
     pub(crate) now: Timestamp,
     /// `delete.retention.ms`.
     pub(crate) delete_retention_ms: u64,
@@ -26,7 +28,8 @@ impl Judge {
         let newest = self.newest.newest(key);
         let is_newest = newest.is_none_or(|newest| newest <= record.offset);
         let is_over = self.is_over(delete_horizon) || is_planted(Planted::HastyDeletion);
-        let may_go = record.is_deletion && record.offset < self.covered_to;
+        let may_go =
+            record.is_deletion && record.offset < self.covered_to.min(self.tombstones_from);
         is_newest && !(may_go && is_over)
     }
 

@@ -56,7 +56,8 @@ impl Sieve {
             let delete_horizon = Timestamp::default();
             return Left::Whole { delete_horizon };
         }
-        match self.judge.is_over(header.delete_horizon) {
+        let is_copied = header.next_offset() <= self.judge.tombstones_from;
+        match is_copied && self.judge.is_over(header.delete_horizon) {
             true => Left::Nothing {
                 removed: header.record_count,
             },

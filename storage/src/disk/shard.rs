@@ -25,18 +25,29 @@ mod either {
 
     /// How long writes take. Clones are of the same disk.
     #[derive(Clone, Debug, Default)]
-    pub struct Pace(Rc<Cell<Duration>>);
+    pub struct Pace {
+        slower_by: Rc<Cell<Duration>>,
+        hangs: Rc<Cell<bool>>,
+    }
 
     impl Pace {
         /// From now on a write may take so much longer.
         pub fn slow_down(&self, by: Duration) {
-            self.0.set(by);
+            self.slower_by.set(by);
+        }
+
+        /// Whether writes wait until the disk hangs no more.
+        pub fn hang(&self, hangs: bool) {
+            self.hangs.set(hangs);
         }
 
         async fn pass(&self) {
-            let longest = WRITE + self.0.get();
+            let longest = WRITE + self.slower_by.get();
             let part = f64::from(random() as u32) / f64::from(u32::MAX);
             sleep(longest.mul_f64(part)).await;
+            while self.hangs.get() {
+                sleep(10 * WRITE).await;
+            }
         }
     }
 

@@ -47,6 +47,8 @@ impl From<DiskError> for Halt {
 pub(super) struct Work {
     pub(super) sieve: Tool<Sieve>,
     pub(super) covered_to: Offset,
+    /// See [`Judge::tombstones_from`].
+    pub(super) tombstones_from: Offset,
     pub(super) batches: NewestBatches,
     pub(super) aborted: Arc<Aborted>,
 }
@@ -173,9 +175,11 @@ impl<D: Disk> Log<D> {
         let last = sources.last().ok_or(Halt::BrokenOff)?;
         let closing = self.closing_of(last).await?;
         let producers = producers::decode(&closing.producers).unwrap_or_default();
+        let tombstones_from = self.shared.tombstones_from.get();
         let judge = Judge {
             newest,
             covered_to,
+            tombstones_from,
             now,
             delete_retention_ms,
         };
@@ -188,6 +192,7 @@ impl<D: Disk> Log<D> {
                 unfinished: Unfinished::default(),
             }),
             covered_to,
+            tombstones_from,
             batches: producers.newest_batches().collect(),
             aborted,
         };

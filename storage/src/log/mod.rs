@@ -180,6 +180,8 @@ pub(crate) struct LogShared<D: Disk> {
     compaction: Rc<Gate>,
     /// So many want no compaction to go on.
     breaks_off: Cell<usize>,
+    /// See [`Log::keep_tombstones_from`].
+    tombstones_from: Cell<Offset>,
     /// It stands in the line of the journal's next write.
     waits: Cell<bool>,
 }
@@ -253,6 +255,7 @@ impl<D: Disk> Log<D> {
             changes: Rc::default(),
             compaction: Rc::default(),
             breaks_off: Cell::default(),
+            tombstones_from: Cell::new(Offset(u64::MAX)),
             waits: Cell::default(),
         };
         let log = Self {

@@ -9,7 +9,7 @@ use super::Log;
 use crate::disk::{Disk, DiskError, File};
 use crate::files::Use;
 use crate::position::Position;
-use crate::segment::Stage;
+use crate::segment::{Segment, Stage};
 use crate::space::{Prepare, ZERO_WRITE};
 use millrace_model::Offset;
 use std::cell::Cell;
@@ -47,6 +47,24 @@ impl<D: Disk> Log<D> {
                     tracing::warn!(log = %self.name(), %error, "space could not be prepared");
                 }
             }
+        }
+    }
+
+    /// Reserves the blocks of the open segment up to `segment.bytes`, so that the log can be written on a disk that others have
+    /// filled. A failure is ignored: the writes themselves report it.
+    pub async fn reserve_segment(&self) {
+        let _alone = self.shared.ahead.enter().await;
+        let (base, len) = {
+            let state = self.shared.state.borrow();
+            let base = state.appender.written().segment;
+            let is_open = |it: &Segment| matches!(it.stage, Stage::Open) && it.has_file;
+            if !state.segment(base).is_some_and(is_open) {
+                return;
+            }
+            (base, state.settings.segment_bytes)
+        };
+        if let Ok(file) = self.file(base, self.writing()).await {
+            let _ = file.allocate(len).await;
         }
     }
 

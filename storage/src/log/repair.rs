@@ -15,6 +15,12 @@ use std::path::Path;
 /// Bytes of one read of a scan: large enough for the device's full speed.
 const SCAN_READ_LEN: usize = 1 << 20;
 
+/// A read of at most `most` bytes where `left` are in the file: a small log takes a small buffer.
+fn read_len(most: usize, left: u64) -> usize {
+    let left = usize::try_from(left).unwrap_or(most);
+    left.clamp(1, most).next_multiple_of(BLOCK_LEN)
+}
+
 /// How a scan of a segment ended.
 pub(crate) struct Scanned {
     /// Stands behind the last valid item.
@@ -85,7 +91,8 @@ impl<D: Disk> Shared<D> {
                 }
                 Step::Need(_) => {
                     window.drain(..from);
-                    let page = file.read_at(read_to, SCAN_READ_LEN).await?;
+                    let len = read_len(SCAN_READ_LEN, file_len.saturating_sub(read_to));
+                    let page = file.read_at(read_to, len).await?;
                     window.extend_from_slice(page.as_ref());
                     read_to += SCAN_READ_LEN as u64;
                     continue;
@@ -112,7 +119,8 @@ impl<D: Disk> Shared<D> {
         let (len, mut beyond) = (file.len().await?, Beyond::default());
         let mut at = from.position().block_floor();
         while at.0 < len {
-            let page = file.read_at(at.0, SCAN_READ_LEN + BLOCK_LEN).await?;
+            let wanted = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
+            let page = file.read_at(at.0, wanted).await?;
             let skip = if at < from.position() {
                 from.position().in_block()
             } else {

@@ -38,7 +38,7 @@ impl<D: Disk> Log<D> {
         let written = match self.write_new(&file, sources, work).await {
             Ok((count, segment, removed)) => {
                 drop(file);
-                let replaced = self.replace(&sources[..count], segment.clone()).await;
+                let replaced = self.replace(&sources[..count], segment.clone(), work).await;
                 replaced.map(|()| (count, segment, removed))
             }
             Err(halt) => Err(halt),
@@ -140,13 +140,17 @@ impl<D: Disk> Log<D> {
     }
 
     /// Puts `new`, whose file is durable, in the place of `sources`.
-    async fn replace(&self, sources: &[Segment], new: Segment) -> Result<(), Halt> {
+    async fn replace(&self, sources: &[Segment], new: Segment, work: &Work) -> Result<(), Halt> {
         let _alone = self.shared.changes.enter().await;
         // Retention may have taken the first ones.
         if !sources
             .iter()
             .all(|source| self.is_current(self.key_of(source)))
         {
+            return Err(Halt::BrokenOff);
+        }
+        // A replica that needs tombstones of this segment has subscribed meanwhile.
+        if self.shared.tombstones_from.get() < work.tombstones_from.min(new.end) {
             return Err(Halt::BrokenOff);
         }
         let (storage, base, end) = (&self.shared.storage, new.base, new.end);

@@ -125,6 +125,26 @@ impl<D: Disk> Log<D> {
         state.commit(offset);
     }
 
+    /// From now on compaction keeps tombstones and transaction markers at or above `offset`: another replica still has to copy them.
+    /// A pass that began with a higher bound is abandoned.
+    pub fn keep_tombstones_from(&self, offset: Offset) {
+        self.shared.tombstones_from.set(offset);
+    }
+
+    /// An offset from which on compaction has removed nothing, here or in the log from which this one was copied.
+    #[must_use]
+    pub fn compacted_end(&self) -> Offset {
+        let state = self.shared.state.borrow();
+        let segments = || state.segments.iter();
+        let was_compacted = segments().any(|segment| segment.compacted_to > Offset::ZERO);
+        if !state.settings.cleanup_policy.compacts() && !was_compacted {
+            return Offset::ZERO;
+        }
+        let replacing = state.replacing.as_ref().map(|range| range.end);
+        let ends = segments().map(|segment| segment.complete_from);
+        ends.chain(replacing).max().unwrap_or_default()
+    }
+
     /// Wakes who waits for [`Log::changed`]: something that is not the log's own, but decides what of
     /// it may be seen, has changed.
     pub fn notify(&self) {

@@ -292,7 +292,10 @@ impl<D: Disk> QuorumJournal for LogJournal<D> {
                 self.add(Record::Entry(entry.clone())).await?;
             }
         }
-        self.flush().await
+        self.flush().await?;
+        // On a disk that partitions have filled, the broker still has to learn of new leaders, deleted topics and shorter retention.
+        self.log.reserve_segment().await;
+        Ok(())
     }
 }
 

@@ -171,6 +171,11 @@ impl Connection {
         self.ended.raise(());
     }
 
+    /// Whether its client has sent anything.
+    pub(super) fn was_used(&self) -> bool {
+        self.socket.traffic() > 0 || self.in_flight.get() > 0
+    }
+
     /// Whether nothing was moved and nothing was in the making for `limit`. Looks at what has
     /// happened since it looked last, so it is for one caller who comes again and again.
     pub(super) fn is_idle(&self, now: Instant, limit: Duration) -> bool {
@@ -297,6 +302,10 @@ impl Connection {
             begun,
             whole,
         } = frame;
+        if self.shard.condition().outdated.is_some() {
+            // No error code makes a client ask another broker for metadata; a lost connection does.
+            return ControlFlow::Break(Break::Close);
+        }
         match self.admit(&bytes, whole) {
             Admission::Serve | Admission::IllegalState { closes: false } => {}
             admission => return self.log_in(admission, bytes).await,

@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use millrace_controller::FullFiles;
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, ShardId, Timestamp};
 use millrace_replication::partition::{
     FollowerInput, FollowerMessage, Input, Proposal, ReplicaSettings, SessionId,
@@ -60,6 +61,8 @@ pub(crate) struct ReplicaContextParts {
     pub(crate) name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     /// Where its logs are.
     pub(crate) data_dir: PathBuf,
+    /// Where logs that lack space are counted.
+    pub(crate) full_files: FullFiles,
 }
 
 /// See the module's documentation.
@@ -116,7 +119,7 @@ impl ReplicaContext {
             sessions: Cell::default(),
             pullers: OnceCell::new(),
             wake_times: WakeTimes::default(),
-            troubles: Troubles::default(),
+            troubles: Troubles::new(parts.full_files),
             begun: millrace_runtime::now(),
         })
     }

@@ -26,6 +26,7 @@ pub(crate) fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<Br
     let standing = |broker: &millrace_replication::cluster::Broker| Standing {
         broker_epoch: broker.epoch,
         eligible: broker.state == BrokerState::Active,
+        has_disk_fault: cluster.disk_fault(broker.id).is_some(),
     };
     brokers
         .map(|broker| (broker.id, standing(broker)))

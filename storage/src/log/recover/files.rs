@@ -177,6 +177,8 @@ fn apply_trailer(segment: &mut Segment, trailer: &Trailer) {
         created => created,
     };
     segment.compacted_to = trailer.compacted_to;
+    // The trailer does not count records.
+    segment.complete_from = trailer.next;
     segment.stage = Stage::Sealed {
         footer_at: trailer.footer_at,
         footer_len: trailer.footer_len,

@@ -31,7 +31,9 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     let metadata = copies::look(client).await;
     let mut problems = problems(&found);
     problems.splice(0..0, copies::problems(&metadata));
-    problems.extend(troubles(client, &found).await);
+    let (causes, troubles) = troubles(client, &found).await;
+    problems.splice(0..0, causes);
+    problems.extend(troubles);
     let health = Health {
         healthy: problems.is_empty(),
         problems,
@@ -48,10 +50,11 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     }
 }
 
-/// What is wrong with the logs of each broker that runs. All are asked at the same time.
-async fn troubles(client: &Client, found: &ClusterDescription) -> Vec<String> {
+/// What is wrong with the disk of each broker that runs, and with its logs. All are asked at the same time.
+async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, Vec<String>) {
     let running = found.brokers.iter();
-    let running = running.filter(|it| it.mode != BrokerMode::Fenced);
+    // The broker that answered describes itself as fenced while its metadata is outdated.
+    let running = running.filter(|it| it.mode != BrokerMode::Fenced || it.info.id == found.broker);
     let asked = running.map(|standing| {
         let (client, broker) = (client.clone(), standing.info.id);
         let asking = async move {
@@ -60,7 +63,7 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> Vec<String> {
         };
         (broker, tokio::spawn(asking))
     });
-    let mut problems = Vec::new();
+    let (mut disks, mut problems) = (Vec::new(), Vec::new());
     for (broker, asking) in asked.collect::<Vec<_>>() {
         let Ok(told) = asking.await else { continue };
         let late = |_| {
@@ -69,9 +72,16 @@ async fn troubles(client: &Client, found: &ClusterDescription) -> Vec<String> {
                 after: ANSWER_TIMEOUT,
             })
         };
-        problems.extend(troubles_of(broker, told.unwrap_or_else(late)));
+        let told = told.unwrap_or_else(late);
+        disks.extend(told.as_ref().ok().and_then(|told| disk_of(broker, told)));
+        problems.extend(troubles_of(broker, told));
     }
-    problems
+    (disks, problems)
+}
+
+fn disk_of(broker: BrokerId, told: &str) -> Option<String> {
+    let fault = serde_json::from_str::<TroublesDocument>(told).ok()?.disk?;
+    Some(format!("the disk of broker {broker} is {fault}"))
 }
 
 fn troubles_of(broker: BrokerId, told: Result<String, ClientError>) -> Vec<String> {

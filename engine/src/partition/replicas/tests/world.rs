@@ -225,6 +225,7 @@ impl World {
             broker: id,
             shard: ShardId(0),
             cluster: CLUSTER,
+            full_files: Default::default(),
             settings: ReplicaSettings {
                 min_backoff_ms: 5,
                 max_backoff_ms: 50,

@@ -1,0 +1,349 @@
+//! Whether this broker is fit to serve: the state of its disk, and whether its copy of the metadata is current.
+//!
+//! A broker asks the others for their [`PeerCondition`] only while it doubts its disk or its lease, so a healthy cluster sends
+//! nothing for this.
+//!
+//! A broker with outdated metadata may consider itself the leader of partitions that others lead by now. Its clients would wait for
+//! it, and it would name itself again when they ask. So it is [`Outdated`], and the shards disconnect them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use millrace_model::{BrokerId, ErrorCode, Timestamp};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{
+    Ask, BrokerState, Command, DiskFault, DiskHealth, PeerAnswer, PeerCondition, PeerRequest,
+};
+use millrace_replication::quorum::Index;
+
+use super::asks::{Asker, later};
+use super::core::Core;
+use super::lifecycle::OwnProposal;
+
+/// Between two evaluations.
+const EVALUATION_INTERVAL_MS: u64 = 100;
+
+/// Between two rounds of questions to the other brokers.
+const ASK_INTERVAL_MS: u64 = 250;
+
+/// The answer comes from memory.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A report of the disk that is not acknowledged within this time is sent again.
+const REPORT_TIMEOUT_MS: u64 = 500;
+
+/// How long a broker with a disk fault may take to store a committed entry.
+const STORE_TIMEOUT_MS: u64 = 500;
+
+/// A probe that is pending for this long is reported as a hung disk, whatever the other brokers report.
+const UNRESPONSIVE_MS: u64 = 5_000;
+
+/// What the shards and operators need to know of this broker's health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Condition {
+    /// What is wrong with its disk.
+    pub disk: Option<DiskFault>,
+    /// Why it must not serve clients.
+    pub outdated: Option<Outdated>,
+}
+
+/// Why a broker's copy of the metadata is outdated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outdated {
+    /// Its disk does not store the changes.
+    Unstored,
+    /// Another broker reports that it is fenced, and it does not reach the controller.
+    Fenced,
+    /// It does not reach a majority of the voters, which may have elected other leaders.
+    Isolated,
+}
+
+impl Outdated {
+    /// The reason, for operators and clients.
+    #[must_use]
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Unstored => "the broker cannot store metadata changes on its disk",
+            Self::Fenced => "the broker cannot reach the controller, which has fenced it",
+            Self::Isolated => {
+                "the broker cannot reach a majority of the voters (broker.isolation.timeout.ms)"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Outdated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.reason())
+    }
+}
+
+/// Progress of a probe write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskProbe {
+    /// It has begun.
+    Began,
+    /// It has ended after this time.
+    Ended(Duration),
+}
+
+/// Counts the files of a broker that lack space. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct FullFiles(Arc<AtomicUsize>);
+
+/// One of [`FullFiles`], until it is dropped.
+#[derive(Debug)]
+pub struct FullFile(FullFiles);
+
+impl FullFiles {
+    /// Counts one more.
+    #[must_use]
+    pub fn add(&self) -> FullFile {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        FullFile(self.clone())
+    }
+
+    fn any(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Drop for FullFile {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    disk: DiskHealth,
+    full_files: FullFiles,
+    condition: Condition,
+    evaluate_at: Timestamp,
+    ask_at: Timestamp,
+    calls: BTreeMap<u64, BrokerId>,
+    /// The last fault that the controller acknowledged, and where in the log. A hung broker does not apply that entry.
+    reported: (Option<DiskFault>, Index),
+    report_at: Timestamp,
+    /// A commit index that is not applied yet, and since when it is known.
+    unapplied: Option<(Index, Timestamp)>,
+    renewed_at: Timestamp,
+    lapse: Option<Lapse>,
+}
+
+/// What is known while no heartbeat renews the lease.
+#[derive(Debug)]
+struct Lapse {
+    since: Timestamp,
+    answered_at: BTreeMap<BrokerId, Timestamp>,
+    is_fenced: bool,
+}
+
+impl Monitor {
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self {
+            disk: DiskHealth::new(now),
+            full_files: FullFiles::default(),
+            condition: Condition::default(),
+            evaluate_at: now,
+            ask_at: now,
+            calls: BTreeMap::new(),
+            reported: (None, Index::ZERO),
+            report_at: now,
+            unapplied: None,
+            renewed_at: now,
+            lapse: None,
+        }
+    }
+
+    pub(super) fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    pub(super) fn full_files(&self) -> FullFiles {
+        self.full_files.clone()
+    }
+
+    pub(super) fn deadline(&self) -> Timestamp {
+        self.evaluate_at
+    }
+
+    pub(super) fn probed(&mut self, probe: DiskProbe) {
+        match probe {
+            DiskProbe::Began => self.disk.probe_began(),
+            DiskProbe::Ended(time) => {
+                let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+                self.disk.probe_ended(ms);
+            }
+        }
+    }
+
+    /// The controller has accepted a heartbeat.
+    pub(super) fn lease_renewed(&mut self, now: Timestamp) {
+        (self.renewed_at, self.lapse) = (now, None);
+    }
+
+    /// The controller has recorded this fault at this entry.
+    pub(super) fn disk_reported(&mut self, fault: Option<DiskFault>, at: Index) {
+        if at >= self.reported.1 {
+            self.reported = (fault, at);
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn tend_condition(&mut self, now: Timestamp) {
+        if self.is_alone() || now < self.monitor.evaluate_at {
+            return;
+        }
+        self.monitor.evaluate_at = later(now, EVALUATION_INTERVAL_MS);
+        if self.broker_epoch().is_none() {
+            // It serves nobody yet.
+            return self.monitor.lease_renewed(now);
+        }
+        let is_full = self.is_full() || self.monitor.full_files.any();
+        let brokers = self.unfenced_brokers().count();
+        self.monitor.disk.tick(now, is_full, brokers);
+        let fault = self.monitor.disk.fault();
+        if fault.is_some() && self.leading.is_some() {
+            self.hand_over();
+        }
+        self.report_disk(now, fault);
+        self.note_lapse(now);
+        self.ask_for_conditions(now);
+        let is_unresponsive = self.monitor.disk.pending_ms() >= UNRESPONSIVE_MS;
+        let is_unstored = self.is_behind(now) && fault.is_some();
+        self.monitor.condition = Condition {
+            disk: is_unresponsive.then_some(DiskFault::Hung).or(fault),
+            outdated: self
+                .lost_contact(now)
+                .or(is_unstored.then_some(Outdated::Unstored)),
+        };
+    }
+
+    /// What another broker is told that asks.
+    pub(super) fn peer_condition(&self, asker: BrokerId) -> PeerCondition {
+        let known = self.cluster().broker(asker);
+        PeerCondition {
+            disk: self.monitor.disk.report(),
+            applied: self.applied().0,
+            is_asker_fenced: known.is_some_and(|it| it.state == BrokerState::Fenced),
+        }
+    }
+
+    /// Whether this was the answer to a [`PeerRequest::Condition`].
+    pub(super) fn condition_answered(
+        &mut self,
+        now: Timestamp,
+        id: u64,
+        result: &Result<PeerAnswer, Refusal>,
+    ) -> bool {
+        let applied = self.applied().0;
+        let monitor = &mut self.monitor;
+        let Some(peer) = monitor.calls.remove(&id) else {
+            return false;
+        };
+        let is_fenced = match result {
+            Ok(PeerAnswer::Condition(condition)) => {
+                monitor.disk.peer_reported(now, peer, condition.disk);
+                condition.is_asker_fenced && condition.applied >= applied
+            }
+            // An earlier version does not know the question, but it is reachable.
+            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => false,
+            Ok(_) | Err(_) => return true,
+        };
+        if let Some(lapse) = &mut monitor.lapse {
+            lapse.answered_at.insert(peer, now);
+            lapse.is_fenced |= is_fenced;
+        }
+        true
+    }
+
+    fn unfenced_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        let brokers = self.cluster().brokers();
+        let unfenced = brokers.filter(|it| it.state != BrokerState::Fenced);
+        unfenced.map(|broker| broker.id)
+    }
+
+    /// Makes the metadata state this fault.
+    fn report_disk(&mut self, now: Timestamp, fault: Option<DiskFault>) {
+        let (broker, (acknowledged, at)) = (self.identity().broker, self.monitor.reported);
+        let recorded = match self.applied() >= at {
+            true => self.cluster().disk_fault(broker),
+            false => acknowledged,
+        };
+        let is_due = recorded != fault && now >= self.monitor.report_at;
+        if let Some(epoch) = self.broker_epoch().filter(|_| is_due) {
+            self.monitor.report_at = later(now, REPORT_TIMEOUT_MS);
+            let ask = Ask::Command(Command::report_disk(broker, epoch, fault));
+            self.ask(now, ask, Asker::Own(OwnProposal::ReportDisk(fault)), false);
+        }
+    }
+
+    fn note_lapse(&mut self, now: Timestamp) {
+        let session_ms = self.identity().leases.session_timeout_ms;
+        if now >= later(self.monitor.renewed_at, session_ms) {
+            self.monitor.lapse.get_or_insert(Lapse {
+                since: now,
+                answered_at: BTreeMap::new(),
+                is_fenced: false,
+            });
+        }
+    }
+
+    fn ask_for_conditions(&mut self, now: Timestamp) {
+        let has_lapsed = self.monitor.lapse.is_some();
+        if now < self.monitor.ask_at || !(has_lapsed || self.monitor.disk.needs_reports()) {
+            return;
+        }
+        self.monitor.ask_at = later(now, ASK_INTERVAL_MS);
+        let peers: Vec<BrokerId> = match has_lapsed {
+            true => self
+                .quorum()
+                .status()
+                .membership
+                .voters
+                .into_iter()
+                .collect(),
+            false => self.unfenced_brokers().collect(),
+        };
+        for peer in peers {
+            let is_asked = self.monitor.calls.values().any(|asked| *asked == peer);
+            if peer != self.identity().broker && !is_asked {
+                let id = self.call(peer, &PeerRequest::Condition, ANSWER_TIMEOUT);
+                self.monitor.calls.insert(id, peer);
+            }
+        }
+    }
+
+    /// Whether a committed entry has waited for the disk for too long.
+    fn is_behind(&mut self, now: Timestamp) -> bool {
+        let (commit, applied) = (self.quorum().status().commit, self.applied());
+        let waiting = self.monitor.unapplied.filter(|(index, _)| *index > applied);
+        self.monitor.unapplied = waiting.or((commit > applied).then_some((commit, now)));
+        waiting.is_some_and(|(_, since)| now >= later(since, STORE_TIMEOUT_MS))
+    }
+
+    /// Whether the cluster has gone on without this broker, or may have. Voters that answer, and those whose process is known to
+    /// have ended, cannot have: so a broker keeps serving through an election, and when the other brokers were stopped.
+    fn lost_contact(&self, now: Timestamp) -> Option<Outdated> {
+        let lapse = self.monitor.lapse.as_ref()?;
+        if lapse.is_fenced {
+            return Some(Outdated::Fenced);
+        }
+        let timeout_ms = self.identity().isolation_timeout_ms?;
+        let is_silent = |voter: &&BrokerId| {
+            let answered_at = lapse.answered_at.get(voter).unwrap_or(&lapse.since);
+            **voter != self.identity().broker
+                && !self.port_probes.is_gone(**voter)
+                && now >= later(*answered_at, timeout_ms.saturating_add(ASK_INTERVAL_MS))
+        };
+        let membership = self.quorum().status().membership;
+        let silent = membership.voters.iter().filter(is_silent).count();
+        (silent * 2 > membership.voters.len()).then_some(Outdated::Isolated)
+    }
+}

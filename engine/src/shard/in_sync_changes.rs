@@ -1,0 +1,81 @@
+//! Logs and counts the changes of in-sync sets. One broker reports each: the partition's leader after the change, or its first
+//! active replica if there is no leader.
+
+use std::collections::BTreeSet;
+
+use millrace_model::{BrokerId, LogId};
+use millrace_replication::cluster::{Changed, Cluster, Partition};
+
+use super::Shard;
+use crate::metrics::Counter;
+use crate::partition::partition_name;
+
+impl Shard {
+    /// Reports what `changes` did to the in-sync sets of this shard's partitions.
+    pub(super) fn report_in_sync_changes(
+        &self,
+        before: &Cluster,
+        after: &Cluster,
+        changes: &[Changed],
+    ) {
+        let logs = changes.iter().filter_map(|change| match change {
+            Changed::Partition { log, .. } if self.owns(*log) => Some(*log),
+            _ => None,
+        });
+        for log in logs.collect::<BTreeSet<_>>() {
+            if let (Some(old), Some(new)) = (before.partition(log), after.partition(log))
+                && reporter(after, new) == Some(self.broker)
+            {
+                self.report_in_sync_change(after, log, old, new);
+            }
+        }
+    }
+
+    fn report_in_sync_change(
+        &self,
+        cluster: &Cluster,
+        log: LogId,
+        old: &Partition,
+        new: &Partition,
+    ) {
+        let (left, joined) = (lacking(old, new), lacking(new, old));
+        let Some(topic) = cluster.topic(log.topic) else {
+            return;
+        };
+        let partition = &*partition_name(&topic.name, log);
+        let in_sync: Vec<u32> = new.in_sync.iter().map(|id| id.0).collect();
+        if !left.is_empty() {
+            self.metrics.count(Counter::IsrShrinks);
+            let why: Vec<_> = left.iter().map(|id| why_left(cluster, new, *id)).collect();
+            let why = why.join(", ");
+            tracing::warn!(partition, ?in_sync, why, "the in-sync set has shrunk");
+        }
+        if !joined.is_empty() {
+            self.metrics.count(Counter::IsrExpands);
+            tracing::info!(partition, ?in_sync, "the in-sync set has grown");
+        }
+    }
+}
+
+fn reporter(cluster: &Cluster, partition: &Partition) -> Option<BrokerId> {
+    let mut replicas = partition.replicas.iter().copied();
+    let first_active = || replicas.find(|id| cluster.is_active(*id));
+    partition.leader.or_else(first_active)
+}
+
+/// Who is in sync in `one` and not in `other`.
+fn lacking(one: &Partition, other: &Partition) -> Vec<BrokerId> {
+    let members = one.in_sync.iter().copied();
+    members.filter(|id| !other.in_sync.contains(id)).collect()
+}
+
+fn why_left(cluster: &Cluster, partition: &Partition, broker: BrokerId) -> String {
+    match cluster.disk_fault(broker) {
+        _ if !partition.replicas.contains(&broker) => {
+            format!("broker {broker} is no longer a replica")
+        }
+        _ if !cluster.is_active(broker) => format!("broker {broker} is fenced or shutting down"),
+        Some(fault) => format!("the disk of broker {broker} is {fault}"),
+        None => format!("the replica on broker {broker} is disconnected, has failed or lags"),
+    }
+}

@@ -1,0 +1,308 @@
+//! Decides whether this broker's disk has a fault, from its probe writes and from those of the other brokers.
+//!
+//! A fault is relative: a broker has one only while at least half of the brokers are clearly better off. So when all disks are
+//! equally slow, or the volume that they share hangs, no broker is ejected.
+//!
+//! | fault | this disk | a broker is clearly better off if it has space, and its probe takes |
+//! | --- | --- | --- |
+//! | full | a log or the probe found no space | less than [`HUNG_MS`] |
+//! | hung | a probe has been pending for [`HUNG_MS`] | a tenth of that time or less |
+//! | slow | the median probe takes [`SLOW_MS`] for [`SLOW_FOR_MS`] | less than [`SLOW_MS`], and a fifth of that median or less |
+//!
+//! A fault ends after the disk has been healthy for a hold time, with lower thresholds than those that began it. The hold time
+//! doubles when the fault returns soon, so a disk that fails under load does not flap.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use millrace_model::{BrokerId, Timestamp};
+
+use super::DiskFault;
+
+/// A write that takes this long is hung. Producers then move within five seconds.
+pub const HUNG_MS: u64 = 2_000;
+
+/// A durable write of one block takes a healthy hard disk about 10 ms.
+const SLOW_MS: u64 = 40;
+
+/// A burst of writes is no fault.
+const SLOW_FOR_MS: u64 = 3_000;
+
+/// Probes of which the median is taken.
+const WINDOW: usize = 7;
+
+/// A peer's report counts for this long.
+const REPORT_MS: u64 = 1_500;
+
+/// The first and the longest hold time.
+const HOLD_MS: (u64, u64) = (3_000, 60_000);
+
+/// A fault that returns within this time is a relapse.
+const RELAPSE_MS: u64 = 30_000;
+
+/// The most that one tick adds to a pending probe: a process that was paused has not waited for its disk.
+const LONGEST_TICK_MS: u64 = 250;
+
+/// What a broker reports of its disk.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub struct DiskReport {
+    /// Whether writes fail for lack of space.
+    pub is_full: bool,
+    /// The worst of the median, the latest and the pending probe, so that a disk that is just becoming slow does not look healthy.
+    pub latency_ms: u64,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct DiskHealth {
+    samples: VecDeque<u64>,
+    pending_ms: Option<u64>,
+    is_full: bool,
+    ticked: Timestamp,
+    peers: BTreeMap<BrokerId, (DiskReport, Timestamp)>,
+    fault: Option<DiskFault>,
+    slow_since: Option<Timestamp>,
+    /// When the fault was last seen.
+    faulty_at: Option<Timestamp>,
+    hold_ms: u64,
+}
+
+impl DiskHealth {
+    /// A disk that has not been probed yet.
+    #[must_use]
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            samples: VecDeque::new(),
+            pending_ms: None,
+            is_full: false,
+            ticked: now,
+            peers: BTreeMap::new(),
+            fault: None,
+            slow_since: None,
+            faulty_at: None,
+            hold_ms: HOLD_MS.0,
+        }
+    }
+
+    /// A probe write has begun.
+    pub fn probe_began(&mut self) {
+        self.pending_ms = Some(0);
+    }
+
+    /// The probe has ended after this time.
+    pub fn probe_ended(&mut self, latency_ms: u64) {
+        self.pending_ms = None;
+        if self.samples.len() == WINDOW {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(latency_ms);
+    }
+
+    /// Another broker has reported its disk.
+    pub fn peer_reported(&mut self, now: Timestamp, peer: BrokerId, report: DiskReport) {
+        self.peers.insert(peer, (report, now));
+    }
+
+    /// Judges the disk again. `brokers` counts the unfenced brokers, this one included.
+    pub fn tick(&mut self, now: Timestamp, is_full: bool, brokers: usize) {
+        let step = elapsed(self.ticked, now).min(LONGEST_TICK_MS);
+        self.pending_ms = self.pending_ms.map(|pending| pending + step);
+        (self.ticked, self.is_full) = (now, is_full);
+        self.peers
+            .retain(|_, (_, at)| elapsed(*at, now) <= REPORT_MS);
+        let is_slow = self.is_slow(brokers);
+        self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+        let since_fault = self.faulty_at.map(|at| elapsed(at, now));
+        let Some(fault) = self.present_fault(now, brokers) else {
+            let is_held = since_fault.is_some_and(|ms| ms < self.hold_ms);
+            self.fault = self.fault.filter(|_| is_held);
+            return;
+        };
+        if self.fault.is_none() {
+            self.hold_ms = match since_fault.is_some_and(|ms| ms < self.hold_ms + RELAPSE_MS) {
+                true => (self.hold_ms * 2).min(HOLD_MS.1),
+                false => HOLD_MS.0,
+            };
+        }
+        (self.fault, self.faulty_at) = (Some(fault), Some(now));
+    }
+
+    /// The fault, if there is one.
+    #[must_use]
+    pub fn fault(&self) -> Option<DiskFault> {
+        self.fault
+    }
+
+    /// Whether the other brokers have to be asked for their reports.
+    #[must_use]
+    pub fn needs_reports(&self) -> bool {
+        self.fault.is_some()
+            || self.is_full
+            || self.pending_ms() >= HUNG_MS / 2
+            || self.median_ms() >= SLOW_MS
+    }
+
+    /// What this broker reports when it is asked.
+    #[must_use]
+    pub fn report(&self) -> DiskReport {
+        let latest = self.samples.back().copied().unwrap_or(0);
+        DiskReport {
+            is_full: self.is_full,
+            latency_ms: self.median_ms().max(latest).max(self.pending_ms()),
+        }
+    }
+
+    /// For how long the current probe has been pending.
+    #[must_use]
+    pub fn pending_ms(&self) -> u64 {
+        self.pending_ms.unwrap_or(0)
+    }
+
+    fn present_fault(&self, now: Timestamp, brokers: usize) -> Option<DiskFault> {
+        let pending = self.pending_ms();
+        if pending >= HUNG_MS && self.are_better(brokers, |ms| ms <= pending / 10) {
+            return Some(DiskFault::Hung);
+        }
+        if self.is_full && self.are_better(brokers, |ms| ms < HUNG_MS) {
+            return Some(DiskFault::Full);
+        }
+        let slow_ms = elapsed(self.slow_since?, now);
+        (self.fault.is_some() || slow_ms >= SLOW_FOR_MS).then_some(DiskFault::Slow)
+    }
+
+    fn is_slow(&self, brokers: usize) -> bool {
+        let own = self.median_ms();
+        match self.fault {
+            None => own >= SLOW_MS && self.are_better(brokers, |ms| ms < SLOW_MS && ms <= own / 5),
+            Some(_) => own >= SLOW_MS / 2 && self.are_better(brokers, |ms| ms <= own / 3),
+        }
+    }
+
+    /// Whether at least half of the brokers have space and a latency that `is_better`.
+    fn are_better(&self, brokers: usize, is_better: impl Fn(u64) -> bool) -> bool {
+        let reports = self.peers.values().map(|(report, _)| report);
+        let better = reports.filter(|it| !it.is_full && is_better(it.latency_ms));
+        better.count() * 2 >= brokers.max(1)
+    }
+
+    /// Probes that have not been made yet count as fast.
+    fn median_ms(&self) -> u64 {
+        let mut sorted = [0; WINDOW];
+        for (place, sample) in sorted.iter_mut().zip(&self.samples) {
+            *place = *sample;
+        }
+        sorted.sort_unstable();
+        sorted[WINDOW / 2]
+    }
+}
+
+fn elapsed(since: Timestamp, now: Timestamp) -> u64 {
+    u64::try_from(now.0.saturating_sub(since.0)).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAST: DiskReport = took(1);
+
+    const fn took(latency_ms: u64) -> DiskReport {
+        DiskReport {
+            is_full: false,
+            latency_ms,
+        }
+    }
+
+    /// One broker of three, ticked every 100 ms and probed every 500 ms.
+    struct Broker {
+        health: DiskHealth,
+        now: Timestamp,
+    }
+
+    impl Broker {
+        fn new() -> Self {
+            let now = Timestamp(0);
+            let health = DiskHealth::new(now);
+            Self { health, now }
+        }
+
+        /// A latency of `u64::MAX` is a probe that does not end.
+        fn pass(&mut self, ms: u64, own: DiskReport, peers: [DiskReport; 2]) -> Option<DiskFault> {
+            for _ in 0..ms / 100 {
+                if own.latency_ms == u64::MAX && self.health.pending_ms.is_none() {
+                    self.health.probe_began();
+                } else if own.latency_ms != u64::MAX && self.now.0 % 500 == 0 {
+                    self.health.probe_ended(own.latency_ms);
+                }
+                self.now.0 += 100;
+                for (id, report) in (2..).zip(peers) {
+                    self.health.peer_reported(self.now, BrokerId(id), report);
+                }
+                self.health.tick(self.now, own.is_full, 3);
+            }
+            self.health.fault()
+        }
+    }
+
+    #[test]
+    fn a_disk_that_alone_is_slow_has_a_fault_until_it_has_been_healthy_for_a_while() {
+        let mut broker = Broker::new();
+        assert_eq!(broker.pass(2_000, took(300), [FAST; 2]), None);
+        assert_eq!(broker.pass(5_000, FAST, [FAST; 2]), None, "it was a burst");
+        let slow = Some(DiskFault::Slow);
+        assert_eq!(broker.pass(6_000, took(300), [FAST; 2]), slow);
+        assert_eq!(broker.pass(9_000, took(25), [FAST; 2]), slow);
+        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), slow);
+        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), None);
+    }
+
+    #[test]
+    fn disks_that_are_equally_bad_have_no_fault() {
+        let full = DiskReport {
+            is_full: true,
+            ..FAST
+        };
+        for (own, peers) in [
+            (took(900), [took(100), took(50)]),
+            (took(300), [FAST, took(300)]),
+            (took(u64::MAX), [took(60_000); 2]),
+            (full, [full, FAST]),
+        ] {
+            assert_eq!(Broker::new().pass(60_000, own, peers), None, "{own:?}");
+        }
+    }
+
+    #[test]
+    fn a_fault_ends_when_the_other_disks_become_as_slow() {
+        let mut broker = Broker::new();
+        assert!(broker.pass(6_000, took(300), [FAST; 2]).is_some());
+        assert_eq!(broker.pass(4_000, took(300), [took(200); 2]), None);
+    }
+
+    #[test]
+    fn a_pending_probe_is_a_hung_disk_but_a_paused_process_is_not() {
+        let (mut broker, hung) = (Broker::new(), took(u64::MAX));
+        assert_eq!(broker.pass(100, hung, [FAST; 2]), None);
+        broker.now.0 += 60_000;
+        assert_eq!(broker.pass(1_000, hung, [FAST; 2]), None);
+        assert_eq!(broker.pass(1_000, hung, [FAST; 2]), Some(DiskFault::Hung));
+    }
+
+    #[test]
+    fn a_relapse_doubles_the_hold_time() {
+        let mut broker = Broker::new();
+        let full = DiskReport {
+            is_full: true,
+            ..FAST
+        };
+        for hold_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 60_000, 60_000] {
+            assert_eq!(broker.pass(100, full, [FAST; 2]), Some(DiskFault::Full));
+            assert!(broker.pass(hold_ms - 100, FAST, [FAST; 2]).is_some());
+            assert_eq!(broker.pass(100, FAST, [FAST; 2]), None);
+        }
+        broker.pass(RELAPSE_MS, FAST, [FAST; 2]);
+        broker.pass(100, full, [FAST; 2]);
+        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), None);
+    }
+}

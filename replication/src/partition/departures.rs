@@ -1,0 +1,99 @@
+//! When a follower leaves the in-sync set.
+//!
+//! | follower | leaves | provided that |
+//! | --- | --- | --- |
+//! | has not caught up | after `replica.lag.time.max.ms` | |
+//! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
+//! | is on a broker with a disk fault | at once | that many have a session and a healthy disk |
+//!
+//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so overload ejects nobody early.
+//!
+//! **Invariant:** only the first rule takes the set below `min.insync.replicas`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_model::{BrokerId, Offset, Timestamp};
+
+use super::ReplicaSettings;
+use super::member::Member;
+use super::planted::{Planted, is_planted};
+
+/// The smallest in-sync set that remains when replicas leave early: enough to accept writes, and two copies where the partition
+/// has three replicas or more.
+#[must_use]
+pub fn in_sync_floor(min_in_sync: usize, replicas: usize) -> usize {
+    let copies = replicas.saturating_sub(1).clamp(1, 2);
+    min_in_sync.min(replicas).max(copies)
+}
+
+/// The in-sync followers of one partition, at one end of the leader's log.
+pub(super) struct Departures<'a> {
+    pub(super) members: &'a BTreeMap<BrokerId, Member>,
+    pub(super) in_sync: &'a BTreeSet<BrokerId>,
+    pub(super) leader_end: Offset,
+    pub(super) settings: &'a ReplicaSettings,
+}
+
+impl Departures<'_> {
+    /// Each follower that will leave unless something changes, and when.
+    pub(super) fn due(&self) -> impl Iterator<Item = (BrokerId, Timestamp)> {
+        self.followers()
+            .filter_map(|(id, member)| Some((id, self.leaves_at(member)?)))
+    }
+
+    /// See [`in_sync_floor`].
+    pub(super) fn floor(&self) -> usize {
+        in_sync_floor(self.settings.min_in_sync as usize, self.members.len() + 1)
+    }
+
+    fn leaves_at(&self, member: &Member) -> Option<Timestamp> {
+        let is_healthy = |other: &Member| other.is_connected() && !other.has_disk_fault();
+        if member.has_disk_fault() && self.are_enough(is_healthy) {
+            return Some(Timestamp::NONE);
+        }
+        let after =
+            |since: Timestamp, ms: i64| Timestamp(since.0.saturating_add(ms).saturating_add(1));
+        let behind = member.behind_since(self.leader_end)?;
+        let lagging = after(behind, self.settings.max_lag_ms);
+        match member.disconnected_since() {
+            Some(_) if is_planted(Planted::DisconnectedStays) => Some(lagging),
+            Some(since) if self.are_enough(Member::is_connected) => {
+                let timeout = self.settings.disconnect_timeout_ms;
+                Some(lagging.min(after(behind.max(since), timeout)))
+            }
+            _ => Some(lagging),
+        }
+    }
+
+    /// Whether the leader and the followers that `stay` reach the floor.
+    fn are_enough(&self, stay: impl Fn(&Member) -> bool) -> bool {
+        let staying = self.followers().filter(|(_, member)| stay(member));
+        1 + staying.count() >= self.floor()
+    }
+
+    fn followers(&self) -> impl Iterator<Item = (BrokerId, &Member)> {
+        let member = |id: &BrokerId| Some((*id, self.members.get(id)?));
+        self.in_sync.iter().filter_map(member)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_floor_keeps_writes_possible_and_a_second_copy() {
+        let floors = [
+            (1, 1),
+            (1, 2),
+            (2, 2),
+            (1, 3),
+            (2, 3),
+            (3, 3),
+            (5, 3),
+            (1, 5),
+        ];
+        let floors = floors.map(|(min, replicas)| in_sync_floor(min, replicas));
+        assert_eq!(floors, [1, 1, 2, 2, 2, 3, 3, 2]);
+    }
+}
