@@ -44,6 +44,16 @@ fn a_cluster_keeps_what_was_promised_while_people_change_it() {
 }
 
 #[test]
+fn one_sick_broker_does_not_stall_producers() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    // Each kind of fault once.
+    match brokers::run_many(Load::Stalls, 0, 8, jobs, || {}) {
+        Ok(total) => assert_eq!(total.sum.faults.count(Fault::HungDisk), 1, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
 fn the_same_seed_is_the_same_history() {
     for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9)] {
         let first = brokers::run_history(load, seed).unwrap();

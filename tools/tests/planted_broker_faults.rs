@@ -79,6 +79,17 @@ noticed! { Cluster:
     an_answer_that_counts_for_the_next_leadership: engine LateAnswerCounts from 39;
 }
 
+// Defects that stalled producers or changed records beside one sick broker.
+noticed! { Stalls:
+    followers_that_are_ejected_after_a_quiet_period: replicas QuietCountsAsLag from 0;
+    a_full_disk_that_stays_in_sync: metadata DiskFaultIgnored from 1;
+    a_hung_disk_that_stays_in_sync: metadata DiskFaultIgnored from 2;
+    a_slow_disk_that_stays_in_sync: metadata DiskFaultIgnored from 3;
+    a_disconnected_follower_that_stays_in_sync: replicas DisconnectedStays from 5;
+    an_isolated_broker_that_keeps_its_clients: engine OutdatedBrokerServes from 6;
+    a_returning_replica_that_misses_tombstones: replicas MissedTombstones from 7;
+}
+
 noticed! { Transactions:
     a_last_stable_offset_that_passes_a_marker_before_it_is_committed: storage HastyStableOffset from 0;
     a_list_of_aborted_transactions_that_is_one_short: storage ShortAbortedList from 0;

@@ -30,6 +30,8 @@ enum What {
     Brokers(Histories),
     /// The same, with producers in transactions and readers of what is committed.
     Transactions(Histories),
+    /// Histories of three brokers with one lasting fault, which check how long producers wait.
+    Stalls(Histories),
 }
 
 #[derive(Args)]
@@ -80,6 +82,9 @@ fn main() -> ExitCode {
             "millrace-sim brokers",
             run_brokers(Load::Records, histories),
         ),
+        Some(What::Stalls(histories)) => {
+            ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
+        }
         Some(What::Transactions(histories)) => (
             "millrace-sim transactions",
             run_brokers(Load::Transactions, histories),

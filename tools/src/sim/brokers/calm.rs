@@ -106,7 +106,7 @@ async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link
     }
 }
 
-fn code_of(answer: &Response) -> ErrorCode {
+pub(super) fn code_of(answer: &Response) -> ErrorCode {
     let Response::Produce(answer) = answer else {
         panic!("a batch was sent, {answer:?} came");
     };

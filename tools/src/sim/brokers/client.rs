@@ -24,7 +24,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 const READ_LEN: usize = 64 << 10;
 
 /// The versions that clients here speak.
-const METADATA: i16 = 12;
+pub(super) const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 2;
 
 /// The topic of the groups' coordinators.

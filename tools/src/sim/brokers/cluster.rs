@@ -155,7 +155,12 @@ impl History {
     }
 
     /// Lets time pass until a client has done something.
-    fn wait_for<T>(&self, done: &Outcome<T>, end: Duration, or: &str) -> Result<T, Violation> {
+    pub(super) fn wait_for<T>(
+        &self,
+        done: &Outcome<T>,
+        end: Duration,
+        or: &str,
+    ) -> Result<T, Violation> {
         loop {
             if let Some(done) = done.take() {
                 return Ok(done);

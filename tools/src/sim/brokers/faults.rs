@@ -30,6 +30,8 @@ pub enum Fault {
     Storm,
     /// A disk takes its time.
     SlowDisk,
+    /// No write to a disk completes.
+    HungDisk,
     /// A disk takes no more.
     FullDisk,
     /// Others fill a disk and free it all the time: a write finds space or none, and a long one never.
@@ -62,6 +64,10 @@ pub enum Fault {
     Deletion,
     /// A member of a group goes without a word.
     LostMember,
+    /// Nothing is written for longer than `replica.lag.time.max.ms`.
+    QuietPeriod,
+    /// A replica of a compacted topic is away for longer than `delete.retention.ms`.
+    LongAbsence,
 }
 
 /// How often each happened.

@@ -195,7 +195,7 @@ impl Dropping {
 }
 
 /// The next whole batch: the last one may be cut off.
-fn next_batch(rest: &mut Bytes) -> Option<Bytes> {
+pub(super) fn next_batch(rest: &mut Bytes) -> Option<Bytes> {
     let len = rest.get(8..12)?;
     let len = i32::from_be_bytes(len.try_into().expect("it has four bytes"));
     let len = 12 + usize::try_from(len).expect("a length is positive");

@@ -63,6 +63,9 @@ pub(super) const CLIENTS: u32 = 1000;
 /// Producers with transactions, of both flows in turns.
 const TRANSACTORS: u32 = 4;
 
+/// Compaction is looked for at this interval.
+const COMPACTS_SOON: &str = "log.retention.check.interval.ms = 500\n";
+
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
@@ -72,6 +75,8 @@ pub enum Load {
     Transactions,
     /// They speak both protocols and are members of groups, while people change the cluster: see [`super::operator`].
     Cluster,
+    /// They write steadily through one lasting fault: see [`super::stalls`].
+    Stalls,
 }
 
 /// What a history that went well has to say.
@@ -179,12 +184,13 @@ impl History {
         };
         let (settings, padding, long_records) = match climate {
             Some(climate) => (climate.settings(), climate::LONG, 0),
+            None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
             // Some have little memory and much to hold.
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),
         };
         let (voters, machines) = match load {
-            Load::Records | Load::Transactions => (3, 3),
+            Load::Records | Load::Transactions | Load::Stalls => (3, 3),
             // One or two more may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
             Load::Cluster => (3, 5),
@@ -214,7 +220,7 @@ impl History {
             long_records: Rc::new(Cell::new(long_records)),
             // Those beside transactions are only to be there.
             longest_pause_ms: match load {
-                Load::Records => 15,
+                Load::Records | Load::Stalls => 15,
                 Load::Cluster => 40,
                 Load::Transactions => 200,
             },
@@ -233,7 +239,17 @@ impl History {
             setting,
             clients,
         };
-        history.pass_through(nemesis, &mut random)
+        history.set_up()?;
+        if load != Load::Stalls {
+            return history.pass_through(nemesis, &mut random);
+        }
+        Ok(Summary {
+            acknowledged: history.try_one_fault(seed, &mut random)?,
+            hash: history.world.trace(),
+            time: history.world.age(),
+            faults: history.setting.faults.borrow().clone(),
+            ..Summary::default()
+        })
     }
 
     /// The process of the last client.
@@ -266,7 +282,6 @@ impl History {
         mut nemesis: Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Summary, Violation> {
-        self.set_up()?;
         let (working, readers) = match self.climate {
             Some(climate) => self.trouble_cluster(climate, &mut nemesis, random)?,
             None => self.trouble_three(&mut nemesis, random)?,
@@ -274,7 +289,7 @@ impl History {
         nemesis.end(&self.world);
         self.setting.is_quiet.set(true);
         let heal = match self.load {
-            Load::Records | Load::Transactions => HEAL,
+            Load::Records | Load::Transactions | Load::Stalls => HEAL,
             Load::Cluster => cluster::HEAL,
         };
         let end = self.world.age() + heal;
@@ -311,7 +326,7 @@ impl History {
         }
         self.check()?;
         match self.load {
-            Load::Records => {}
+            Load::Records | Load::Stalls => {}
             Load::Transactions => {
                 self.setting.transactions.audit(&self.setting.ledger)?;
                 self.compare_replicas(&mut nemesis, end)?;
@@ -395,7 +410,7 @@ impl History {
         for partition in 0..PARTITIONS {
             readers.push(self.read(&self.setting, partition, View::All));
             match self.load {
-                Load::Records | Load::Cluster => {
+                Load::Records | Load::Cluster | Load::Stalls => {
                     let setting = self.setting.clone();
                     self.client(Watcher { setting, partition }.run());
                 }
@@ -561,7 +576,7 @@ impl History {
         let client = self.setting.client.clone();
         // Transactions go over segments, and are read from what these tell of them.
         let segment_ms = match self.load {
-            Load::Records => "604800000",
+            Load::Records | Load::Stalls => "604800000",
             Load::Transactions | Load::Cluster => "400",
         };
         let settings = [("min.insync.replicas", "2"), ("segment.ms", segment_ms)];

@@ -1,7 +1,7 @@
 //! The simulator of whole brokers: the shards that ship, with their sessions, replicas, coordinators and controllers, as processes of one
 //! world in virtual time, each history following from its seed.
 //!
-//! There are three kinds of histories, which differ in what clients do: see [`Load`].
+//! There are four kinds of histories, which differ in what clients do: see [`Load`].
 //!
 //! A history begins with three brokers of one or more shards. Clients that speak the bytes of Kafka's protocol produce, consume and
 //! commit, while a [`nemesis`] kills, pauses and cuts off brokers, lets machines lose their power, and disturbs network and disks. Then all
@@ -24,8 +24,11 @@
 //! - whoever asks is answered as long as its connection is whole, and in the end every replica is in sync again;
 //! - brokers that nobody uses any more are silent: see [`silence`]. So far this is asked in a cluster that people change.
 //!
+//! A history of [`stalls`] has one lasting fault instead, and checks how long producers wait.
+//!
 //! Not here: QUIC itself, TLS, and the system's files and sockets.
 
+mod absence;
 mod ambush;
 mod calm;
 mod client;
@@ -53,6 +56,7 @@ mod rot;
 mod sending;
 mod setting;
 mod silence;
+mod stalls;
 mod told;
 mod total;
 mod transactions;

@@ -30,7 +30,7 @@ const OPERATIONS: [Operation; 5] = [
 ];
 
 /// What goes wrong around every load.
-const ALL: [Fault; 11] = [
+const ALL: [Fault; 12] = [
     Fault::Kill,
     Fault::PowerLoss,
     Fault::FailingOpen,
@@ -41,6 +41,7 @@ const ALL: [Fault; 11] = [
     Fault::CutOff,
     Fault::Storm,
     Fault::SlowDisk,
+    Fault::HungDisk,
     Fault::FullDisk,
 ];
 
@@ -292,6 +293,10 @@ impl Nemesis {
                 machine.pace.slow_down(self.up_to(200));
                 let usual = self.slow_disks;
                 self.later(world, 2_000, move |_| machine.pace.slow_down(usual));
+            }
+            Fault::HungDisk => {
+                machine.pace.hang(true);
+                self.later(world, 5_000, move |_| machine.pace.hang(false));
             }
             Fault::ClientsCut => {
                 let clients = CLIENTS..=self.clients.get();

@@ -1,0 +1,161 @@
+//! A replica of a compacted topic is away for longer than `delete.retention.ms`, while keys that it holds are deleted. Once it is
+//! back in sync, no replica may have a value for these keys.
+//!
+//! The broker leads one partition and follows two, so its replicas return to leaders that have seen them in their epoch, and to one
+//! that has not.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_kafka::Request;
+use millrace_model::{
+    BatchBuilder, BatchSpec, Decompressor, ErrorCode, Header, RecordBatch, Timestamp,
+};
+use millrace_runtime::{sleep, wall};
+
+use super::calm::code_of;
+use super::client::{Client, Link, pause};
+use super::faults::Fault;
+use super::fetched::{FETCH, Question, View, next_batch, partition_of};
+use super::history::History;
+use super::machine::{End, Machine};
+use super::passing::{PRODUCE, batch, create};
+use crate::sim::trace::{Violation, ensure};
+
+const TOPIC: &str = "table";
+const PARTITIONS: i32 = 3;
+
+const SETTINGS: [(&str, &str); 5] = [
+    ("min.insync.replicas", "2"),
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "200"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "500"),
+];
+
+const DELETED: &[u8] = b"deleted";
+const FILLER: &[u8] = b"filler";
+
+/// Records that follow the tombstones, one in 100 ms: time for several passes of compaction.
+const FILLERS: u64 = 60;
+
+/// Each step ends within this time.
+const STEP: Duration = Duration::from_secs(30);
+
+impl History {
+    /// Returns how many records were acknowledged.
+    pub(super) fn try_long_absence(
+        &self,
+        away: &Machine,
+        random: &mut fastrand::Rng,
+    ) -> Result<u64, Violation> {
+        self.step("the keys are not written", |client| async move {
+            while !create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await {
+                pause().await;
+            }
+            write(&client, DELETED, Some(b"a value")).await;
+        })?;
+        away.end(&self.world, End::Kill, random);
+        self.setting.faults.borrow_mut().add(Fault::LongAbsence);
+        self.step("the keys are not deleted", |client| async move {
+            write(&client, DELETED, None).await;
+            for _ in 0..FILLERS {
+                write(&client, FILLER, Some(b"a value")).await;
+                sleep(Duration::from_millis(100)).await;
+            }
+        })?;
+        away.start(&self.world);
+        for machine in &self.machines {
+            for partition in 0..PARTITIONS {
+                let broker = machine.kafka();
+                let keys =
+                    self.step("a replica cannot be read", |_| live_keys(broker, partition))?;
+                ensure!(
+                    keys == [FILLER],
+                    "partition {partition} on broker {} has the keys {keys:?}",
+                    machine.id
+                );
+            }
+        }
+        Ok((FILLERS + 2) * PARTITIONS as u64)
+    }
+
+    fn step<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        failure: &str,
+        work: impl FnOnce(Client) -> F,
+    ) -> Result<T, Violation> {
+        let done = self.client(work(self.setting.client.clone()));
+        self.wait_for(&done, self.world.age() + STEP, failure)
+    }
+}
+
+/// Writes one record to each partition.
+async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
+    for partition in 0..PARTITIONS {
+        let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
+        let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
+        builder
+            .append(Some(key), value, headers, now)
+            .expect("one record is no large batch");
+        let records = builder
+            .build(&BatchSpec::default())
+            .expect("there is a record");
+        let mut request = batch((TOPIC, partition), -1, 0);
+        if let Request::Produce(produce) = &mut request {
+            produce.topic_data[0].partition_data[0].records = Some(Bytes::from(records));
+        }
+        loop {
+            if let Some((mut link, _)) = client.leader(TOPIC, partition).await
+                && let Some(response) = link.ask(PRODUCE, request.clone()).await
+                && code_of(&response) == ErrorCode::None
+            {
+                break;
+            }
+            pause().await;
+        }
+    }
+}
+
+/// The keys that have a value in one replica. A replica can be read once it is in sync.
+async fn live_keys(broker: SocketAddr, partition: i32) -> Vec<Bytes> {
+    let (mut has_value, mut from) = (BTreeMap::new(), 0);
+    while from < FILLERS + 2 {
+        let Some(mut rest) = fetch(broker, partition, from).await else {
+            pause().await;
+            continue;
+        };
+        while let Some(bytes) = next_batch(&mut rest) {
+            let batch = RecordBatch::check(&bytes).expect("a broker gives sound batches");
+            from = batch.header().base_offset.0 + u64::from(batch.header().last_offset_delta) + 1;
+            let mut scratch = Decompressor::new();
+            for record in batch
+                .records(&mut scratch, 1 << 20)
+                .expect("they are not compressed")
+            {
+                let record = record.expect("a broker gives sound records");
+                let key = Bytes::copy_from_slice(record.key.unwrap_or_default());
+                has_value.insert(key, record.value.is_some());
+            }
+        }
+    }
+    has_value.retain(|_, has_value| *has_value);
+    has_value.into_keys().collect()
+}
+
+async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
+    let question = Question {
+        topic: TOPIC,
+        partition,
+        from,
+        view: View::Committed,
+        leader_epoch: -1,
+        max_bytes: 1 << 20,
+        wait: Duration::from_millis(100),
+    };
+    let mut link = Link::connect(broker, "sim").await?;
+    let data = partition_of(link.ask(FETCH, question.request()).await?)?;
+    (data.error_code == 0).then(|| data.records.into_bytes())
+}

@@ -1,0 +1,332 @@
+//! Histories with one lasting fault, which check how long producers wait and that in-sync sets do not flap.
+//!
+//! Three brokers hold three replicas with `min.insync.replicas=2`. The seed picks a [`Trial`] and the broker that it strikes, which is
+//! the controller in about one history of three. The producers behave like librdkafka: they wait 30 s for a response, and ask the
+//! broker that they are connected to for metadata.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::{MetadataRequest, Request, Response};
+use millrace_model::{BrokerId, PartitionId};
+use millrace_runtime::{elapsed, now, sleep};
+
+use super::calm::code_of;
+use super::client::{Link, METADATA, pause};
+use super::faults::Fault;
+use super::history::{History, LOOK};
+use super::machine::Machine;
+use super::passing::{PRODUCE, batch};
+use super::setting::Setting;
+use crate::sim::trace::{Violation, ensure};
+
+/// Before the fault, and after the cluster has recovered.
+const HEALTHY: Duration = Duration::from_secs(2);
+
+/// How long a fault lasts.
+const SICK: Duration = Duration::from_secs(18);
+
+/// After this, the median wait beside a slow disk is at most twice the healthy one.
+const SLOW_DISK_SETTLES: Duration = Duration::from_secs(15);
+
+/// Longer than `replica.lag.time.max.ms`.
+const QUIET: Duration = Duration::from_secs(32);
+
+/// All replicas are in sync again within this time after the fault.
+const RECOVERY: Duration = Duration::from_secs(20);
+
+/// `request.timeout.ms` of librdkafka.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest write on a slow disk.
+const SLOW_WRITE: Duration = Duration::from_millis(300);
+
+/// Large enough to use up the preallocated space of a log within seconds.
+const RECORD_LEN: usize = 8 << 10;
+
+/// What a history tries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trial {
+    QuietPeriod,
+    FullDisk,
+    HungDisk,
+    SlowDisk,
+    AllDisksSlow,
+    CutLink,
+    CutOff,
+    /// See [`super::absence`].
+    LongAbsence,
+}
+
+impl Trial {
+    const ALL: [Self; 8] = [
+        Self::QuietPeriod,
+        Self::FullDisk,
+        Self::HungDisk,
+        Self::SlowDisk,
+        Self::AllDisksSlow,
+        Self::CutLink,
+        Self::CutOff,
+        Self::LongAbsence,
+    ];
+
+    /// The longest wait of a producer.
+    fn bound(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::HungDisk => 5,
+            Self::CutOff => 10,
+            _ => 3,
+        })
+    }
+
+    /// Whether a broker is worse off than the others. If none is, no in-sync set may shrink and no record be sent twice.
+    fn has_victim(self) -> bool {
+        !matches!(self, Self::QuietPeriod | Self::AllDisksSlow)
+    }
+}
+
+/// What the producers have seen.
+#[derive(Default)]
+struct Producers {
+    /// Of each record: the age of the world when it was first sent, and how long it waited.
+    waits: RefCell<Vec<(Duration, Option<Duration>)>>,
+    /// Records that were sent again, which stores them twice if the first attempt was appended.
+    retries: Cell<u64>,
+    are_paused: Cell<bool>,
+}
+
+/// The in-sync sets, as the newest metadata of any broker has them.
+#[derive(Default)]
+struct InSyncSets {
+    newest: BTreeMap<PartitionId, (u32, Vec<BrokerId>)>,
+    shrinks: BTreeMap<PartitionId, u32>,
+}
+
+impl History {
+    /// Runs the trial of this seed. Returns how many records were acknowledged.
+    pub(super) fn try_one_fault(
+        &self,
+        seed: u64,
+        random: &mut fastrand::Rng,
+    ) -> Result<u64, Violation> {
+        let trial = Trial::ALL[(seed % Trial::ALL.len() as u64) as usize];
+        let victim = random.usize(..self.machines.len());
+        let (sick, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
+        tracing::debug!(?trial, broker = %sick.id, "a history begins");
+        self.pass(HEALTHY)?;
+        if trial == Trial::LongAbsence {
+            return self.try_long_absence(sick, random);
+        }
+        let producers = Rc::<Producers>::default();
+        for partition in 0..self.setting.partitions {
+            self.client(produce(
+                self.setting.clone(),
+                partition,
+                Rc::clone(&producers),
+            ));
+        }
+        let mut sets = InSyncSets::default();
+        self.watch(HEALTHY, &mut sets)?;
+        let (began, retries) = (self.world.age(), producers.retries.get());
+        self.begin_trial(trial, (sick, other), &producers);
+        self.watch(
+            if trial == Trial::QuietPeriod {
+                QUIET
+            } else {
+                SICK
+            },
+            &mut sets,
+        )?;
+        let ended = self.world.age();
+        producers.are_paused.set(false);
+        self.watch(HEALTHY, &mut sets)?;
+        self.make_healthy();
+        while sets.newest.values().any(|(_, in_sync)| in_sync.len() < 3) {
+            ensure!(
+                self.world.age() < ended + RECOVERY,
+                "{trial:?}: not all replicas are back in sync: {:?}",
+                sets.newest
+            );
+            self.watch(LOOK, &mut sets)?;
+        }
+        self.watch(HEALTHY, &mut sets)?;
+        let longest = producers
+            .waits_in(began..Duration::MAX, self.world.age())
+            .pop();
+        let longest = longest.unwrap_or_default();
+        ensure!(
+            longest <= trial.bound(),
+            "{trial:?} on broker {}: a producer waited {longest:?}",
+            sick.id
+        );
+        let most = u32::from(trial.has_victim());
+        ensure!(
+            sets.shrinks.values().all(|count| *count <= most),
+            "{trial:?}: in-sync sets shrank {:?} times",
+            sets.shrinks
+        );
+        let retries = producers.retries.get() - retries;
+        ensure!(
+            trial.has_victim() || retries == 0,
+            "{trial:?}: {retries} records were sent again"
+        );
+        if trial == Trial::SlowDisk {
+            let median = |span| {
+                let waits = producers.waits_in(span, self.world.age());
+                waits.get(waits.len() / 2).copied().unwrap_or(Duration::MAX)
+            };
+            let (healthy, slow) = (
+                median(Duration::ZERO..began),
+                median(began + SLOW_DISK_SETTLES..ended),
+            );
+            ensure!(
+                slow <= 2 * healthy,
+                "beside a slow disk the median wait is {slow:?} instead of {healthy:?}"
+            );
+        }
+        Ok(producers.waits.borrow().len() as u64)
+    }
+
+    fn begin_trial(
+        &self,
+        trial: Trial,
+        (sick, other): (&Machine, &Machine),
+        producers: &Producers,
+    ) {
+        let cut = |other: &Machine| {
+            self.world.cut(sick.process, other.process);
+            self.world.cut(other.process, sick.process);
+        };
+        let slow_down_all = |by| self.machines.iter().for_each(|it| it.pace.slow_down(by));
+        let fault = match trial {
+            Trial::QuietPeriod => {
+                producers.are_paused.set(true);
+                // So that a leader often has the next record some time before its followers.
+                slow_down_all(Duration::from_millis(15));
+                Fault::QuietPeriod
+            }
+            Trial::FullDisk => {
+                sick.disk().set_capacity(Some(sick.disk().allocated()));
+                Fault::FullDisk
+            }
+            Trial::HungDisk => {
+                sick.pace.hang(true);
+                Fault::HungDisk
+            }
+            Trial::SlowDisk => {
+                sick.pace.slow_down(SLOW_WRITE);
+                Fault::SlowDisk
+            }
+            Trial::AllDisksSlow => {
+                slow_down_all(SLOW_WRITE);
+                Fault::SlowDisk
+            }
+            Trial::CutLink => {
+                cut(other);
+                Fault::Cut
+            }
+            Trial::CutOff => {
+                let others = self.machines.iter().filter(|it| it.id != sick.id);
+                others.for_each(|other| cut(other));
+                Fault::CutOff
+            }
+            Trial::LongAbsence => unreachable!("it has a history of its own"),
+        };
+        self.setting.faults.borrow_mut().add(fault);
+    }
+
+    fn make_healthy(&self) {
+        self.world.heal_network();
+        for machine in &self.machines {
+            machine.pace.hang(false);
+            machine.pace.slow_down(Duration::ZERO);
+            machine.disk().set_capacity(None);
+        }
+    }
+
+    /// Lets time pass, and counts how often each in-sync set shrinks.
+    fn watch(&self, time: Duration, sets: &mut InSyncSets) -> Result<(), Violation> {
+        let end = self.world.age() + time;
+        while self.world.age() < end {
+            self.pass(LOOK)?;
+            let topic = self.setting.topic;
+            for replica in self.machines.iter().flat_map(|it| it.replicas(topic)) {
+                let (partition, state) = (replica.log.partition, replica.state);
+                let (epoch, in_sync) = sets.newest.entry(partition).or_default();
+                if state.partition_epoch.0 >= *epoch {
+                    let has_shrunk = in_sync.iter().any(|id| !state.in_sync.contains(id));
+                    *sets.shrinks.entry(partition).or_default() += u32::from(has_shrunk);
+                    (*epoch, *in_sync) = (state.partition_epoch.0, state.in_sync);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Producers {
+    /// The waits of the records that were first sent in this span, the shortest first. One that still waits counts until `now`.
+    fn waits_in(&self, span: std::ops::Range<Duration>, now: Duration) -> Vec<Duration> {
+        let all = self.waits.borrow();
+        let sent = all.iter().filter(|(at, _)| span.contains(at));
+        let mut waits: Vec<_> = sent.map(|(at, wait)| wait.unwrap_or(now - *at)).collect();
+        waits.sort_unstable();
+        waits
+    }
+}
+
+/// Sends one record after the other with `acks=all`, each until it is acknowledged.
+async fn produce(setting: Setting, partition: i32, producers: Rc<Producers>) {
+    let mut link = None;
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        if producers.are_paused.get() {
+            continue;
+        }
+        let (sent, place) = (now(), producers.waits.borrow().len());
+        producers.waits.borrow_mut().push((setting.age.get(), None));
+        while send(&setting, partition, &mut link).await.is_none() {
+            producers.retries.set(producers.retries.get() + 1);
+            pause().await;
+        }
+        producers.waits.borrow_mut()[place].1 = Some(elapsed(sent));
+    }
+}
+
+/// One attempt. The connection is kept for as long as its broker names itself as the leader.
+async fn send(setting: &Setting, partition: i32, kept: &mut Option<Link>) -> Option<()> {
+    let mut link = match kept.take() {
+        Some(link) => link,
+        None => setting.client.leader(setting.topic, partition).await?.0,
+    };
+    let mut request = batch((setting.topic, partition), -1, RECORD_LEN);
+    if let Request::Produce(produce) = &mut request {
+        produce.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
+    }
+    let code = code_of(&link.ask_for(PRODUCE, request, REQUEST_TIMEOUT).await?);
+    let is_stored = code == millrace_model::ErrorCode::None;
+    if is_stored || names_itself(setting, partition, &mut link).await? {
+        *kept = Some(link);
+    }
+    is_stored.then_some(())
+}
+
+async fn names_itself(setting: &Setting, partition: i32, link: &mut Link) -> Option<bool> {
+    let all = MetadataRequest {
+        topics: None,
+        ..MetadataRequest::default()
+    };
+    let Response::Metadata(metadata) = link.ask(METADATA, all).await? else {
+        return None;
+    };
+    let mut topics = metadata.topics.iter();
+    let topic = topics.find(|it| it.name.as_deref() == Some(setting.topic))?;
+    let known = topic
+        .partitions
+        .iter()
+        .find(|it| it.partition_index == partition)?;
+    let leader = usize::try_from(known.leader_id - 1).ok()?;
+    Some(setting.client.brokers[leader] == link.to())
+}
