@@ -4,9 +4,12 @@ Each broker is started with settings that this module writes, on loopback, or wh
 the cluster's state is what `millctl` says of it.
 """
 
+import collections
+import http.client
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -24,6 +27,7 @@ PORTS = {"quic": 9644, "kafka": 9092, "http": 9645}
 # Below those that Linux gives to outgoing connections, one of which would be in the way of a restart.
 FREE_PORTS = range(10_000, 32_000)
 TOOL_SECONDS = 120
+PAGE_SECONDS = 3
 
 
 class Violation(Exception):
@@ -47,9 +51,9 @@ def free_port(chance, taken):
 class Cluster:
     """Three voters, and a fourth broker that joins when it is started. With an `Access` everybody has to log in."""
 
-    def __init__(self, binaries, directory, chance, network=None, disks=None, access=None):
+    def __init__(self, binaries, directory, chance, network=None, disks=None, access=None, throttles=None):
         self.binaries, self.directory, self.network, self.disks = binaries.resolve(), directory, network, disks
-        self.access, self.authority = access, None
+        self.access, self.authority, self.throttles = access, None, throttles
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
         self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
         self.children, self.running, self.logs_from = {}, set(), {}
@@ -95,6 +99,12 @@ class Cluster:
             text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
             (self.place(broker) / "millrace.toml").write_text(text, encoding="utf-8")
 
+    def settings(self, settings: dict[str, int]) -> None:
+        """Adds settings for every broker that is started from now on."""
+        for broker in self.listen:
+            with open(self.place(broker) / "millrace.toml", "a", encoding="utf-8") as file:
+                file.writelines(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+
     def place(self, broker):
         return self.directory / f"broker-{broker}"
 
@@ -117,7 +127,8 @@ class Cluster:
 
     def start(self, broker):
         inside = [] if self.network is None else self.network.inside(broker)
-        command = [*inside, str(self.binaries / "millrace"), "serve", "--config", str(self.place(broker) / "millrace.toml")]
+        grouped = [] if self.throttles is None else self.throttles.inside(broker)
+        command = [*grouped, *inside, str(self.binaries / "millrace"), "serve", "--config", str(self.place(broker) / "millrace.toml")]
         with open(self.place(broker) / "broker.log", "a", encoding="utf-8") as log:
             self.logs_from[broker] = log.tell()
             self.children[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log, env=self.environment)
@@ -218,6 +229,51 @@ class Cluster:
             "--config",
             "message.timestamp.type=LogAppendTime",
         )
+
+    def create(self, name: str, partitions: int, *settings: str) -> None:
+        """A topic with a replica on each voter."""
+        configs = [word for setting in settings for word in ("--config", setting)]
+        self.patiently("topic create", "topic", "create", name, "--partitions", str(partitions), "--replication-factor", str(len(VOTERS)), *configs)
+
+    def arrange(self, name: str, replicas: list[list[int]]) -> None:
+        """Orders the replicas of each partition so, and makes the first one its leader."""
+        self.healthy()
+        for partition, order in enumerate(replicas):
+            self.patiently("a reassignment", "cluster", "reassign", name, "--partition", str(partition), "--replicas", ",".join(map(str, order)))
+        until = time.monotonic() + HEALTHY_WITHIN
+        while [each["leader"] for each in self.topic(name)] != [order[0] for order in replicas]:
+            if time.monotonic() > until:
+                raise Violation(f"the preferred replicas of {name} do not lead after {HEALTHY_WITHIN:.0f} s")
+            self.patiently("an election", "cluster", "elect-preferred", name)
+
+    def controller(self) -> int:
+        until = time.monotonic() + HEALTHY_WITHIN
+        while time.monotonic() < until:
+            if (found := json.loads(self.patiently("cluster describe", "cluster", "describe", "--json").stdout)["controller"]) is not None:
+                return found
+        raise Violation(f"there is no controller after {HEALTHY_WITHIN:.0f} s")
+
+    def keys(self, name: str) -> collections.Counter[str]:
+        """How often each key is stored in a topic."""
+        return collections.Counter(self.patiently("consume", "consume", name, "--from", "earliest", "--format", "%k\\n").stdout.split())
+
+    def page(self, broker: int, path: str) -> tuple[int | None, str]:
+        """The status and text of an HTTP page; no status if the broker does not answer."""
+        connection = http.client.HTTPConnection(self.listen[broker]["http"], timeout=PAGE_SECONDS)
+        try:
+            connection.request("GET", f"/{path}")
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except (OSError, http.client.HTTPException):
+            return None, "no answer"
+        finally:
+            connection.close()
+
+    def isr_changes(self) -> int | None:
+        """How often the running brokers have changed an in-sync set since their start. None if they do not report it."""
+        pages = "".join(self.page(broker, "metrics")[1] for broker in self.running)
+        counts = re.findall(r"^millrace_isr_(?:shrinks|expands)_total\S* (\d+)", pages, re.MULTILINE)
+        return sum(map(int, counts)) if counts else None
 
     def leader(self, name):
         """The leader of a topic's first partition."""

@@ -1,4 +1,4 @@
-"""A file system of bounded size for each broker's data, and a ballast that fills it.
+"""A file system of bounded size for each broker's data, which can be filled with a ballast or frozen.
 
 Needs root, loop devices and `mkfs.ext4`. Images are sparse files beside the brokers' directories; `end` unmounts them.
 """
@@ -29,7 +29,7 @@ class Disks:
     """Mounts a file system at each broker's data directory."""
 
     def __init__(self):
-        self.mounted, self.full = {}, set()
+        self.mounted, self.full, self.frozen = {}, set(), set()
 
     def begin(self, places):
         """Makes and mounts one at each of the brokers' places."""
@@ -85,6 +85,23 @@ class Disks:
     def free(self, broker):
         self.full.discard(broker)
         (self.mounted[broker] / "ballast").unlink(missing_ok=True)
+
+    def can_freeze(self) -> bool:
+        return shutil.which("fsfreeze") is not None
+
+    def freeze(self, broker: int) -> None:
+        """Every write to it blocks until it is thawed."""
+        self.frozen.add(broker)
+        run("fsfreeze", "--freeze", str(self.mounted[broker]))
+
+    def thaw(self, broker: int) -> None:
+        # Fails only if the freeze did.
+        subprocess.run(["fsfreeze", "--unfreeze", str(self.mounted[broker])], check=False, capture_output=True, timeout=TOOL_SECONDS)
+        self.frozen.discard(broker)
+
+    def thaw_all(self) -> None:
+        for broker in list(self.frozen):
+            self.thaw(broker)
 
     def clear(self, broker):
         """Removes everything on it."""

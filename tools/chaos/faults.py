@@ -6,12 +6,17 @@ comes also when something fails in between.
 
 import contextlib
 import json
+import random
 import time
+from collections.abc import Iterator
 
+import scenarios
 from cluster import HEALTHY_WITHIN, SPARE, VOTERS, Violation
 from network import CLIENTS
+from throttles import SLOW_IOPS
 
 MOVED_WITHIN = 60.0
+REJOINED_WITHIN = 15.0
 # Moved to the fourth broker, of the partitions.
 MOVES = 2
 
@@ -74,7 +79,7 @@ def roll(stage, chance):
 
 
 def cut(stage, chance):
-    one, other = chance.sample(VOTERS, 2)
+    one, other = stage.fixed or chance.sample(VOTERS, 2)
     yield from blocked(stage, {(one, other), (other, one)}, f"between {one} and {other}")
 
 
@@ -90,6 +95,13 @@ def isolate(stage, chance):
     others = [broker for broker in (*VOTERS, SPARE) if broker != victim] + ([CLIENTS] if chance.random() < 0.5 else [])
     pairs = {(victim, other) for other in others if "from" in ways} | {(other, victim) for other in others if "to" in ways}
     yield from blocked(stage, pairs, f"all ways {ways} {victim}" + (", clients' too" if CLIENTS in others else ""))
+
+
+def cut_off(stage: "Stage", chance: random.Random) -> Iterator[str]:
+    """A broker and all others, both ways, while its clients still reach it."""
+    victim = stage.victim(chance)
+    pairs = {pair for other in (*VOTERS, SPARE) if other != victim for pair in ((victim, other), (other, victim))}
+    yield from blocked(stage, pairs, f"broker {victim}")
 
 
 def blocked(stage, pairs, said):
@@ -119,7 +131,7 @@ def slow(stage, chance):
 
 
 def full_disk(stage, chance):
-    victim = chance.choice(VOTERS)
+    victim = stage.victim(chance)
     stage.disks.fill(victim)
     try:
         yield f"broker {victim}"
@@ -129,6 +141,62 @@ def full_disk(stage, chance):
     finally:
         stage.disks.free(victim)
         stage.cluster.start_for_space(victim)
+
+
+def hung_disk(stage: "Stage", chance: random.Random) -> Iterator[str]:
+    yield from frozen(stage, stage.victim(chance))
+
+
+def hung_controller(stage: "Stage", _: random.Random) -> Iterator[str]:
+    yield from frozen(stage, stage.cluster.controller())
+
+
+def frozen(stage: "Stage", victim: int) -> Iterator[str]:
+    try:
+        stage.disks.freeze(victim)
+        yield f"broker {victim}"
+    finally:
+        stage.disks.thaw(victim)
+
+
+def slow_disk(stage: "Stage", chance: random.Random) -> Iterator[str]:
+    yield from throttled(stage, [stage.victim(chance)])
+
+
+def slow_disks(stage: "Stage", _: random.Random) -> Iterator[str]:
+    yield from throttled(stage, list(VOTERS))
+
+
+def throttled(stage: "Stage", victims: list[int]) -> Iterator[str]:
+    try:
+        for victim in victims:
+            stage.cluster.throttles.limit(victim, SLOW_IOPS)
+        yield f"{SLOW_IOPS} IOPS for broker {', '.join(map(str, victims))}"
+    finally:
+        stage.cluster.throttles.lift()
+
+
+def empty_directory(stage: "Stage", chance: random.Random) -> Iterator[str]:
+    """A broker dies and returns without its data, as after its disk was replaced. It must rejoin by itself, or name a command in
+    its log; then it is repaired as docs/operate.md says.
+    """
+    cluster, victim = stage.cluster, stage.victim(chance)
+    cluster.kill(victim)
+    cluster.clear(victim)
+    cluster.start(victim)
+    yield f"broker {victim}"
+
+    def has_joined() -> bool:
+        return cluster.page(victim, "readyz")[0] == 200
+
+    wait(lambda: has_joined() or "millctl" in cluster.said(victim), REJOINED_WITHIN, f"broker {victim} has neither joined nor said what to run")
+    if not has_joined() and "remove-voter" in cluster.said(victim):
+        cluster.kill(victim)
+        cluster.patiently("removing a voter", "cluster", "remove-voter", str(victim))
+        cluster.clear(victim)
+        cluster.start(victim)
+        wait(has_joined, HEALTHY_WITHIN, f"broker {victim} has not joined")
+        cluster.patiently("adding a voter", "cluster", "add-voter", str(victim))
 
 
 def move(stage, chance):
@@ -196,18 +264,30 @@ FAULTS = {
     "lossy": (lossy, 3.0),
     "slow": (slow, 3.0),
     "full-disk": (full_disk, 6.0),
+    "cut-off": (cut_off, 12.0),
+    "hung-disk": (hung_disk, 10.0),
+    "hung-controller": (hung_controller, 10.0),
+    "slow-disk": (slow_disk, 20.0),
+    "slow-disks": (slow_disks, 10.0),
+    "empty-directory": (empty_directory, 1.0),
+    "absence": (scenarios.absence, 0.5),
+    "quiet": (scenarios.quiet, 0.5),
 }
-NETWORK = ("cut", "cut-one-way", "isolate", "lossy", "slow")
-DISK = ("full-disk",)
-# What may be on while another begins and ends, and what may be that other. A broker is not killed twice.
-OUTER, INNER = (*NETWORK, *DISK, "move"), ("kill", "pause", "stop", "kill-two")
+NETWORK = ("cut", "cut-one-way", "isolate", "lossy", "slow", "cut-off")
+HUNG, THROTTLED = ("hung-disk", "hung-controller"), ("slow-disk", "slow-disks")
+# What may be on while another begins and ends, and what may be that other. A broker is not killed twice, nor while it waits for its disk.
+OUTER, INNER = (*NETWORK, "full-disk", "move"), ("kill", "pause", "stop", "kill-two")
 
 
 class Stage:
-    """What faults are done to."""
+    """What faults are done to. `python` runs Kafka clients. `fixed` names the victim and a peer, which are otherwise drawn."""
 
-    def __init__(self, cluster, topic):
+    def __init__(self, cluster, topic, python, fixed=None):
         self.cluster, self.network, self.disks, self.topic = cluster, cluster.network, cluster.disks, topic
+        self.python, self.fixed = python, fixed
+
+    def victim(self, chance: random.Random) -> int:
+        return self.fixed[0] if self.fixed else chance.choice(VOTERS)
 
     def play(self, kind, chance):
         """One round of a kind, as in `kill` or `cut+kill`. Returns what it was."""
@@ -229,15 +309,27 @@ class Stage:
             time.sleep(seconds / 2)
 
 
-def possible(network, disks):
+def possible(cluster, python):
     """The kinds that this machine can do, alone and within one another."""
-    kinds = [kind for kind in FAULTS if not (kind in NETWORK and network is None or kind in DISK and disks is None)]
+    needs = {
+        NETWORK: cluster.network,
+        ("full-disk",): cluster.disks,
+        HUNG: cluster.disks and cluster.disks.can_freeze(),
+        THROTTLED: cluster.throttles,
+        ("absence", "quiet"): python,
+    }
+    kinds = [kind for kind in FAULTS if all(met for some, met in needs.items() if kind in some)]
     return kinds + [f"{outer}+{inner}" for outer in OUTER if outer in kinds for inner in INNER]
+
+
+def settings(kinds: list[str]) -> dict[str, int]:
+    """What brokers need beyond their defaults for these kinds."""
+    return scenarios.ABSENCE_SETTINGS if "absence" in kinds else {}
 
 
 def leaves_two_coordinators(kind):
     """Whether a broker may go on for a while that does not know that others have taken over from it."""
-    return not {*NETWORK, "pause"}.isdisjoint(kind.split("+"))
+    return not {*NETWORK, *HUNG, *THROTTLED, "pause"}.isdisjoint(kind.split("+"))
 
 
 def plan(kinds, rounds, chance):
