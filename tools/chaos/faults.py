@@ -189,7 +189,7 @@ def empty_directory(stage: "Stage", chance: random.Random) -> Iterator[str]:
     def has_joined() -> bool:
         return cluster.page(victim, "readyz")[0] == 200
 
-    wait(lambda: has_joined() or "millctl" in cluster.said(victim), REJOINED_WITHIN, f"broker {victim} has neither joined nor said what to run")
+    wait(lambda: has_joined() or "millctl cluster" in cluster.said(victim), REJOINED_WITHIN, f"broker {victim} has neither joined nor said what to run")
     if not has_joined() and "remove-voter" in cluster.said(victim):
         cluster.kill(victim)
         cluster.patiently("removing a voter", "cluster", "remove-voter", str(victim))
