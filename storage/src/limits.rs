@@ -16,6 +16,8 @@ pub struct StorageLimits {
     pub append_buffer_bytes: usize,
     /// What one log accepts beyond what it has written.
     pub pending_bytes: usize,
+    /// State of idempotent producers. Beyond it leaders refuse new producers.
+    pub producer_bytes: usize,
 }
 
 /// Memory that the readers of a shard have: [`StorageLimits`] says how much at first.
@@ -37,6 +39,7 @@ impl Default for StorageLimits {
             recycled_bytes: 2 << 30,
             append_buffer_bytes: 2 << 20,
             pending_bytes: 64 << 20,
+            producer_bytes: 64 << 20,
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::lack::Lack;
 use crate::layout::{LOGS_DIR, log_dir, log_id, segment_base};
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
+use crate::producers::ProducerBudget;
 use crate::space::ZERO_WRITE;
 use crate::tail::TailPool;
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
@@ -55,6 +56,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) files: Files<D>,
     pub(crate) cache: Rc<Cache<D>>,
     pub(crate) tails: TailPool<D>,
+    pub(crate) producers: Rc<ProducerBudget>,
     lack: Rc<Lack>,
     pub(crate) recycled_bytes: Cell<u64>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
@@ -78,6 +80,7 @@ impl<D: Disk> Shared<D> {
             files: Files::new(limits.open_files),
             cache: Rc::new(cache),
             tails: TailPool::new(limits.tail_bytes, lent, Rc::clone(&lack)),
+            producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
             lack,
             recycled_bytes: Cell::default(),
             journal: RefCell::default(),
@@ -149,6 +152,11 @@ impl<D: Disk> Storage<D> {
     /// Gives read-ahead a place to run. Without it there is none.
     pub fn set_spawner(&self, spawner: Spawner) {
         *self.shared.spawner.borrow_mut() = Some(spawner);
+    }
+
+    /// Sets `producer.id.expiration.ms` for all logs; one day until it is called.
+    pub fn set_producer_expiration_ms(&self, ms: i64) {
+        self.shared.producers.expiration_ms.set(ms);
     }
 
     /// Says whom to tell when readers would have use for more memory: pages go only for want of room. Once, until

@@ -369,6 +369,8 @@ settings! {
     transaction_max_timeout: Period = "transaction.max.timeout.ms", "15m";
     /// How long a partition that is to join a transaction, or a producer that begins anew, waits for the end of the transaction before. 0: it is refused at once, and its client comes again.
     add_partitions_to_txn_retry_backoff_max: Period = "add.partitions.to.txn.retry.backoff.max.ms", "100";
+    /// How long a partition remembers an idempotent producer after its last batch, and so recognises its retries.
+    producer_id_expiration: Period = "producer.id.expiration.ms", "1d";
     /// How long a transactional id is remembered that nobody uses.
     transactional_id_expiration: Period = "transactional.id.expiration.ms", "7d";
     /// Minutes for which the offsets of a group without members are kept.

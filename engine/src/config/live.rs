@@ -41,7 +41,7 @@ live! {
     log_cleaner_delete_retention
     offsets_topic_replication_factor offsets_topic_num_partitions offsets_topic_segment_bytes
     transaction_state_log_replication_factor transaction_state_log_num_partitions transaction_state_log_segment_bytes
-    transaction_max_timeout add_partitions_to_txn_retry_backoff_max transactional_id_expiration
+    transaction_max_timeout add_partitions_to_txn_retry_backoff_max transactional_id_expiration producer_id_expiration
     offsets_retention_minutes offset_metadata_max_bytes
     group_min_session_timeout group_max_session_timeout group_initial_rebalance_delay group_heartbeat_hold_max
     group_max_size group_consumer_session_timeout group_consumer_heartbeat_interval group_consumer_max_size

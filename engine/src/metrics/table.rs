@@ -58,6 +58,7 @@ table! {
         "Records handed to consumers." RecordsOut = "consumed_records", Count;
         "Records handed to consumers by this broker as a follower." FollowerRecordsOut = "consumed_records_as_follower", Count;
         "Batches recognised as sent before and acknowledged again." Duplicates = "duplicate_batches", Count;
+        "Batches of new producers refused because producer state was at its limit." ProducersRefused = "new_producers_refused", Count;
         "Acknowledgements sent." Acks = "acks", Count;
         "Writes of acknowledgements, each of one or more." AckWrites = "ack_writes", Count;
         "Writes to the device." DeviceWrites = "device_writes", Count;

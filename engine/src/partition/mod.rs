@@ -378,6 +378,7 @@ impl Partition {
                 }
                 Sent::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
             };
+            let appended = appended.inspect_err(|error| self.count_refused_producer(error));
             match appended.map_err(|error| self.refusal(error.code(), error))? {
                 // Its producer is still remembered to have sent it.
                 known if known.duplicate && self.is_lost_at(known.base_offset) => {

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use millrace_model::{BatchHeader, ErrorCode, FRAME_HEADER_LEN, ProducerStamp};
+use millrace_storage::{AppendError, SequenceError};
 
 use super::Partition;
+use crate::metrics::Counter;
 
 /// So much of a batch has its header, which is 61 bytes long.
 const BATCH_HEAD_LEN: usize = 64;
@@ -28,6 +30,13 @@ impl Partition {
         match refused_sequences.refuses(self.id, stamp, in_turn) {
             Some(code) => Err(code),
             None => Ok(()),
+        }
+    }
+
+    /// Counts an append that failed because producer state is at its limit.
+    pub(super) fn count_refused_producer(&self, error: &AppendError) {
+        if let AppendError::Sequence(SequenceError::TooManyProducers { .. }) = error {
+            self.metrics.count(Counter::ProducersRefused);
         }
     }
 

@@ -64,6 +64,7 @@ impl Shard {
         self.learn_access();
         self.apply_settings(None);
         self.limit_connections();
+        self.learn_producer_expiration();
         for service in self.services.iter() {
             service.configured(self);
         }
@@ -76,6 +77,16 @@ impl Shard {
         let mut outranked = differences(&before, &config);
         outranked.retain(|name| of_broker(&cluster, self.broker, name).is_some());
         outranked
+    }
+
+    /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
+    pub(super) fn learn_producer_expiration(&self) {
+        let cluster = self.metadata.cluster();
+        let dynamic = of_broker(&cluster, self.broker, "producer.id.expiration.ms");
+        let configured = self.config().producer_id_expiration.0.as_millis();
+        let configured = i64::try_from(configured).unwrap_or(i64::MAX);
+        let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
+        self.storage.set_producer_expiration_ms(ms);
     }
 
     /// Takes up how many native connections there may be. Those of Kafka's protocol are counted against what holds when they come.

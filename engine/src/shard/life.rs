@@ -77,8 +77,16 @@ fn limits(config: &Config, shards: u64) -> StorageLimits {
         // The memory budget bounds what waits, whatever log it is for; with write.caching
         // what is acknowledged stays in it until it is written.
         pending_bytes: config.shard_memory_bytes.as_usize(),
+        producer_bytes: producer_bytes(config.shard_memory_bytes.as_usize(), shards),
         ..StorageLimits::default()
     }
+}
+
+/// Memory for the producer state of one shard: a quarter of `shard.memory.bytes`, or up to half where a broker has so few shards
+/// that it would otherwise remember fewer than about 230,000 producers.
+fn producer_bytes(shard_memory: usize, shards: u64) -> usize {
+    const BROKER_FLOOR: u64 = 64 << 20;
+    ((BROKER_FLOOR / shards) as usize).clamp(shard_memory / 4, shard_memory / 2)
 }
 
 /// Storage in the data directory for one of so many shards.
@@ -150,6 +158,7 @@ impl Shard {
         });
         shard.learn_access();
         shard.learn_quotas();
+        shard.learn_producer_expiration();
         shard.note_joined();
         let serving = inbox::serve(Rc::clone(&shard), messages);
         shard.spawn(named(Work::Inbox, serving));

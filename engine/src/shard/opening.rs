@@ -119,6 +119,7 @@ impl Shard {
                     NamedKind::Broker => {
                         self.apply_settings(None);
                         self.limit_connections();
+                        self.learn_producer_expiration();
                     }
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },

@@ -21,6 +21,7 @@ mod metrics;
 mod native;
 mod offsets;
 mod produce;
+mod producer_state;
 mod quotas;
 mod restart;
 #[path = "../broker/rig.rs"]

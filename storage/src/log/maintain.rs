@@ -20,10 +20,6 @@ use millrace_model::{Offset, Timestamp};
 /// open files. Long beside the cost of opening a file again, short beside a person's patience.
 const IDLE_AFTER_MS: u64 = 5_000;
 
-/// How long an idempotent producer is remembered after its last batch: Kafka's default of
-/// `producer.id.expiration.ms`.
-const PRODUCER_ID_EXPIRATION_MS: i64 = 86_400_000;
-
 /// What a maintenance looks at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
@@ -52,8 +48,7 @@ impl<D: Disk> Log<D> {
         {
             let mut state = self.shared.state.borrow_mut();
             state.pass_to(now);
-            let clock = state.clock;
-            state.producers.expire(clock, PRODUCER_ID_EXPIRATION_MS);
+            state.expire_producers();
             if state.is_retry_due() {
                 state.retry();
             }

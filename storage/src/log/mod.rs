@@ -58,7 +58,7 @@ use crate::retention::Why;
 use crate::storage::{RecoveryReport, Shared};
 use crate::tail::Tail;
 use crate::watch::{Gate, Pass, Watch};
-use crate::{AppendError, Latch, OpenError, Trouble};
+use crate::{AppendError, Latch, OpenError, SequenceError, Trouble};
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
@@ -236,8 +236,7 @@ impl<D: Disk> Log<D> {
         let seed = id.checksum_seed();
         let (recovered, report) = recover::recover(storage, &dir, (seed, now), None).await?;
         let written = recovered.appender.written().offset;
-        let pending = storage.limits.pending_bytes;
-        let state = State::new(seed, epoch, settings, pending, recovered, now);
+        let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {
             id,
             name: RefCell::new(id.to_string().into()),
@@ -289,7 +288,11 @@ impl<D: Disk> Log<D> {
         sent: Sent<'_>,
         terms: Terms,
     ) -> Result<Appended, AppendError> {
-        self.appending(|state| state.append(now, sent, terms))
+        let appended = self.appending(|state| state.append(now, sent, terms));
+        if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {
+            self.shared.storage.producers.warn(&self.name(), now);
+        }
+        appended
     }
 
     /// Appends, and tells who waits if that is acknowledged at once.

@@ -236,6 +236,9 @@ impl<D: Disk> Recovery<'_, D> {
                         segment.add_aborted(aborted);
                     }
                     producers.confirm_below(frame.next);
+                    // A segment may span many expiration times, and more producers than fit in memory.
+                    let expiration_ms = self.storage.producers.expiration_ms.get();
+                    producers.expire(frame.append_timestamp.min(self.now), expiration_ms);
                 }
             })
             .await?;

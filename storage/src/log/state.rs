@@ -7,12 +7,13 @@ use crate::disk::Disk;
 use crate::journal::Mark;
 use crate::lost_file::Lost;
 use crate::planted::{Planted, is_planted};
-use crate::producers::{Producers, Verdict};
+use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
 use crate::start_file::Deleted;
+use crate::storage::Shared;
 use crate::{AppendError, Appended, Latch};
 use millrace_model::LeaderEpochs;
 use millrace_model::{
@@ -52,6 +53,8 @@ pub(crate) struct State<D: Disk> {
     pub(crate) segments: VecDeque<Segment>,
     pub(crate) epochs: LeaderEpochs,
     pub(crate) producers: Producers,
+    /// Updated whenever the number of producers may have changed.
+    producer_share: ProducerShare,
     pub(crate) log_start: Offset,
     pub(crate) deleted: Option<Deleted>,
     /// See [`StartFile::life`](crate::start_file::StartFile::life).
@@ -137,7 +140,7 @@ impl<D: Disk> State<D> {
         seed: u32,
         epoch: LeaderEpoch,
         settings: Rc<TopicSettings>,
-        pending_limit: usize,
+        storage: &Shared<D>,
         recovered: Recovered<D>,
         now: Timestamp,
     ) -> Self {
@@ -150,7 +153,11 @@ impl<D: Disk> State<D> {
             epoch,
             produce_limits: settings.produce_limits(),
             settings,
-            pending_limit,
+            pending_limit: storage.limits.pending_bytes,
+            producer_share: ProducerShare::new(
+                Rc::clone(&storage.producers),
+                recovered.producers.len(),
+            ),
             acked_floor: recovered.appender.durable(),
             streams_writes: false,
             writes_in_bulk: false,
@@ -203,6 +210,7 @@ impl<D: Disk> State<D> {
         self.epochs = recovered.epochs;
         let before = std::mem::replace(&mut self.producers, recovered.producers);
         self.producers.succeed(&before);
+        self.producer_share.set(self.producers.len());
         self.commit(self.committed);
         self.log_start = recovered.log_start;
         self.deleted = recovered.deleted;
@@ -280,7 +288,7 @@ impl<D: Disk> State<D> {
     ) -> Result<Option<Appended>, AppendError> {
         let room = self.appender.stage(len);
         let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        recognise(&self.producers, &frame, terms)
+        recognise(&self.producers, &self.producer_share, &frame, terms)
     }
 
     pub(super) fn is_roll_due(&self, len: usize) -> bool {
@@ -337,7 +345,7 @@ impl<D: Disk> State<D> {
         let place = self.appender.accepted().clone();
         let room = self.appender.stage(len);
         let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        if let Some(known) = recognise(&self.producers, &frame, terms)? {
+        if let Some(known) = recognise(&self.producers, &self.producer_share, &frame, terms)? {
             return Ok(known);
         }
         let frame = FrameSummary::of(&frame.assign(place.offset, self.epoch, self.clock));
@@ -434,6 +442,7 @@ impl<D: Disk> State<D> {
         if let Some(aborted) = self.producers.follow(frame) {
             segment.add_aborted(aborted);
         }
+        self.producer_share.set(self.producers.len());
         self.in_use_since = Some(self.clock);
         self.unsynced_since.get_or_insert(self.told);
     }
@@ -493,6 +502,15 @@ impl<D: Disk> State<D> {
         }
         self.epochs.truncate_end(written.offset);
         self.producers.roll_back(written.offset);
+        self.producer_share.set(self.producers.len());
+    }
+
+    /// Forgets producers that were silent for `producer.id.expiration.ms`.
+    pub(crate) fn expire_producers(&mut self) {
+        let expiration_ms = self.producer_share.expiration_ms();
+        self.producers.expire(self.clock, expiration_ms);
+        self.producers.expire_guards(self.clock, expiration_ms);
+        self.producer_share.set(self.producers.len());
     }
 
     /// It is `now`. The log's own clock stands still while the caller's is behind it, and nothing that is to be
@@ -718,9 +736,10 @@ fn later(time: Timestamp, ms: i64) -> Timestamp {
     Timestamp(time.0.saturating_add(ms))
 }
 
-/// The place of a frame that an idempotent producer repeats.
+/// The place of a frame that an idempotent producer repeats. Refuses a new producer for which `share` has no room.
 fn recognise(
     producers: &Producers,
+    share: &ProducerShare,
     frame: &ProducedFrame<'_>,
     terms: Terms,
 ) -> Result<Option<Appended>, AppendError> {
@@ -728,7 +747,8 @@ fn recognise(
         return Ok(None);
     };
     Ok(match producers.check(&batch, terms.guard())? {
-        Verdict::Append => None,
+        Verdict::Append if producers.contains(batch.id) => None,
+        Verdict::Append => share.admit(batch.id).map(|()| None)?,
         Verdict::Duplicate(known) => Some(Appended {
             base_offset: known.base,
             next_offset: known.next,

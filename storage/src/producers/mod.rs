@@ -4,6 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `producer` | one producer, and how its next batch is judged |
+//! | `budget` | the memory bound that the logs of a shard share |
 //! | `guards` | who waits for a coordinator |
 //! | `unstable` | which transactions hold the last stable offset back |
 //! | `refusals` | why a batch or a marker is refused |
@@ -12,8 +13,10 @@
 //! Pure. Changes that are not durable yet can be taken back exactly: each keeps what it
 //! replaced until [`Producers::confirm_below`].
 //!
+//! **Invariant:** a producer is forgotten only by [`Producers::expire`].
 //! **Invariant:** a producer whose transaction is open is never forgotten: where that begins is the last stable offset.
 
+mod budget;
 mod guards;
 mod producer;
 mod refusals;
@@ -24,6 +27,7 @@ mod tests;
 mod transaction_tests;
 mod unstable;
 
+pub(crate) use budget::{ProducerBudget, ProducerShare};
 pub use guards::{Guard, Verification};
 pub(crate) use producer::Remembered;
 pub use refusals::{MarkerError, SequenceError};
@@ -38,16 +42,12 @@ use millrace_model::{
     TransactionFlow, TransactionMarker, TransactionResult,
 };
 use producer::Producer;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use unstable::Unstable;
 
 /// Batches that are remembered for each producer: Kafka's number, which is the most that a
 /// client keeps in flight with idempotence.
 pub const REMEMBERED_BATCHES: usize = 5;
-
-/// Producers without an open transaction that one log remembers. Beyond it the one that was silent longest is
-/// forgotten; its next batch is accepted with any sequence, as for an unknown producer.
-pub(crate) const MAX_PRODUCERS: usize = 10_000;
 
 /// Sequences wrap here: from `i32::MAX` to 0.
 const SEQUENCES: i64 = i32::MAX as i64 + 1;
@@ -125,7 +125,10 @@ struct Undo {
 /// All producers of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    known: BTreeMap<ProducerId, Producer>,
+    /// Boxed, because rising ids leave the nodes of the tree half empty.
+    known: BTreeMap<ProducerId, Box<Producer>>,
+    /// Every known producer, under a time at which it was active. Appends leave the entry alone; `expire` moves it when it is due.
+    by_age: BTreeSet<(Timestamp, ProducerId)>,
     undo: VecDeque<Undo>,
     unstable: Unstable,
     guards: Guards,
@@ -258,8 +261,7 @@ impl Producers {
         next: Offset,
         appended: Timestamp,
     ) {
-        self.make_room(batch.id);
-        let previous = self.known.get(&batch.id).copied();
+        let previous = self.known.get(&batch.id).map(|known| **known);
         let mut producer = match previous {
             Some(known) if known.epoch == batch.epoch => known,
             Some(known) => known.renewed(batch.epoch),
@@ -288,8 +290,7 @@ impl Producers {
         appended: Timestamp,
     ) -> Option<AbortedTransaction> {
         let id = marker.producer;
-        self.make_room(id);
-        let previous = self.known.get(&id).copied();
+        let previous = self.known.get(&id).map(|known| **known);
         let mut producer = previous.unwrap_or(Producer::new(marker.epoch));
         producer.mark(marker, appended);
         self.replace(id, offset, producer, previous);
@@ -336,27 +337,45 @@ impl Producers {
     pub(crate) fn roll_back(&mut self, end: Offset) {
         while self.undo.back().is_some_and(|undo| undo.base >= end) {
             let undo = self.undo.pop_back().expect("the loop has seen it");
-            match undo.previous {
-                Some(previous) => self.known.insert(undo.id, previous),
-                None => self.known.remove(&undo.id),
-            };
+            if let Some(undone) = self.known.remove(&undo.id) {
+                self.by_age.remove(&(undone.last_appended(), undo.id));
+            }
+            if let Some(previous) = undo.previous {
+                self.insert(undo.id, previous);
+            }
         }
-        if !self.unstable.is_empty() {
-            let open = self
+        self.unstable.roll_back(end);
+    }
+
+    /// Forgets producers that were silent for `producer.id.expiration.ms`, but for those in a transaction. Visits only those
+    /// whose entry by age is due.
+    pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
+        let oldest = Timestamp(now.0.saturating_sub(expiration_ms));
+        while let Some(&(_, id)) = self.by_age.first().filter(|(at, _)| *at < oldest) {
+            self.by_age.pop_first();
+            let active = self
                 .known
-                .values()
-                .filter_map(|known| known.transaction.open);
-            self.unstable.roll_back(end, open);
+                .get(&id)
+                .map(|known| match known.transaction.open {
+                    Some(_) => now,
+                    None => known.last_appended(),
+                });
+            if let Some(at) = active.filter(|at| *at >= oldest) {
+                self.by_age.insert((at, id));
+            } else {
+                self.known.remove(&id);
+            }
         }
     }
 
-    /// Forgets producers that were silent for `producer.id.expiration.ms`, but for those in a transaction.
-    pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
-        let oldest = Timestamp(now.0.saturating_sub(expiration_ms));
-        self.known.retain(|_, producer| {
-            producer.last_appended() >= oldest || producer.transaction.open.is_some()
-        });
-        self.guards.expire(oldest);
+    /// Forgets guards that have waited for `producer.id.expiration.ms`.
+    pub(crate) fn expire_guards(&mut self, now: Timestamp, expiration_ms: i64) {
+        self.guards
+            .expire(Timestamp(now.0.saturating_sub(expiration_ms)));
+    }
+
+    pub(crate) fn contains(&self, id: ProducerId) -> bool {
+        self.known.contains_key(&id)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -405,30 +424,15 @@ impl Producers {
         producer: Producer,
         previous: Option<Producer>,
     ) {
-        self.known.insert(id, producer);
+        match self.known.get_mut(&id) {
+            Some(known) => **known = producer,
+            None => self.insert(id, producer),
+        }
         self.undo.push_back(Undo { base, id, previous });
     }
 
-    /// Forgets who was silent longest, so that there is room for another. Those in a transaction do not count.
-    fn make_room(&mut self, id: ProducerId) {
-        let silent = self.known.len() - self.unstable.open();
-        if silent < MAX_PRODUCERS || self.known.contains_key(&id) {
-            return;
-        }
-        let excess = silent + 1 - MAX_PRODUCERS;
-        let silent = self.known.iter();
-        let silent = silent.filter(|(_, known)| known.transaction.open.is_none());
-        let silent = silent.map(|(id, known)| (known.last_appended(), *id));
-        if excess == 1 {
-            let (_, id) = silent.min().expect("there is a first of so many");
-            self.known.remove(&id);
-            return;
-        }
-        // Many transactions have ended since.
-        let mut silent: Vec<_> = silent.collect();
-        silent.select_nth_unstable(excess - 1);
-        for (_, id) in &silent[..excess] {
-            self.known.remove(id);
-        }
+    fn insert(&mut self, id: ProducerId, producer: Producer) {
+        self.by_age.insert((producer.last_appended(), id));
+        self.known.insert(id, Box::new(producer));
     }
 }

@@ -59,6 +59,14 @@ pub enum SequenceError {
         /// The producer.
         id: ProducerId,
     },
+    /// The first batch of a producer while producer state is at its memory bound.
+    #[error(
+        "new producer {id} is refused until others expire, because producer state is at its limit: see producer.id.expiration.ms"
+    )]
+    TooManyProducers {
+        /// The producer.
+        id: ProducerId,
+    },
 }
 
 impl SequenceError {
@@ -70,6 +78,8 @@ impl SequenceError {
             Self::Forgotten { .. } => ErrorCode::DuplicateSequenceNumber,
             Self::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
             Self::NoTransaction { .. } | Self::InTransaction { .. } => ErrorCode::InvalidTxnState,
+            // Every client retries after this code, and knows that the batch was not stored.
+            Self::TooManyProducers { .. } => ErrorCode::NotEnoughReplicas,
         }
     }
 }

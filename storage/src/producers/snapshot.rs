@@ -4,7 +4,7 @@
 //! There are two forms. The second is for what transactions leave, and is used only where there is some of that.
 
 use super::producer::{Producer, Remembered, TransactionState};
-use super::{MAX_PRODUCERS, Producers, REMEMBERED_BATCHES};
+use super::{Producers, REMEMBERED_BATCHES};
 use crate::decoder::{DecodeError, Decoder};
 use crate::planted::{Planted, is_planted};
 use millrace_model::{CoordinatorEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
@@ -61,8 +61,8 @@ pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
 
 /// The form in which they are written.
 fn form_of(producers: &Producers) -> Form {
-    let is_plain = |known: &Producer| known.transaction == TransactionState::NONE;
-    match producers.unstable.is_empty() && producers.known.values().all(is_plain) {
+    let mut states = producers.known.values().map(|known| known.transaction);
+    match producers.unstable.is_empty() && states.all(|state| state == TransactionState::NONE) {
         true => Form::Plain,
         false => Form::WithTransactions,
     }
@@ -112,7 +112,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
         if let Some(first) = producer.transaction.open {
             producers.unstable.begin(first);
         }
-        producers.known.insert(id, producer);
+        producers.insert(id, producer);
     }
     decode_ended(&mut from, ended, &mut producers, form)?;
     match from.remaining() {
@@ -121,15 +121,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
     }
 }
 
-/// The number of producers. Only those in a transaction may be more than [`MAX_PRODUCERS`].
+/// The number of producers.
 fn count_of(from: &mut Decoder<'_>, form: Form) -> Result<usize, DecodeError> {
     match form {
-        Form::Plain => match from.count(PRODUCER_LEN)? {
-            count if count > MAX_PRODUCERS => {
-                Err(DecodeError::Content("more producers than a log remembers"))
-            }
-            count => Ok(count),
-        },
+        Form::Plain => from.count(PRODUCER_LEN),
         Form::WithTransactions => {
             from.u32()?;
             from.count(PRODUCER_LEN + TRANSACTION_LEN)

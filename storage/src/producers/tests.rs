@@ -142,15 +142,22 @@ fn silent_producers_expire() {
 }
 
 #[test]
-fn the_number_of_producers_is_bounded() {
-    let mut producers = Producers::default();
-    for n in 0..=MAX_PRODUCERS as i64 {
-        let one = ProducerBatch {
-            id: ProducerId(n),
-            ..batch(0, 0, 0)
-        };
-        producers.record(&one, Offset(n as u64), Offset(n as u64 + 1), Timestamp(n));
+fn a_producer_expires_by_its_last_batch_also_after_a_snapshot_or_a_rollback() {
+    let mut bytes = Vec::new();
+    encode(&after(3), &mut bytes);
+    let mut rolled_back = after(6);
+    rolled_back.roll_back(Offset(30));
+    for mut producers in [decode(&bytes).unwrap(), rolled_back] {
+        producers.expire(Timestamp(1002), 1000);
+        assert_eq!((producers.len(), producers.by_age.len()), (1, 1));
+        producers.expire(Timestamp(1003), 1000);
+        assert_eq!((producers.len(), producers.by_age.len()), (0, 0));
     }
-    assert_eq!(producers.len(), MAX_PRODUCERS);
-    assert!(!producers.known.contains_key(&ProducerId(0)));
+}
+
+#[test]
+fn a_producer_that_is_rolled_back_leaves_nothing() {
+    let mut producers = after(3);
+    producers.roll_back(Offset(0));
+    assert_eq!((producers.len(), producers.by_age.len()), (0, 0));
 }

@@ -254,7 +254,7 @@ fn none_in_a_transaction_is_forgotten_however_many_there_are() {
         leader.producers.commit(Offset(leader.end));
     }
     leader.append(&plain(30_000, 0, 0), None).unwrap();
-    assert_eq!(leader.producers.len(), MAX_PRODUCERS);
+    assert_eq!(leader.producers.len(), 20_001);
 }
 
 #[test]

@@ -42,11 +42,10 @@ impl Unstable {
         }
     }
 
-    /// Markers from `end` on are taken back. `open` are the first offsets of those that are open by that.
-    pub(super) fn roll_back(&mut self, end: Offset, open: impl Iterator<Item = Offset>) {
+    /// Everything from `end` on is taken back: transactions that began there are gone, and those that ended there are open again.
+    pub(super) fn roll_back(&mut self, end: Offset) {
         self.ended.retain(|ended| ended.marker < end);
-        let ended = self.ended.iter().map(|ended| ended.first);
-        self.firsts = ended.chain(open).collect();
+        self.firsts.split_off(&end);
     }
 
     /// Where the first of them begins.
@@ -56,11 +55,6 @@ impl Unstable {
 
     pub(super) fn is_empty(&self) -> bool {
         self.firsts.is_empty()
-    }
-
-    /// How many are open.
-    pub(super) fn open(&self) -> usize {
-        self.firsts.len() - self.ended.len()
     }
 
     /// Whether no two of them begin at the same offset.

@@ -138,6 +138,7 @@ impl Life {
             recycled_bytes: self.world.below(2) * 100_000,
             append_buffer_bytes: (1 + self.world.below(16) as usize) * 4096,
             pending_bytes: 40_000 + self.world.below(100_000) as usize,
+            ..StorageLimits::default()
         };
         let storage = Storage::new(self.disk.clone(), PathBuf::from(ROOT), limits);
         let tasks = self.tasks.clone();

@@ -69,17 +69,13 @@ pub(super) const FAMILIES: &[Family] = &[
     Family {
         help: "Producers' ids and unstable protocols.",
         without_effect: Some(
-            "producers' ids are kept for a day, and only what is stable is offered",
+            "producers expire at each log.retention.check.interval.ms, and only what is stable is offered",
         ),
         rows: &[
             int("producer.id.expiration.check.interval.ms")
                 .is("600000")
                 .from(1)
                 .internal(),
-            int("producer.id.expiration.ms")
-                .is("86400000")
-                .from(1)
-                .everywhere(),
             boolean("unstable.api.versions.enable")
                 .is("false")
                 .internal(),

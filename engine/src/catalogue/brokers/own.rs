@@ -82,6 +82,7 @@ pub(super) const FAMILIES: &[Family] = &[
             long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").is("100").from(1).says("The first pause between two tries to read the keys of the issuer."),
             string("sasl.oauthbearer.jwks.endpoint.url").says("Where the keys of the issuer are: https://, http:// or file:///."),
             string("sasl.oauthbearer.sub.claim.name").is("sub").says("The claim of a token that names the user."),
+            int("producer.id.expiration.ms").is("86400000").from(1).everywhere(),
             int("socket.request.max.bytes").is("104857600").from(1),
             string("ssl.principal.mapping.rules").is("DEFAULT").says("Makes names of users of the subjects of their certificates."),
             int("transaction.max.timeout.ms").is("900000").from(1),

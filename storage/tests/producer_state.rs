@@ -1,0 +1,139 @@
+//! Logs remember every producer until it expires, within a memory bound that they share.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+mod support;
+
+use bytes::{Bytes, BytesMut};
+use millrace_model::{
+    BatchBuilder, BatchSpec, CoordinatorEpoch, Header, LeaderEpoch, LogId, Offset, PartitionId,
+    ProducerEpoch, ProducerId, ProducerStamp, Timestamp, TopicSettings, TransactionFlow,
+    TransactionMarker, TransactionResult,
+};
+use millrace_storage::disk::memory::MemoryDisk;
+use millrace_storage::{
+    AppendError, Appended, Log, ReplicaRun, SequenceError, Storage, StorageLimits,
+};
+use support::{ID, Machine, limits, now, small, stamp};
+
+type MemoryLog = Log<MemoryDisk>;
+
+/// The first batch of a producer.
+fn produce(log: &MemoryLog, id: i64, at: Timestamp) -> Result<Appended, AppendError> {
+    let (mut builder, mut frame) = (BatchBuilder::new(), BytesMut::new());
+    let none: [Header<'_>; 0] = [];
+    builder.append(None, Some(b"x"), none, now()).unwrap();
+    let spec = BatchSpec {
+        producer: Some(ProducerStamp {
+            id: ProducerId(id),
+            ..stamp(0, 0)
+        }),
+        ..BatchSpec::default()
+    };
+    builder.build_frame(log.id(), &spec, &mut frame).unwrap();
+    log.append(at, &[frame.freeze()])
+}
+
+/// Adds producers until one is refused, and returns how many were accepted.
+fn fill(log: &MemoryLog) -> i64 {
+    let is_refused = |id: &i64| match produce(log, *id, now()) {
+        Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) => true,
+        other => other.map(|_| false).unwrap(),
+    };
+    (0..10_000).find(is_refused).unwrap()
+}
+
+/// Gives a machine new storage with room for so many producers.
+fn bound(machine: &mut Machine, producers: usize) {
+    let limits = StorageLimits {
+        producer_bytes: producers * 288,
+        ..limits()
+    };
+    machine.storage = Storage::new(machine.disk.clone(), "/data".into(), limits);
+}
+
+fn open_partition(machine: &Machine, partition: u32) -> MemoryLog {
+    let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
+    let id = LogId {
+        partition: PartitionId(partition),
+        ..ID
+    };
+    let opening = async move { storage.open_log(id, settings, LeaderEpoch(1), now()).await };
+    machine.run(opening).unwrap().0
+}
+
+fn is_first_remembered(log: &MemoryLog) -> bool {
+    let retry = produce(log, 0, now()).unwrap();
+    retry.duplicate && retry.base_offset == Offset(0)
+}
+
+#[test]
+fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery() {
+    let settings = || TopicSettings {
+        // The last snapshot has more than 10,000 producers, and more are replayed behind it.
+        segment_bytes: 3 << 20,
+        ..small()
+    };
+    let mut machine = Machine::new(1, settings());
+    let (leader, _) = machine.open();
+    for id in 0..50_000 {
+        produce(&leader, id, now()).unwrap();
+    }
+    machine.write(&leader);
+    assert!(is_first_remembered(&leader));
+
+    // Neither a follower nor recovery is stopped by a smaller bound.
+    let mut other = Machine::new(2, settings());
+    bound(&mut other, 10);
+    let (follower, _) = other.open();
+    let frames = Bytes::from(machine.read_all(&leader, Offset(0)));
+    let run = ReplicaRun::check(ID, vec![frames]).unwrap();
+    follower.append_replica(now(), &run).unwrap();
+    assert!(is_first_remembered(&follower));
+    assert!(produce(&follower, 50_000, now()).is_err());
+
+    drop(leader);
+    bound(&mut machine, 10);
+    let (recovered, report) = machine.open();
+    assert_eq!(report.rebuilt_footers, 0);
+    assert_eq!(recovered.stats().producers, 50_000);
+    assert!(is_first_remembered(&recovered));
+}
+
+#[test]
+fn logs_share_the_bound_and_one_log_cannot_take_all_of_it() {
+    let mut machine = Machine::new(1, small());
+    bound(&mut machine, 800);
+    let logs = [0, 1, 2].map(|partition| open_partition(&machine, partition));
+    assert_eq!(logs.each_ref().map(fill), [700, 100, 0]);
+    assert!(is_first_remembered(&logs[0]));
+    let marker = TransactionMarker {
+        producer: ProducerId(9_999),
+        epoch: ProducerEpoch(0),
+        result: TransactionResult::Abort,
+        coordinator_epoch: CoordinatorEpoch(0),
+    };
+    let [flooded, _kept, empty] = logs;
+    empty
+        .append_marker(now(), &marker, TransactionFlow::Tv1)
+        .unwrap();
+    drop(flooded);
+    assert_eq!(fill(&empty), 599);
+}
+
+#[test]
+fn expired_producers_make_room_and_are_not_recovered() {
+    let mut machine = Machine::new(1, TopicSettings::default());
+    bound(&mut machine, 50);
+    machine.storage.set_producer_expiration_ms(1_000);
+    let (log, _) = machine.open();
+    assert_eq!(fill(&log), 50);
+    let later = Timestamp(now().0 + 1_001);
+    let maintained = log.clone();
+    machine.run(async move { maintained.maintain(later).await });
+    produce(&log, 50, later).unwrap();
+    machine.write(&log);
+    drop(log);
+    let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
+    let opening = async move { storage.open_log(ID, settings, LeaderEpoch(2), later).await };
+    assert_eq!(machine.run(opening).unwrap().0.stats().producers, 1);
+}
