@@ -1,7 +1,7 @@
 //! What a request costs its client, where quotas count for it.
 //!
 //! What a request brings is charged when it begins; what it takes, records and a shard's time, once that is known. Whoever has used more
-//! than a quota gives is told with the next answer how long the broker will not read from the connection, and that begins at once.
+//! than a quota gives is told the whole wait in the response (KIP-219).
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -25,6 +25,8 @@ pub(crate) struct Charge {
     wait: Cell<Duration>,
     /// A Fetch of whoever has consumed too much is answered without records.
     withholds_records: bool,
+    /// Whether only a delay can enforce the quota: the request can neither be refused nor answered empty.
+    holds_next: Cell<bool>,
 }
 
 impl Charge {
@@ -32,11 +34,12 @@ impl Charge {
     pub(super) fn begin(quotas: Rc<ClientQuotas>, request: &Request, len: usize) -> Self {
         let for_time = quotas.time.as_ref().map(|time| time.owed());
         let mut wait = for_time.unwrap_or_default().min(LONGEST_FOR_TIME);
-        let mut withholds_records = false;
+        let (mut withholds_records, mut holds_next) = (false, false);
         match (request, &quotas.produced, &quotas.consumed) {
             (Request::Produce(_), Some(produced), _) => {
                 produced.spend(amount(len));
                 wait = wait.max(produced.owed());
+                holds_next = true;
             }
             (Request::Fetch(_), _, Some((consumed, _))) => {
                 let owed = consumed.owed();
@@ -49,12 +52,18 @@ impl Charge {
             quotas,
             wait: Cell::new(wait),
             withholds_records,
+            holds_next: Cell::new(holds_next),
         }
     }
 
-    /// How long the client is not read from.
+    /// How long the client must wait until it is within its quotas.
     pub(super) fn wait(&self) -> Duration {
         self.wait.get()
+    }
+
+    /// Whether the connection's next request of the same API is held for the whole wait.
+    pub(super) fn holds_next(&self) -> bool {
+        self.holds_next.get()
     }
 
     /// Whether a Fetch is answered without records.
@@ -75,6 +84,8 @@ impl Charge {
             && !self.withholds_records
         {
             consumed.spend(amount(len));
+            // Settles with the account now: the meter ends with the client's last connection on this shard.
+            consumed.owed();
         }
     }
 
@@ -104,6 +115,7 @@ impl Charge {
             mutations.spend(f64::from(partitions));
             if !knows_refusal {
                 self.waits(mutations.owed());
+                self.holds_next.set(true);
             }
         }
     }

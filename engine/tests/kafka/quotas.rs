@@ -24,9 +24,6 @@ use crate::rig::{Rig, consume_all, produce, producer};
 /// The client id of whoever has the quotas here.
 const GREEDY: &str = "greedy";
 
-/// The longest that a connection is muted, for it is a third of the shortest session timeout.
-const LONGEST_MS: i32 = 100;
-
 fn start() -> (Rig, Kafka) {
     let rig = Rig::start_with(|config| {
         config.group_min_session_timeout = Period(Duration::from_millis(300));
@@ -84,7 +81,8 @@ fn who_produces_more_is_stored_and_muted_until_the_quota_is_gone() {
     let mut greedy = greedy(&rig);
     let request = || produce_request(-1, "t", [(0, Some(long_batch()))]);
     let told = produced(greedy.ask(PRODUCE, request()));
-    assert_eq!(told.throttle_time_ms, LONGEST_MS);
+    // 500,000 bytes at 1,000 a second, less the second that was saved up.
+    assert!((490_000..=500_000).contains(&told.throttle_time_ms));
     assert_eq!(only(told.into()).base_offset, 0);
     // What is not a Produce is heard after a while, so that no group loses a member.
     greedy.ask(0, ApiVersionsRequest::default());
@@ -100,6 +98,39 @@ fn who_produces_more_is_stored_and_muted_until_the_quota_is_gone() {
     assert_eq!(told.throttle_time_ms, 0);
     assert_eq!(only(told.into()).base_offset, 2);
     assert!(metric(&rig, "millrace_kafka_muted_milliseconds") > 0);
+}
+
+#[test]
+fn a_producer_that_has_waited_is_served_whatever_other_connections_owe() {
+    let (rig, mut admin) = start();
+    limit_greedy(&mut admin, "producer_byte_rate", Some(1_000.0));
+    let send = |kafka: &mut Kafka, version, batch| {
+        let told = produced(kafka.ask(version, produce_request(-1, "t", [(0, Some(batch))])));
+        u64::try_from(told.throttle_time_ms).unwrap()
+    };
+    let (mut patient, mut other) = (greedy(&rig), greedy(&rig));
+    let wait = send(&mut patient, PRODUCE, batch(&[&"x".repeat(1_200)]));
+    // A version from before KIP-219 is answered in the same way.
+    assert!(send(&mut other, 3, long_batch()) > 400_000);
+    std::thread::sleep(Duration::from_millis(wait));
+    // Holding this request for the shared debt would take minutes.
+    assert!(send(&mut patient, PRODUCE, batch(&["x"])) > 200_000);
+}
+
+#[test]
+fn a_pipelined_produce_is_held_for_the_stated_wait_and_then_served() {
+    let (rig, mut admin) = start();
+    limit_greedy(&mut admin, "producer_byte_rate", Some(10_000.0));
+    let mut greedy = greedy(&rig);
+    for len in [15_000, 1] {
+        let batch = batch(&[&"x".repeat(len)]);
+        greedy.send(PRODUCE, produce_request(-1, "t", [(0, Some(batch))]));
+    }
+    let mut receive = || produced(greedy.receive(millrace_kafka::ApiKey::Produce, PRODUCE).1);
+    let (first, second) = (receive(), receive());
+    assert!((400..=520).contains(&first.throttle_time_ms));
+    // The first request's debt was paid before the second was read.
+    assert!(second.throttle_time_ms < 20);
 }
 
 #[test]
@@ -124,10 +155,8 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
         ..fetch_request("t", [(0, 1)])
     };
     let second = fetched(greedy.ask(FETCH, next(1)));
-    assert_eq!(
-        (second.throttle_time_ms, second.error_code),
-        (LONGEST_MS, 0)
-    );
+    assert_eq!(second.error_code, 0);
+    assert!(second.throttle_time_ms > 400_000);
     assert_eq!(
         (second.session_id, second.responses.len()),
         (first.session_id, 0)
@@ -137,7 +166,8 @@ fn who_consumes_more_is_answered_without_records_and_keeps_the_session() {
     assert_eq!(records(&third.responses[0].partitions[0]).len(), 1);
 }
 
-fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, i32) {
+/// The error code, and whether the stated wait is that for at least ten partitions at 0.01 a second.
+fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, bool) {
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
             name: name.to_owned(),
@@ -156,7 +186,7 @@ fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, i32) {
         panic!("another answer");
     };
     let code = ErrorCode::from_i16(topics[0].error_code);
-    (code, throttle_time_ms)
+    (code, throttle_time_ms > 1_000_000)
 }
 
 #[test]
@@ -165,10 +195,10 @@ fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
     limit_greedy(&mut admin, "controller_mutation_rate", Some(0.01));
     let mut greedy = greedy(&rig);
     // A change is made as a whole.
-    assert_eq!(create(&mut greedy, 6, "a"), (ErrorCode::None, 0));
-    let refused = (ErrorCode::ThrottlingQuotaExceeded, LONGEST_MS);
+    assert_eq!(create(&mut greedy, 6, "a"), (ErrorCode::None, false));
+    let refused = (ErrorCode::ThrottlingQuotaExceeded, true);
     assert_eq!(create(&mut greedy, 6, "b"), refused);
-    assert_eq!(create(&mut greedy, 5, "b"), (ErrorCode::None, LONGEST_MS));
+    assert_eq!(create(&mut greedy, 5, "b"), (ErrorCode::None, true));
     let request = DeleteTopicsRequest {
         topic_names: vec!["a".to_owned()],
         ..DeleteTopicsRequest::default()
@@ -177,12 +207,12 @@ fn too_many_changes_of_topics_are_refused_to_who_knows_the_refusal() {
         panic!("another answer");
     };
     let code = ErrorCode::from_i16(told.responses[0].error_code);
-    assert_eq!((code, told.throttle_time_ms), refused);
+    assert_eq!((code, told.throttle_time_ms > 1_000_000), refused);
     // Those that come into being by being asked for count as well.
     let told = greedy.topic("c");
     let again = ErrorCode::LeaderNotAvailable;
     assert_eq!(ErrorCode::from_i16(told.error_code), again);
-    assert_eq!(create(&mut admin, 6, "c"), (ErrorCode::None, 0));
+    assert_eq!(create(&mut admin, 6, "c"), (ErrorCode::None, false));
 }
 
 #[test]
@@ -196,7 +226,8 @@ fn a_shards_time_is_shared_out_and_quotas_survive_a_restart() {
     let mut kafka = connect(&rig);
     kafka.topic("t");
     let told = metadata(kafka.ask(12, MetadataRequest::default()));
-    assert_eq!(told.throttle_time_ms, LONGEST_MS);
+    // As in Kafka, the wait for this quota is at most a second.
+    assert_eq!(told.throttle_time_ms, 1_000);
     let Response::DescribeClientQuotas(told) = kafka.ask(1, DescribeClientQuotasRequest::default())
     else {
         panic!("another answer");

@@ -11,6 +11,10 @@ use super::Quota;
 /// How long an allowance is good.
 pub const ALLOWANCE_MS: u64 = 100;
 
+/// Older debt beyond this much of the quota is dropped when more is spent. The first request of a connection is always served, so
+/// a client that reconnects instead of waiting would otherwise build up a debt that outlasts it by hours.
+const MAX_CARRIED_DEBT_MS: u64 = 300_000;
+
 /// What a shard got.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Grant {
@@ -70,6 +74,11 @@ impl Account {
     /// Takes back what a shard has left, and gives it a new allowance: at most what 100 ms earn, so that one shard does not take what others need.
     pub fn grant(&mut self, now_ms: u64, renewal: Renewal) -> Grant {
         self.earn(now_ms);
+        if renewal.back < 0.0 {
+            self.balance = self
+                .balance
+                .max(-self.amount * seconds(MAX_CARRIED_DEBT_MS));
+        }
         self.balance += renewal.back;
         let share = self.amount * seconds(ALLOWANCE_MS);
         let amount = self.balance.min(share).min(renewal.wanted.max(0.0));
@@ -79,7 +88,8 @@ impl Account {
         }
         Grant {
             amount: 0.0,
-            wait_ms: self.debt_ms().max(1),
+            // A balance of exactly zero grants nothing.
+            wait_ms: self.debt_ms().saturating_add(1),
         }
     }
 
@@ -208,6 +218,20 @@ mod tests {
         // 8 shards, 7 ms: 8 * 500 / 0.007 = 571,000 bytes a second.
         let share = used(&[500.0; 8]);
         assert!((0.54..0.55).contains(&share), "{share}");
+    }
+
+    #[test]
+    fn the_reported_wait_is_enough_and_old_debt_is_bounded() {
+        let mut account = Account::new(0, Quota::ProducerBytes, 1_000.0);
+        let mut wait_ms = |now, spent: f64| {
+            let (back, wanted) = (-spent, 1.0);
+            account.grant(now, Renewal { back, wanted }).wait_ms
+        };
+        assert_eq!(wait_ms(0, 501_000.0), 500_001);
+        assert_eq!(wait_ms(0, 0.0), 500_001);
+        assert_eq!(wait_ms(500_001, 0.0), 0);
+        let waits = [(); 9].map(|()| wait_ms(500_001, 100_000.0));
+        assert_eq!(waits[8], 400_001);
     }
 
     /// With `controller_mutation_rate=1` (KIP-599).

@@ -96,6 +96,9 @@ pub(super) enum ReadEnd {
     /// The client left in the middle of a frame.
     #[error("the connection ended inside of a frame")]
     CutShort,
+    /// A throttled client has kept sending, and its unread requests are about to time out.
+    #[error("requests have waited too long for the client's quota")]
+    Backlog,
     /// A length that no request may have.
     #[error("a frame of {0} bytes is not between 0 and socket.request.max.bytes")]
     Length(i32),

@@ -18,6 +18,7 @@
 
 mod account;
 mod arrivals;
+mod backlog;
 mod frames;
 mod home;
 mod login;
@@ -352,7 +353,7 @@ impl Connection {
         let answered = matches!(&request, Request::Produce(produce) if produce.acks == 0);
         let place = (!answered).then(|| self.answers.reserve());
         let is_patient = self.handoff.borrow().is_patient;
-        let charge = self.charge(header.client_id.as_deref(), &request, len);
+        let charge = self.charge(header.client_id.as_deref(), (header.api, &request), len);
         let context = RequestContext {
             user: self.handoff.borrow().login.user().cloned(),
             called: self.handoff.borrow().login.called(),
@@ -383,7 +384,7 @@ impl Connection {
         let mut serving = Timed::new(charge, async move {
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &charged {
-                connection.tell_wait(charge, &mut reply);
+                connection.tell_wait(api, charge, &mut reply);
             }
             let len = connection.finish_request(api, version, correlation_id, place, &reply);
             if let Some(charge) = charged.filter(|_| is_fetch) {
@@ -404,9 +405,9 @@ impl Connection {
         ControlFlow::Continue(())
     }
 
-    /// Says in an answer how long its client is not read from.
-    fn tell_wait(&self, charge: &Charge, reply: &mut Reply) {
-        let wait = self.mute(charge.wait());
+    /// States in a response how long its client has to wait.
+    fn tell_wait(&self, api: ApiKey, charge: &Charge, reply: &mut Reply) {
+        let wait = self.mute(api, charge);
         if let Reply::Response(response) = reply
             && !wait.is_zero()
         {

@@ -1,17 +1,22 @@
-//! Connections of clients that have used more than their quota: the broker does not read from them for a while (KIP-219).
+//! Connections of clients that have exceeded a quota (KIP-219).
 //!
-//! What was asked for is answered at once. A member of a group has to be heard, or it loses its place; so nobody is muted for longer than
-//! a third of the shortest session timeout. Only a further Produce waits until the last one is paid for, and lies in the socket meanwhile.
+//! A request is answered at once, and `throttle_time_ms` states the whole wait. The connection is then *muted* for that long, but at
+//! most for a third of the shortest session timeout, so that heartbeats of group members arrive. Where only a delay can enforce the
+//! quota, as for Produce, the next request of the same API is *held* in the socket for the whole wait.
+//!
+//! **Invariant:** a connection is never delayed beyond a wait that it was told, whatever other connections spend of the same quota.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::or;
+use futures_lite::future::{or, poll_once};
 use millrace_kafka::{ApiKey, Request};
 use millrace_runtime::sleep;
 
 use super::Connection;
+use super::backlog::Backlog;
 use super::frames::{Frames, ReadEnd};
 use crate::kafka::charge::Charge;
 use crate::metrics::Counter;
@@ -20,18 +25,33 @@ use crate::shard::quotas::ClientQuotas;
 /// Parts of the shortest session timeout, of which a connection is muted for one.
 const PARTS_OF_SESSION: u32 = 3;
 
+/// The longest wait that `throttle_time_ms` can state.
+const MAX_WAIT: Duration = Duration::from_millis(i32::MAX as u64);
+
+/// Time for a client to read its last responses before its connection is reset.
+const CLOSE_DELAY: Duration = Duration::from_secs(2);
+
 /// What a connection knows of the quotas of its client.
 #[derive(Default)]
 pub(super) struct Throttle {
     /// They count for this client id.
     known: RefCell<Option<(Rc<str>, Rc<ClientQuotas>)>>,
     muted_until: Cell<Option<Instant>>,
+    held_until: Cell<Option<(ApiKey, Instant)>>,
+    backlog: RefCell<Backlog>,
+    /// Whether the client sends unread requests again after a disconnect. With `acks=0` it does not.
+    resends: Cell<bool>,
 }
 
 impl Throttle {
     /// The connection's user may be another one.
     pub(super) fn forget(&self) {
         self.known.take();
+    }
+
+    fn end_waits(&self) {
+        self.muted_until.take();
+        self.held_until.take();
     }
 }
 
@@ -41,7 +61,7 @@ impl Connection {
     pub(super) fn charge(
         &self,
         client_id: Option<&str>,
-        request: &Request,
+        (api, request): (ApiKey, &Request),
         len: usize,
     ) -> Option<Rc<Charge>> {
         // Whoever has to log in spends nobody's quota, and is not waited for.
@@ -50,47 +70,97 @@ impl Connection {
         }
         let quotas = self.quotas_of(client_id.unwrap_or_default())?;
         let charge = Rc::new(Charge::begin(quotas, request, len));
-        self.mute(charge.wait());
+        if let Request::Produce(produce) = request {
+            self.throttle.resends.set(produce.acks != 0);
+        }
+        self.mute(api, &charge);
         Some(charge)
     }
 
-    /// Does not read from the client for as long, but for no longer than its group can do without it. Returns how long that is.
-    pub(super) fn mute(&self, wait: Duration) -> Duration {
+    /// Enforces the wait of a request from now on, and returns it.
+    pub(super) fn mute(&self, api: ApiKey, charge: &Charge) -> Duration {
+        let wait = charge.wait().min(MAX_WAIT);
         if wait.is_zero() {
             return wait;
         }
-        let wait = wait.min(self.longest_mute());
-        let until = millrace_runtime::now() + wait;
-        let until = self.throttle.muted_until.get().max(Some(until));
-        self.throttle.muted_until.set(until);
+        let (throttle, now) = (&self.throttle, millrace_runtime::now());
+        let until = Some(now + wait.min(self.longest_mute()));
+        throttle
+            .muted_until
+            .set(throttle.muted_until.get().max(until));
+        let is_later = |(_, until)| until < now + wait;
+        // A member's heartbeats would wait behind the held request.
+        if charge.holds_next()
+            && throttle.held_until.get().is_none_or(is_later)
+            && !self.handoff.borrow().account.is_of_a_member()
+        {
+            throttle.held_until.set(Some((api, now + wait)));
+        }
         wait
     }
 
-    /// Returns when the client may be read from.
+    /// Returns when the next request may be read.
+    ///
+    /// # Errors
+    /// The connection is broken, or its client is about to time out: see [`Backlog`].
     pub(super) async fn unmuted(&self, frames: &mut Frames<'_>) -> Result<(), ReadEnd> {
+        let throttle = &self.throttle;
         if !self.shard.quotas().exist() || self.is_strangers() {
+            throttle.end_waits();
+            throttle.backlog.borrow_mut().clear();
             return Ok(());
         }
-        frames.first_bytes().await?;
-        while let Some(until) = self.throttle.muted_until.take() {
-            let left = until.saturating_duration_since(millrace_runtime::now());
-            self.pause(left).await;
-        }
-        while let Some(owed) = self.owed_for_produce()
-            && frames.next_api().await? == Some(ApiKey::Produce.key())
         {
-            self.pause(owed.min(self.longest_mute())).await;
-            if self.handoff.borrow().account.is_of_a_member() {
-                break;
+            let mut arrived = pin!(frames.first_bytes());
+            match poll_once(arrived.as_mut()).await {
+                Some(arrived) => arrived?,
+                None => {
+                    throttle.backlog.borrow_mut().clear();
+                    arrived.await?;
+                }
             }
+        }
+        let (read, now) = (self.socket.received(), millrace_runtime::now());
+        let deadline = throttle.backlog.borrow_mut().deadline(read, now);
+        let held = throttle.held_until.get().map(|(_, until)| until);
+        if throttle.muted_until.get().max(held) <= Some(now) {
+            return Ok(());
+        }
+        let Some(next_api) = frames.next_api().await? else {
+            return Ok(());
+        };
+        let may_close = next_api == ApiKey::Produce.key() && throttle.resends.get();
+        while let Some(until) = self.delayed_until(next_api) {
+            let now = millrace_runtime::now();
+            if may_close && now >= deadline && self.is_between_exchanges() {
+                sleep(CLOSE_DELAY).await;
+                return Err(ReadEnd::Backlog);
+            }
+            let look_again = deadline.max(now + CLOSE_DELAY);
+            self.pause(until.min(look_again).saturating_duration_since(now))
+                .await;
         }
         Ok(())
     }
 
-    async fn pause(&self, time: Duration) {
-        if time.is_zero() {
-            return;
+    /// Until when a request of this API has to wait. A change of quotas ends every wait: the next response states the new one.
+    fn delayed_until(&self, api: i16) -> Option<Instant> {
+        let throttle = &self.throttle;
+        let known = throttle.known.borrow();
+        let quotas = self.shard.quotas();
+        if known
+            .as_ref()
+            .is_some_and(|(_, known)| !quotas.are_current(known))
+        {
+            throttle.end_waits();
         }
+        let held = throttle.held_until.get();
+        let held = held.and_then(|(held, until)| (held.key() == api).then_some(until));
+        let until = throttle.muted_until.get().max(held)?;
+        (until > millrace_runtime::now()).then_some(until)
+    }
+
+    async fn pause(&self, time: Duration) {
         let begun = millrace_runtime::now();
         let changed = async {
             self.shard.quotas().changed().await;
@@ -107,17 +177,6 @@ impl Connection {
     fn longest_mute(&self) -> Duration {
         let shortest = self.shard.config().group_min_session_timeout.0;
         (shortest / PARTS_OF_SESSION).max(Duration::from_millis(1))
-    }
-
-    /// How long what the client has produced is not paid for, if it is not.
-    fn owed_for_produce(&self) -> Option<Duration> {
-        let (client_id, known) = self.throttle.known.borrow().clone()?;
-        let known = match self.shard.quotas().are_current(&known) {
-            true => known,
-            false => self.quotas_of(&client_id)?,
-        };
-        let owed = known.produced.as_ref()?.owed();
-        (!owed.is_zero()).then_some(owed)
     }
 
     /// The quotas that count for the connection under this client id; none if there are none.
