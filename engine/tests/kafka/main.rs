@@ -18,6 +18,7 @@ mod keeping;
 mod logins;
 mod many_shards;
 mod metrics;
+mod min_bytes;
 mod native;
 mod offsets;
 mod produce;

@@ -110,6 +110,27 @@ impl<D: Disk> Log<D> {
         Some(runs)
     }
 
+    /// Estimates the stored bytes of `range` without reading the device. Never too low: it counts whole blocks, and whole segments
+    /// where their index is not in memory.
+    #[must_use]
+    pub fn estimate_len(&self, range: Range<Offset>) -> u64 {
+        if range.is_empty() {
+            return 0;
+        }
+        let state = self.shared.state.borrow();
+        let first = state.segments.partition_point(|it| it.end <= range.start);
+        let segments = state.segments.range(first..);
+        let within = segments.take_while(|segment| segment.base < range.end);
+        let lens = within.map(|segment| {
+            let entries = segment.index.as_ref().map_or(&[][..], |it| it.entries());
+            let before = &entries[..entries.partition_point(|it| it.offset <= range.start)];
+            let behind = entries.get(entries.partition_point(|it| it.offset < range.end));
+            let end = behind.map_or(segment.data_end, |it| it.position);
+            end.0 - before.last().map_or(0, |it| it.position.0)
+        });
+        lens.sum()
+    }
+
     /// The block that holds the record before `end`, for who reads backwards: `None` at the log start. Reading from its base to
     /// `end` brings all that it has.
     ///

@@ -242,6 +242,7 @@ impl<'a> Gathering<'a> {
         let held = self.bytes();
         Terms {
             max_bytes: self.max_bytes.saturating_sub(held),
+            min_bytes: self.min_bytes.saturating_sub(held),
             at_least_one: held == 0,
             waits,
             reads: self.reads,
@@ -270,9 +271,13 @@ impl<'a> Gathering<'a> {
     async fn wait(&self) -> Vec<Found> {
         let terms = self.terms(true);
         let waits = self.wanted.iter().map(|(owner, wanted)| {
-            let seen = wanted.iter().map(|wanted| PartitionRead {
-                seen: self.found[wanted.at].as_ref().map(|found| found.seen),
-                ..*wanted
+            let seen = wanted.iter().map(|wanted| {
+                let found = self.found[wanted.at].as_ref();
+                PartitionRead {
+                    seen: found.map(|found| found.seen),
+                    held: found.map_or(0, |found| found.records.len()),
+                    ..*wanted
+                }
             });
             self.ask(*owner, seen.collect(), terms.clone())
         });
@@ -303,6 +308,8 @@ impl<'a> Gathering<'a> {
                 Some(before)
                     if before.records.len() > found.records.len() && !found.is_urgent() =>
                 {
+                    let available = found.records.len().saturating_add(found.unread);
+                    before.unread = available.saturating_sub(before.records.len());
                     before.seen = found.seen;
                 }
                 _ => *before = Some(found),
@@ -315,9 +322,15 @@ impl<'a> Gathering<'a> {
         found.map(|found| found.records.len()).sum()
     }
 
+    /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.
     fn is_enough(&self) -> bool {
-        let urgent = self.found.iter().flatten().any(Found::is_urgent);
-        urgent || self.bytes() >= self.min_bytes
+        let found = || self.found.iter().flatten();
+        let available = match self.bytes() {
+            // An empty response would only make the client ask again at once.
+            0 => 0,
+            held => found().fold(held, |sum, it| sum.saturating_add(it.unread)),
+        };
+        found().any(Found::is_urgent) || available >= self.min_bytes
     }
 
     /// What goes into the response: shards do not know of each other's records, so the limit is
@@ -373,6 +386,7 @@ fn locate(
         last_fetched_epoch: wanted.last_fetched_epoch,
         reader: 0,
         seen: None,
+        held: 0,
     })
 }
 

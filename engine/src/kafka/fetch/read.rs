@@ -16,7 +16,7 @@ use millrace_storage::AbortedTransaction;
 use super::records;
 use crate::join::Relay;
 use crate::kafka::cluster::{epoch, signed_epoch};
-use crate::operations::fetch::{Fetch, Fetched, Portion, fetch, record_delivery};
+use crate::operations::fetch::{Fetch, Fetched, Portion, fetch, record_delivery, unread_len};
 use crate::operations::readers::{Isolation, ReadSource};
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -37,6 +37,8 @@ pub(super) struct PartitionRead {
     pub(super) reader: u64,
     /// The readable end that it has been told of already: nothing is read until there is another.
     pub(super) seen: Option<Offset>,
+    /// Bytes that the request already has of this partition. A new read replaces them.
+    pub(super) held: usize,
 }
 
 /// What was found in one partition.
@@ -54,6 +56,8 @@ pub(super) struct Found {
     /// Another replica that the client is to read from.
     pub(super) nearer: Option<BrokerId>,
     pub(super) records: RecordSet,
+    /// Estimated bytes that are readable behind `records` and did not fit. Zero where `min_bytes` is reached without them.
+    pub(super) unread: usize,
     /// The readable end when it was read.
     pub(super) seen: Offset,
 }
@@ -92,6 +96,7 @@ impl Found {
             diverging: None,
             nearer: None,
             records: RecordSet::default(),
+            unread: 0,
             seen: Offset::ZERO,
         }
     }
@@ -105,8 +110,10 @@ impl Found {
 /// How much may be read, from whom, and whether to wait for it.
 #[derive(Clone, Debug)]
 pub(super) struct Terms {
-    /// Bytes of all partitions together.
+    /// Bytes of all partitions together, beyond those that are held.
     pub(super) max_bytes: usize,
+    /// Bytes that the request still lacks.
+    pub(super) min_bytes: usize,
     /// Whether the first batch is taken although it is longer.
     pub(super) at_least_one: bool,
     /// Whether to wait until there is something that was not seen.
@@ -138,7 +145,7 @@ pub(super) async fn read_changed(
             true => partitions.iter().map(|(_, p)| change(p)).collect(),
             false => Vec::new(),
         };
-        let mut left = terms.max_bytes;
+        let (mut left, mut missing) = (terms.max_bytes, terms.min_bytes);
         let mut at_least_one = terms.at_least_one;
         for (wanted, partition) in &partitions {
             // Another broker may lead since then, or this one have fallen behind.
@@ -150,21 +157,31 @@ pub(super) async fn read_changed(
             if wanted.seen == Some(end) && partition.ended_with().is_none() {
                 continue;
             }
+            (left, missing) = (left + wanted.held, missing + wanted.held);
+            let offset = u64::try_from(wanted.offset).ok().map(Offset);
             let one = Fetch {
-                offset: u64::try_from(wanted.offset).ok().map(Offset),
+                offset,
                 isolation: terms.isolation,
                 max_bytes: left.min(wanted.max_bytes),
+                min_bytes: missing,
                 at_least_one,
                 leader_epoch: epoch(wanted.leader_epoch),
                 last_fetched_epoch: epoch(wanted.last_fetched_epoch),
                 rack: terms.rack.as_deref(),
                 reader: wanted.reader,
             };
-            let one = match fetch(&shard, partition, one).await {
-                Ok(fetched) => Found::of(wanted.at, fetched),
-                Err(code) => Found::refused(wanted.at, code),
+            let (mut one, next) = match fetch(&shard, partition, one).await {
+                Ok(fetched) => {
+                    let next = fetched.portion.end().or(offset);
+                    (Found::of(wanted.at, fetched), next)
+                }
+                Err(code) => (Found::refused(wanted.at, code), None),
             };
             left = left.saturating_sub(one.records.len());
+            missing = missing.saturating_sub(one.records.len());
+            if let Some(next) = next.filter(|_| missing > 0) {
+                one.unread = unread_len(partition, next..end);
+            }
             at_least_one &= one.records.is_empty();
             if waited && !one.records.is_empty() {
                 record_delivery(&shard, partition, partition.readable_since());

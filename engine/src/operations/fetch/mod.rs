@@ -30,7 +30,7 @@ use crate::partition::{Partition, nanos};
 use crate::shard::Shard;
 
 pub(crate) use cursor::{Cursor, Opened, open};
-pub(crate) use request::{Fetch, Fetched, Portion, fetch};
+pub(crate) use request::{Fetch, Fetched, Portion, fetch, unread_len};
 
 /// Refuses an offset at which no consumer of this replica can stand. The leader takes those up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {

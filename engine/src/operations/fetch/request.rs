@@ -1,5 +1,6 @@
 //! One portion of a partition, for a consumer that asks for each.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
@@ -21,6 +22,8 @@ pub(crate) struct Fetch<'a> {
     pub(crate) offset: Option<Offset>,
     pub(crate) isolation: Isolation,
     pub(crate) max_bytes: usize,
+    /// Reading goes on, also from the device, until the batches have this many bytes or `max_bytes` is reached.
+    pub(crate) min_bytes: usize,
     /// Whether the first batch is taken although it is longer.
     pub(crate) at_least_one: bool,
     /// The leader epoch that it believes in.
@@ -58,6 +61,21 @@ pub(crate) enum Portion {
     Diverging(LeaderEpoch, Offset),
     /// Another replica is nearer (KIP-392).
     Nearer(BrokerId),
+}
+
+impl Portion {
+    /// The offset behind its frames, if it has any.
+    pub(crate) fn end(&self) -> Option<Offset> {
+        match self {
+            Self::Frames { runs, .. } => runs.last().map(|run| run.next),
+            _ => None,
+        }
+    }
+}
+
+/// Estimates the bytes in `range` of a partition. Never too low.
+pub(crate) fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
+    usize::try_from(partition.log().estimate_len(range)).unwrap_or(usize::MAX)
 }
 
 /// Reads what there is now.
@@ -129,8 +147,8 @@ async fn frames(
     let mut stint = Stint::default();
     loop {
         let range = from..wanted.isolation.end(partition);
-        let (runs, _) = read(shard, partition, range, wanted.max_bytes, Source::Memory).await?;
-        let len: usize = runs.iter().map(|run| run.as_bytes().len()).sum();
+        let (mut runs, _) = read(shard, partition, range, wanted.max_bytes, Source::Memory).await?;
+        let len = frames_len(&runs);
         let range = match (runs.first(), runs.last()) {
             (Some(first), Some(last)) if len <= wanted.max_bytes || wanted.at_least_one => {
                 first.base..last.next
@@ -143,14 +161,67 @@ async fn frames(
         }
         from = range.end;
         if runs.iter().any(has_records) || from >= wanted.isolation.end(partition) {
+            let end = fill(shard, partition, &mut runs, from, wanted).await;
             let aborted = match wanted.isolation {
-                Isolation::Committed => aborted_in(partition, range).await?,
+                Isolation::Committed => aborted_in(partition, range.start..end).await?,
                 Isolation::Uncommitted => Vec::new(),
             };
             return Ok(Portion::Frames { runs, aborted });
         }
         stint.go_on().await;
     }
+}
+
+/// Extends `runs`, which end at `from`, to `min_bytes` if the log and `max_bytes` allow: one read stops where the device would be
+/// needed again. Returns their new end. Errors and lost records are left for the next request to report.
+async fn fill(
+    shard: &Shard,
+    partition: &Rc<Partition>,
+    runs: &mut Vec<Run>,
+    mut from: Offset,
+    wanted: Fetch<'_>,
+) -> Offset {
+    // Any batch is enough for the default.
+    if wanted.min_bytes <= 1 {
+        return from;
+    }
+    let mut missing = wanted.min_bytes.saturating_sub(batches_len(runs));
+    let mut room = wanted.max_bytes.saturating_sub(frames_len(runs));
+    let mut stint = Stint::default();
+    while missing > 0 && room > 0 && !partition.is_lost_at(from) {
+        let range = from..wanted.isolation.end(partition);
+        if range.is_empty() {
+            break;
+        }
+        let Ok((more, _)) = read(shard, partition, range, room, Source::Memory).await else {
+            break;
+        };
+        let Some(last) = more.last().filter(|_| frames_len(&more) <= room) else {
+            break;
+        };
+        from = last.next;
+        missing = missing.saturating_sub(batches_len(&more));
+        room -= frames_len(&more);
+        for run in &more {
+            count_out(shard.metrics(), run, partition.follows());
+        }
+        runs.extend(more);
+        stint.go_on().await;
+    }
+    from
+}
+
+fn frames_len(runs: &[Run]) -> usize {
+    runs.iter().map(|run| run.as_bytes().len()).sum()
+}
+
+/// Bytes of the batches that have records, as a response carries them.
+fn batches_len(runs: &[Run]) -> usize {
+    let batches = runs
+        .iter()
+        .flat_map(|run| run.batches().map(|at| &run.as_bytes()[at]));
+    let with_records = batches.filter(|batch| records_in(batch) > 0);
+    with_records.map(<[u8]>::len).sum()
 }
 
 fn has_records(run: &Run) -> bool {
