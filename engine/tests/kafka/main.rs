@@ -18,9 +18,11 @@ mod keeping;
 mod logins;
 mod many_shards;
 mod metrics;
+mod min_bytes;
 mod native;
 mod offsets;
 mod produce;
+mod producer_state;
 mod quotas;
 mod restart;
 #[path = "../broker/rig.rs"]
