@@ -46,10 +46,10 @@ mod request;
 mod response;
 mod settings;
 mod size;
-mod topics;
 
 pub use coordinator::{Coordinator, GroupOffset};
 pub use effect::{Effect, Input, LogBatch, Record, Ticket, WriteId};
+pub use millrace_model::{TopicImage, TopicsImage};
 pub use record::{GroupRecord, RecordError};
 pub use request::{
     AlterOffsets, Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, FetchOffsets,
@@ -61,4 +61,3 @@ pub use response::{
     GroupType, JoinedGroup, JoinedMember, ListedGroup, Response,
 };
 pub use settings::{AssignorName, GroupSettings, MigrationPolicy, OwnSettings};
-pub use topics::{TopicImage, TopicsImage};

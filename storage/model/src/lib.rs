@@ -17,8 +17,10 @@ mod key_hash;
 mod planted;
 mod secret;
 mod settings;
+mod shared_map;
 pub mod spelling;
 mod topic_name;
+mod topics_image;
 mod transaction_flow;
 
 pub use batch::{
@@ -46,8 +48,10 @@ pub use settings::{
     CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, SettingError, ThrottledReplicas,
     TopicSettings,
 };
+pub use shared_map::SharedMap;
 pub use topic_name::{
     GROUP_OFFSETS_TOPIC, MAX_TOPIC_NAME_LEN, TRANSACTION_STATE_TOPIC, TopicName, TopicNameError,
     is_internal_topic,
 };
+pub use topics_image::{TopicImage, TopicsImage};
 pub use transaction_flow::TransactionFlow;
