@@ -274,10 +274,18 @@ impl TopicSettings {
     }
 }
 
+/// Characters of a name or a value that an error repeats.
+const QUOTED_CHARS: usize = 200;
+
 fn setting_error(name: &str, value: &str, why: impl Into<String>) -> SettingError {
+    // The message goes to a client as one Kafka string, and a value alone may fill that.
+    let quoted = |text: &str| match text.char_indices().nth(QUOTED_CHARS) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    };
     SettingError {
-        name: name.to_owned(),
-        value: value.to_owned(),
+        name: quoted(name),
+        value: quoted(value),
         why: why.into(),
     }
 }

@@ -1,5 +1,7 @@
 //! Which replicas of a topic catch up no faster than their broker is told to.
 
+use std::sync::Arc;
+
 use crate::{BrokerId, PartitionId};
 
 /// A value of `leader.replication.throttled.replicas` and of its twin for followers.
@@ -11,7 +13,12 @@ pub enum ThrottledReplicas {
     /// All: `*`.
     All,
     /// Those of these partitions on these brokers.
-    Named(Vec<(PartitionId, BrokerId)>),
+    Named {
+        /// Sorted: a list may have thousands of entries, and is searched for each batch that a replica catches up with.
+        replicas: Arc<[(PartitionId, BrokerId)]>,
+        /// The list in the order in which it was given.
+        text: Arc<str>,
+    },
 }
 
 impl ThrottledReplicas {
@@ -21,7 +28,7 @@ impl ThrottledReplicas {
         match self {
             Self::None => false,
             Self::All => true,
-            Self::Named(named) => named.contains(&(partition, broker)),
+            Self::Named { replicas, .. } => replicas.binary_search(&(partition, broker)).is_ok(),
         }
     }
 
@@ -32,20 +39,22 @@ impl ThrottledReplicas {
             _ => {}
         }
         let named: Option<Vec<_>> = value.split(',').map(|one| replica(one.trim())).collect();
-        named.map(Self::Named).ok_or_else(|| {
+        let mut named = named.ok_or_else(|| {
             "it is *, or partition:broker with commas between, for example 0:1,1:2".to_owned()
-        })
+        })?;
+        let texts = named.iter();
+        let texts = texts.map(|(partition, broker)| format!("{partition}:{broker}"));
+        let text = texts.collect::<Vec<_>>().join(",").into();
+        named.sort_unstable();
+        let replicas = named.into();
+        Ok(Self::Named { replicas, text })
     }
 
     pub(super) fn text(&self) -> String {
         match self {
             Self::None => String::new(),
             Self::All => "*".to_owned(),
-            Self::Named(named) => {
-                let named = named.iter();
-                let named = named.map(|(partition, broker)| format!("{partition}:{broker}"));
-                named.collect::<Vec<_>>().join(",")
-            }
+            Self::Named { text, .. } => text.to_string(),
         }
     }
 }
@@ -63,10 +72,10 @@ mod tests {
 
     #[test]
     fn replicas_are_named_by_partition_and_broker() {
-        let named = ThrottledReplicas::parse("0:1, 1:2").unwrap();
-        assert!(named.contains(PartitionId(1), BrokerId(2)));
+        let named = ThrottledReplicas::parse("3:1, 1:2,0:1").unwrap();
+        assert!(named.contains(PartitionId(3), BrokerId(1)));
         assert!(!named.contains(PartitionId(2), BrokerId(1)));
-        assert_eq!(named.text(), "0:1,1:2");
+        assert_eq!(named.text(), "3:1,1:2,0:1");
         let all = ThrottledReplicas::parse("*").unwrap();
         assert!(all.contains(PartitionId(7), BrokerId(7)) && all.text() == "*");
         assert_eq!(ThrottledReplicas::parse(""), Ok(ThrottledReplicas::None));
