@@ -18,6 +18,6 @@ pub mod planted;
 pub mod quorum;
 
 pub use metadata::{
-    CommandError, MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS, Override,
-    PRODUCER_ID_BLOCK, Refusal, Topic,
+    CommandError, MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN,
+    MAX_SETTINGS_LEN, MAX_TOPICS, Override, PRODUCER_ID_BLOCK, Refusal, Topic,
 };

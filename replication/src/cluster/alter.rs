@@ -52,9 +52,11 @@ impl Cluster {
         if self.feature_level < WITHDRAWN_PROPOSALS {
             return None;
         }
-        let partition = self.partition_mut(log)?;
+        let mut partition = self.partition(log)?.clone();
         partition.partition_epoch = partition.partition_epoch.next();
-        Some(Changed::partition(log, partition))
+        let changed = Changed::partition(log, &partition);
+        self.replace_partition(log, partition)?;
+        Some(changed)
     }
 
     pub(super) fn resign_leaders(

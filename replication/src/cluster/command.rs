@@ -2,6 +2,9 @@
 //!
 //! Byte map: `MRCC`, version (u16, little-endian), two zero bytes, then the archived
 //! command. A change of the archived layout is a new version; `tests/cluster_golden.rs` pins it.
+//!
+//! Version 2 has the layout of version 1. It is written from feature level [`LARGE_METADATA`] on, so that an earlier release stops at
+//! such a log instead of replaying it with its own limits and losing topics.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId,
@@ -9,12 +12,17 @@ use millrace_model::{
 use rkyv::rancor;
 
 use super::{
-    Acl, AclFilter, CredentialChange, LeaderRecovery, QuotaChange, QuotaEntity, Registration,
+    Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, QuotaChange, QuotaEntity,
+    Registration,
 };
-use crate::metadata::{CommandError, Override, PrefixError, Topic, decode, encode};
+use crate::metadata::{
+    COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
+};
 
 const MAGIC: [u8; 4] = *b"MRCC";
-const VERSION: u16 = 1;
+
+/// The version below feature level [`LARGE_METADATA`].
+const FIRST_VERSION: u16 = 1;
 
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -290,11 +298,24 @@ pub enum ElectionKind {
 }
 
 impl Command {
-    /// The command as bytes.
+    /// The command as bytes that every release reads.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
+        self.encode(FIRST_VERSION)
+    }
+
+    /// The command as bytes for the log of a cluster that has committed this feature level.
+    #[must_use]
+    pub fn to_bytes_at(&self, feature_level: u16) -> Vec<u8> {
+        match feature_level < LARGE_METADATA {
+            true => self.encode(FIRST_VERSION),
+            false => self.encode(COMMAND_VERSION),
+        }
+    }
+
+    fn encode(&self, version: u16) -> Vec<u8> {
         let body = rkyv::to_bytes::<rancor::Error>(self).expect("memory is the only limit");
-        encode(MAGIC, VERSION, &body)
+        encode(MAGIC, version, &body)
     }
 
     /// The command that these bytes are.
@@ -302,7 +323,8 @@ impl Command {
     /// # Errors
     /// They are none, or damaged, or of a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CommandError> {
-        let body = match decode(MAGIC, VERSION, bytes) {
+        let body = decode(MAGIC, FIRST_VERSION, bytes);
+        let body = match body.or_else(|_| decode(MAGIC, COMMAND_VERSION, bytes)) {
             Ok(body) => body,
             Err(PrefixError::Magic) => return Err(CommandError::Magic),
             Err(PrefixError::Version(version)) => return Err(CommandError::Version(version)),

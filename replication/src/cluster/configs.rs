@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, ErrorCode, TopicSettings};
+use millrace_model::{BrokerId, ErrorCode, LogId, TopicId, TopicSettings};
 
 use super::elect::Wish;
-use super::topics::{check_overrides, unknown};
+use super::topics::unknown;
 use super::{
     Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange, ConfigOwner, MAX_NAME_LEN,
     MAX_NAMED_OWNERS, NAMED_SETTINGS, NamedKind, NamedOwner, Partition, refuse,
@@ -32,7 +32,7 @@ impl Cluster {
             _ => {}
         }
         let merged = merge(self.configs(owner), changes);
-        check_overrides(&merged)?;
+        self.check_overrides(self.configs(owner), &merged)?;
         if merged == self.configs(owner) {
             return Ok(Applied::done(Vec::new()));
         }
@@ -41,10 +41,10 @@ impl Cluster {
             ConfigOwner::Broker(id) => Changed::BrokerConfigs(Some(id)),
             ConfigOwner::AllBrokers => Changed::BrokerConfigs(None),
         };
-        let before = self.minimums();
+        let before = self.clone();
         match owner {
             ConfigOwner::Topic(id) => {
-                self.topic_mut(id).expect("it was found").overrides = merged;
+                self.replace_overrides(id, merged).expect("it was found");
             }
             _ => {
                 Arc::make_mut(&mut self.configs).insert(owner, merged);
@@ -60,7 +60,7 @@ impl Cluster {
     ) -> Result<Applied, Refusal> {
         let present = self.named_configs(owner);
         let merged = merge(present, changes);
-        check_overrides(&merged)?;
+        self.check_overrides(present, &merged)?;
         if merged == present {
             return Ok(Applied::done(Vec::new()));
         }
@@ -73,12 +73,8 @@ impl Cluster {
                 ),
             );
         }
-        let before = self.minimums();
-        let configs = Arc::make_mut(&mut self.named_configs);
-        match merged.is_empty() {
-            true => configs.remove(owner),
-            false => configs.insert(owner.clone(), merged),
-        };
+        let before = self.clone();
+        self.replace_named_configs(owner.clone(), merged);
         let changed = Changed::NamedConfigs(owner.clone());
         if !owner.is_of_all_brokers() {
             return Ok(Applied::done(vec![changed]));
@@ -87,38 +83,29 @@ impl Cluster {
     }
 
     /// What follows from settings that the state itself heeds.
-    fn heed_configs(
-        &mut self,
-        changed: Changed,
-        before: &BTreeMap<millrace_model::TopicId, usize>,
-    ) -> Applied {
-        let mut applied = Applied::done(vec![changed]);
-        applied.changes.extend(self.forget_eligible(before));
-        applied
-            .changes
-            .extend(self.complete_changes(Wish::Stay, |_, partition| {
-                partition.leader.is_none().then(|| partition.clone())
-            }));
-        applied
-    }
-
-    fn minimums(&self) -> BTreeMap<millrace_model::TopicId, usize> {
-        let topics = self.topics.values();
-        topics
-            .map(|topic| (topic.id, self.min_in_sync(topic)))
-            .collect()
+    fn heed_configs(&mut self, changed: Changed, before: &Self) -> Applied {
+        let topics: Vec<TopicId> = match changed {
+            Changed::TopicConfigs(id) => vec![id],
+            _ => self.topics.keys().copied().collect(),
+        };
+        let mut changes = vec![changed];
+        changes.extend(self.forget_eligible(&topics, before));
+        let leaderless: Vec<LogId> = self.tally.leaderless().collect();
+        changes.extend(leaderless.into_iter().filter_map(|log| {
+            let partition = self.partition(log)?.clone();
+            self.complete_change(log, partition, Wish::Stay)
+        }));
+        Applied::done(changes)
     }
 
     /// Whoever was eligible by another `min.insync.replicas` may lack what is acknowledged by
     /// the new one (R10).
-    fn forget_eligible(
-        &mut self,
-        before: &BTreeMap<millrace_model::TopicId, usize>,
-    ) -> Vec<Changed> {
-        let topics = self.topics.values();
-        let moved = topics.filter(|topic| before.get(&topic.id) != Some(&self.min_in_sync(topic)));
+    fn forget_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
+        let minimum = |cluster: &Self, id| cluster.topic(id).map(|it| cluster.min_in_sync(it));
+        let moved = topics.iter();
+        let moved = moved.filter(|id| minimum(before, **id) != minimum(self, **id));
         let logs: Vec<_> = moved
-            .flat_map(|topic| topic.logs())
+            .flat_map(|id| self.topics[id].logs())
             .filter(|(_, partition)| !partition.eligible.is_empty())
             .map(|(log, partition)| (log, partition.clone()))
             .collect();
@@ -178,7 +165,8 @@ impl Cluster {
         }
         let change = |(name, value)| ConfigChange { name, value };
         let changes: Vec<_> = changes.into_iter().map(change).collect();
-        check_overrides(&merge(self.named_configs(&owner), &changes))?;
+        let present = self.named_configs(&owner);
+        self.check_overrides(present, &merge(present, &changes))?;
         Ok(Command::AlterNamedConfigs { owner, changes })
     }
 }

@@ -63,14 +63,11 @@ impl Cluster {
     }
 
     fn named_changes(&self, later: &Self) -> Vec<Changed> {
-        if Arc::ptr_eq(&self.named_configs, &later.named_configs) {
-            return Vec::new();
-        }
+        let changed = later.named_configs.difference(&self.named_configs);
         let gone = self.named_configs.keys();
-        let gone = gone.filter(|owner| !later.named_configs.contains_key(owner));
-        let all = later.named_configs.keys().chain(gone);
-        let changed = all.filter(|owner| self.named_configs(owner) != later.named_configs(owner));
-        changed.cloned().map(Changed::NamedConfigs).collect()
+        let gone = gone.filter(|owner| !later.named_configs.contains_key(*owner));
+        let all = changed.into_iter().chain(gone);
+        all.cloned().map(Changed::NamedConfigs).collect()
     }
 
     /// Whether this run of a broker's process is the one that is registered.
@@ -82,11 +79,11 @@ impl Cluster {
 }
 
 impl ClusterTopic {
-    fn deleted(&self) -> Changed {
+    pub(super) fn deleted(&self) -> Changed {
         Changed::TopicDeleted {
             id: self.id,
             name: self.name.to_string(),
-            partitions: u32::try_from(self.partitions.len()).expect("it is within the limit"),
+            partitions: self.partition_count(),
         }
     }
 

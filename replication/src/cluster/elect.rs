@@ -4,14 +4,12 @@
 //! and in-sync set it wants, this completes what hangs on them (a reassignment that can end,
 //! a leader that cannot stay, eligible replicas, epochs) and puts the result into the state.
 
-use std::sync::Arc;
-
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 
 use super::partition::{among, without};
 use super::{
-    Answer, Applied, BrokerState, Changed, Cluster, ClusterTopic, ElectionKind, LeaderRecovery,
-    Partition, PartitionOutcome,
+    Answer, Applied, BrokerState, Changed, Cluster, ElectionKind, LeaderRecovery, Partition,
+    PartitionOutcome,
 };
 use crate::metadata::Refusal;
 use crate::planted::{Planted, is_planted};
@@ -69,7 +67,7 @@ impl Cluster {
         next.partition_epoch = next.partition_epoch.next();
         debug_assert_eq!(next.check(), Ok(()), "{next:?}");
         let changed = Changed::partition(log, &next);
-        *self.partition_mut(log)? = next;
+        self.replace_partition(log, next)?;
         Some(changed)
     }
 
@@ -88,18 +86,6 @@ impl Cluster {
             .into_iter()
             .filter_map(|(log, next)| self.complete_change(log, next, wish))
             .collect()
-    }
-
-    pub(super) fn partition_mut(&mut self, log: LogId) -> Option<&mut Partition> {
-        let topic = self.topic_mut(log.topic)?;
-        let partition = usize::try_from(log.partition.0).ok()?;
-        topic.partitions.get_mut(partition).map(Arc::make_mut)
-    }
-
-    pub(super) fn topic_mut(&mut self, id: millrace_model::TopicId) -> Option<&mut ClusterTopic> {
-        Arc::make_mut(&mut self.topics)
-            .get_mut(&id)
-            .map(Arc::make_mut)
     }
 
     /// Leaves the leader, or finds one (R9).

@@ -14,7 +14,7 @@ use std::fmt;
 
 use millrace_model::{BrokerId, IncarnationId};
 
-use super::{Cluster, Command, ConfigChange, ConfigOwner};
+use super::{Cluster, ClusterTopic, Command, ConfigChange, ConfigOwner, LARGE_METADATA, Partition};
 use crate::quorum::{Body, Index};
 
 /// The setting of all brokers that holds the founding. It cannot be altered.
@@ -185,20 +185,14 @@ impl Cluster {
             print.bytes(&broker.incarnation.0);
         }
         self.access.print(|bytes| print.bytes(bytes));
+        if self.feature_level >= LARGE_METADATA {
+            // Brokers compare their copies periodically, which must not visit every topic.
+            print.number(self.tally.checksum());
+            return print.0;
+        }
         for topic in self.topics() {
-            print.bytes(topic.name.as_bytes());
-            print.bytes(&topic.id.0);
-            for setting in &topic.overrides {
-                print.bytes(setting.name.as_bytes());
-                print.bytes(setting.value.as_bytes());
-            }
-            for partition in &topic.partitions {
-                print.number(partition.leader.map_or(u64::MAX, |it| u64::from(it.0)));
-                print.number(u64::from(partition.leader_epoch.0));
-                for replica in &partition.replicas {
-                    print.number(u64::from(replica.0));
-                }
-            }
+            print.topic(topic);
+            topic.partitions.iter().for_each(|it| print.partition(it));
         }
         print.0
     }
@@ -227,19 +221,41 @@ impl MetadataSummary {
 }
 
 /// FNV-1a: the same in every version and on every machine, which no hasher of the standard library promises.
-struct Fingerprint(u64);
+pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    const fn new() -> Self {
+    pub(super) const fn new() -> Self {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    fn bytes(&mut self, bytes: &[u8]) {
+    /// Adds a topic without its partitions.
+    pub(super) fn topic(&mut self, topic: &ClusterTopic) {
+        self.bytes(topic.name.as_bytes());
+        self.bytes(&topic.id.0);
+        for setting in &topic.overrides {
+            self.bytes(setting.name.as_bytes());
+            self.bytes(setting.value.as_bytes());
+        }
+    }
+
+    pub(super) fn partition(&mut self, partition: &Partition) {
+        self.number(partition.leader.map_or(u64::MAX, |it| u64::from(it.0)));
+        self.number(u64::from(partition.leader_epoch.0));
+        for replica in &partition.replicas {
+            self.number(u64::from(replica.0));
+        }
+    }
+
+    pub(super) const fn value(&self) -> u64 {
+        self.0
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         bytes.iter().for_each(|byte| self.byte(*byte));
     }
 
-    fn number(&mut self, number: u64) {
+    pub(super) fn number(&mut self, number: u64) {
         number
             .to_le_bytes()
             .into_iter()

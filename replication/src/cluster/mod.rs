@@ -31,7 +31,7 @@
 //! **Invariant:** a refused command changes nothing.
 //! **Invariant:** no topic id, broker epoch or producer id is given out twice.
 //!
-//! A `Cluster` is cheap to clone: its parts are shared until they change. So each shard holds an
+//! A `Cluster` is cheap to clone: its parts are shared, and a command copies only what it changes. So each shard holds an
 //! image of its own, and is told by [`Changed`] what is new in the next one.
 
 mod access;
@@ -46,12 +46,14 @@ mod elect;
 mod founding;
 mod leases;
 mod lifecycle;
+mod limits;
 mod partition;
 mod peer;
 mod place;
 mod plan;
 mod reassign;
 mod snapshot;
+mod tally;
 mod topics;
 mod voters;
 
@@ -80,16 +82,19 @@ pub use voters::{UNREGISTERED_MS, VOTER_ALIVE_MS, VoterChange, VoterSettings, Vo
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, ClusterId, ErrorCode, LogId, ProducerId, TopicId};
+use millrace_model::{
+    BrokerId, ClusterId, ErrorCode, LogId, ProducerId, SharedMap, TopicId, TopicsImage,
+};
 
 use crate::metadata::{Override, Refusal};
 use crate::quorum::Index;
 use access::Access;
+use tally::Tally;
 
 /// What this version of Millrace can do, as feature levels.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: TRANSACTIONS,
+    most: LARGE_METADATA,
 };
 
 /// Where a new cluster begins: as long as nobody asks for what came later, brokers of the version before can take its place.
@@ -117,6 +122,10 @@ pub const ACCESS_CONTROL: u16 = 4;
 /// From this feature level on there are transactions.
 pub const TRANSACTIONS: u16 = 5;
 
+/// From this feature level on there may be more than 10,000 topics, 10,000 partitions in a topic and 100,000 in all, and settings
+/// longer than 1,024 bytes (`limits.rs`). The controller raises the level when a request first needs it.
+pub const LARGE_METADATA: u16 = 6;
+
 /// Groups, subscriptions and brokers that have settings of their own: some MB in each snapshot.
 pub const MAX_NAMED_OWNERS: usize = 10_000;
 
@@ -143,10 +152,11 @@ pub struct Cluster {
     feature_level: u16,
     applied: Index,
     brokers: Arc<BTreeMap<BrokerId, Broker>>,
-    topics: Arc<BTreeMap<TopicId, Arc<ClusterTopic>>>,
-    names: Arc<BTreeMap<Arc<str>, TopicId>>,
+    topics: SharedMap<TopicId, Arc<ClusterTopic>>,
+    names: TopicsImage,
+    tally: Tally,
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,
-    named_configs: Arc<BTreeMap<NamedOwner, Vec<Override>>>,
+    named_configs: SharedMap<NamedOwner, Vec<Override>>,
     access: Access,
     partitions: u32,
     next_producer_id: i64,
@@ -244,8 +254,20 @@ impl Cluster {
 
     /// Every topic, by name.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &ClusterTopic> {
-        let topic = |id| &**self.topics.get(id).expect("a name leads to a topic");
-        self.names.values().map(topic)
+        self.names.by_name.values().map(|it| &*self.topics[&it.id])
+    }
+
+    /// The topics whose names sort after `name`, by name.
+    pub fn topics_after<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterTopic> {
+        let names = self.names.by_name.iter_from(name);
+        let later = names.skip_while(move |(first, _)| *first == name);
+        later.map(|(_, it)| &*self.topics[&it.id])
+    }
+
+    /// The names, ids and sizes of all topics.
+    #[must_use]
+    pub fn topics_image(&self) -> &TopicsImage {
+        &self.names
     }
 
     /// The topic of this id.
@@ -257,7 +279,7 @@ impl Cluster {
     /// The topic of this name.
     #[must_use]
     pub fn topic_named(&self, name: &str) -> Option<&ClusterTopic> {
-        self.names.get(name).and_then(|id| self.topic(*id))
+        self.topic(self.names.by_name.get(name)?.id)
     }
 
     /// A partition.

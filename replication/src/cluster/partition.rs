@@ -21,6 +21,10 @@ pub struct ClusterTopic {
 }
 
 impl ClusterTopic {
+    pub(super) fn partition_count(&self) -> u32 {
+        u32::try_from(self.partitions.len()).expect("it is within the limit")
+    }
+
     /// Each partition with its log's identity.
     pub fn logs(&self) -> impl Iterator<Item = (LogId, &Partition)> {
         (0..).zip(&self.partitions).map(|(number, partition)| {

@@ -7,8 +7,6 @@
 //! A broker that is away for the moment gets replicas where those that run are too few: a topic can be made
 //! while a broker starts anew. It is preferred to lead its share of them, for when it is back.
 
-use std::collections::BTreeMap;
-
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 
 use super::{BrokerState, Cluster, MAX_REPLICAS, refuse};
@@ -65,17 +63,6 @@ impl Cluster {
 
     /// The brokers that can get replicas, with what each has.
     pub(super) fn loads(&self) -> Vec<Load> {
-        let mut leaders: BTreeMap<BrokerId, u64> = BTreeMap::new();
-        let mut replicas: BTreeMap<BrokerId, u64> = BTreeMap::new();
-        for partition in self.topics.values().flat_map(|topic| &topic.partitions) {
-            let target = partition.target();
-            if let Some(first) = target.first() {
-                *leaders.entry(*first).or_default() += 1;
-            }
-            for broker in target {
-                *replicas.entry(broker).or_default() += 1;
-            }
-        }
         self.brokers()
             .filter(|broker| !broker.cordoned)
             .map(|broker| Load {
@@ -85,8 +72,8 @@ impl Cluster {
                 is_active: broker.state == BrokerState::Active,
                 own_leaders: 0,
                 own_replicas: 0,
-                leaders: leaders.get(&broker.id).copied().unwrap_or(0),
-                replicas: replicas.get(&broker.id).copied().unwrap_or(0),
+                leaders: self.tally.share(broker.id).leaders,
+                replicas: self.tally.share(broker.id).replicas,
             })
             .collect()
     }

@@ -8,11 +8,12 @@
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicName, is_internal_topic};
 
 use super::configs::canonical_changes;
+use super::topics::count_of;
 use super::{
     Acl, AclFilter, Cluster, ClusterTopic, Command, ConfigOwner, CredentialChange, NamedOwner,
     NewTopic, QuotaChange, QuotaEntity, refuse,
 };
-use crate::metadata::{MAX_PARTITIONS_PER_TOPIC, Refusal, merge_overrides, refuse_internal};
+use crate::metadata::{Override, Refusal, merge_overrides, refuse_internal};
 
 /// What a client, or the broker itself, asks for.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -94,6 +95,21 @@ pub enum ClusterRequest {
     },
 }
 
+impl ClusterRequest {
+    /// Whether it is subject to the limits that [`super::LARGE_METADATA`] raises.
+    #[must_use]
+    pub const fn has_limits(&self) -> bool {
+        matches!(
+            self,
+            Self::CreateTopic { .. }
+                | Self::CreateAssignedTopic { .. }
+                | Self::CreatePartitions { .. }
+                | Self::AlterTopicConfigs { .. }
+                | Self::AlterNamedConfigs { .. }
+        )
+    }
+}
+
 impl Cluster {
     /// The command that does what is asked.
     ///
@@ -111,16 +127,10 @@ impl Cluster {
                 internal,
             } => {
                 self.check_name(&name, internal)?;
-                if partitions == 0 || partitions > MAX_PARTITIONS_PER_TOPIC {
-                    return refuse(
-                        ErrorCode::InvalidPartitions,
-                        format!(
-                            "a topic has 1 to {MAX_PARTITIONS_PER_TOPIC} partitions, not {partitions}"
-                        ),
-                    );
-                }
+                self.check_topic_count()?;
+                self.check_room(partitions, 0)?;
                 let assignments = self.place(id, partitions, replication)?;
-                create(name, id, assignments, overrides)
+                self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::CreateAssignedTopic {
                 name,
@@ -129,7 +139,9 @@ impl Cluster {
                 overrides,
             } => {
                 self.check_name(&name, false)?;
-                create(name, id, assignments, overrides)
+                self.check_topic_count()?;
+                self.check_room(count_of(&assignments)?, 0)?;
+                self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::DeleteTopic { name } => {
                 refuse_internal(&name)?;
@@ -143,7 +155,7 @@ impl Cluster {
             } => self.plan_partitions(&name, total, assignments),
             ClusterRequest::AlterTopicConfigs { name, changes } => {
                 let topic = self.named(&name)?;
-                merge_overrides(&topic.overrides, changes.clone())?;
+                self.merged(&topic.overrides, changes.clone())?;
                 Ok(Command::AlterConfigs {
                     owner: ConfigOwner::Topic(topic.id),
                     changes: canonical_changes(changes)?,
@@ -162,14 +174,21 @@ impl Cluster {
         }
     }
 
-    /// Whether a request would be carried out now.
+    /// Whether a request would be carried out now. The higher limits apply if the controller can raise the feature level.
     ///
     /// # Errors
     /// As [`Self::plan`], and then [`Self::apply`].
     pub fn rehearse(&self, request: ClusterRequest) -> Result<(), Refusal> {
-        let command = self.plan(request)?;
         // A copy shares what it does not change.
-        self.clone().apply(self.applied.next(), &command).map(drop)
+        let mut copy = self.clone();
+        let command = match (self.plan(request.clone()), self.with_large_limits()) {
+            (Err(_), Some(raised)) if request.has_limits() => {
+                copy = raised;
+                copy.plan(request)?
+            }
+            (planned, _) => planned?,
+        };
+        copy.apply(self.applied.next(), &command).map(drop)
     }
 
     /// Whether a client may make a topic of this name.
@@ -200,7 +219,7 @@ impl Cluster {
                 format!("topic `{name}` exists"),
             );
         }
-        match self.names.keys().find(|other| collide(name, other)) {
+        match self.tally.colliding(name) {
             Some(other) if !internal => refuse(
                 ErrorCode::InvalidTopicException,
                 format!(
@@ -219,16 +238,15 @@ impl Cluster {
     ) -> Result<Command, Refusal> {
         refuse_internal(name)?;
         let topic = self.named(name)?;
-        let present = u32::try_from(topic.partitions.len()).expect("it is within the limit");
-        if total <= present || total > MAX_PARTITIONS_PER_TOPIC {
+        let present = topic.partition_count();
+        if total <= present {
             return refuse(
                 ErrorCode::InvalidPartitions,
-                format!(
-                    "topic `{name}` has {present} partitions, which only grow, to {MAX_PARTITIONS_PER_TOPIC}"
-                ),
+                format!("topic `{name}` has {present} partitions, which only grow"),
             );
         }
         let more = total - present;
+        self.check_room(more, present)?;
         let assignments = match assignments {
             Some(chosen) if chosen.len() as u64 != u64::from(more) => {
                 return refuse(
@@ -264,31 +282,35 @@ impl Cluster {
         };
         self.topic_named(name).ok_or_else(none)
     }
-}
 
-/// Whether two names are the same to whoever takes `.` for `_`, as names of metrics do.
-fn collide(one: &str, other: &str) -> bool {
-    let is_joint = |byte| matches!(byte, b'.' | b'_');
-    let same = |(one, other): (u8, u8)| one == other || (is_joint(one) && is_joint(other));
-    one.len() == other.len() && one.bytes().zip(other.bytes()).all(same)
-}
+    fn plan_topic(
+        &self,
+        name: String,
+        id: TopicId,
+        assignments: Vec<Vec<BrokerId>>,
+        overrides: Vec<(String, String)>,
+    ) -> Result<Command, Refusal> {
+        let set = overrides.into_iter();
+        let set = set.map(|(name, value)| (name, Some(value)));
+        let overrides = self.merged(&[], set.collect())?;
+        Ok(Command::CreateTopic(NewTopic {
+            name,
+            id,
+            overrides,
+            assignments,
+        }))
+    }
 
-fn create(
-    name: String,
-    id: TopicId,
-    assignments: Vec<Vec<BrokerId>>,
-    overrides: Vec<(String, String)>,
-) -> Result<Command, Refusal> {
-    let set = overrides
-        .into_iter()
-        .map(|(name, value)| (name, Some(value)));
-    let overrides = merge_overrides(&[], set.collect())?;
-    Ok(Command::CreateTopic(NewTopic {
-        name,
-        id,
-        overrides,
-        assignments,
-    }))
+    /// A topic's overrides after these changes, legal and within the limits.
+    fn merged(
+        &self,
+        present: &[Override],
+        changes: Vec<(String, Option<String>)>,
+    ) -> Result<Vec<Override>, Refusal> {
+        let merged = merge_overrides(present, changes)?;
+        self.check_overrides(present, &merged)?;
+        Ok(merged)
+    }
 }
 
 #[cfg(test)]
@@ -371,6 +393,7 @@ mod tests {
         }
         assert_eq!(code("a.b_c"), Err(ErrorCode::TopicAlreadyExists));
         assert_eq!(code("a-b-c"), Ok(()));
-        assert!(collide("a.b", "a_b") && !collide("a.b", "a.c") && !collide("a.", "a._"));
+        assert_eq!(code("a.b.d"), Ok(()));
+        assert_eq!(code("a.b.c._"), Ok(()));
     }
 }

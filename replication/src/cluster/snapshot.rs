@@ -3,6 +3,7 @@
 //! Byte map as of a command, with the magic `MRCS`. The checksum is the business of the file
 //! that holds it. Version 2 has the settings of [`NamedOwner`]s before the rest, version 3 users, access rules and quotas before
 //! that. Each is written only where there are any, so that brokers of earlier versions read the snapshots of a cluster that has none.
+//! Version 4 has the layout of version 3, and is written from feature level [`LARGE_METADATA`] on.
 //! What is decoded is checked as if it came from a stranger: a snapshot that
 //! was cut, mixed or made up is refused, never half believed.
 
@@ -14,13 +15,18 @@ use rkyv::rancor;
 
 use super::access::{Access, AccessImage};
 use super::configs::check_owner;
-use super::topics::check_overrides;
-use super::{Broker, Cluster, ClusterTopic, ConfigOwner, NamedOwner, Partition, PartitionFault};
+use super::{
+    Broker, Cluster, ClusterTopic, ConfigOwner, LARGE_METADATA, NamedOwner, Partition,
+    PartitionFault,
+};
 use crate::metadata::{MAX_PARTITIONS, Override, PrefixError, decode, encode};
 use crate::quorum::Index;
 
 const MAGIC: [u8; 4] = *b"MRCS";
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
+
+/// Within the limits below [`LARGE_METADATA`].
+const SMALL: u16 = 3;
 
 /// Without users, access rules and quotas.
 const OPEN: u16 = 2;
@@ -116,7 +122,9 @@ impl Cluster {
                 .collect(),
             topics: self.topics.values().map(|topic| image_of(topic)).collect(),
         };
+        let is_large = self.feature_level >= LARGE_METADATA;
         let access = self.access.to_image();
+        let access = access.or_else(|| is_large.then(AccessImage::default));
         if self.named_configs.is_empty() && access.is_none() {
             let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
             return encode(MAGIC, UNNAMED, &body);
@@ -136,7 +144,7 @@ impl Cluster {
         };
         let image = GuardedImage { access, rest };
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-        encode(MAGIC, VERSION, &body)
+        encode(MAGIC, if is_large { VERSION } else { SMALL }, &body)
     }
 
     /// The state that these bytes are.
@@ -144,7 +152,8 @@ impl Cluster {
     /// # Errors
     /// They are none, or damaged, or of a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
-        let GuardedImage { access, rest } = match decode(MAGIC, VERSION, bytes) {
+        let body = decode(MAGIC, VERSION, bytes).or_else(|_| decode(MAGIC, SMALL, bytes));
+        let GuardedImage { access, rest } = match body {
             Ok(body) => rkyv::from_bytes::<GuardedImage, rancor::Error>(&body)
                 .map_err(|error| damaged(error.to_string()))?,
             Err(PrefixError::Version(earlier @ (OPEN | UNNAMED))) => open(bytes, earlier)?,
@@ -166,17 +175,15 @@ impl Cluster {
         state.brokers = Arc::new(brokers_of(image.brokers, state.applied)?);
         let mut configs = BTreeMap::new();
         for Configs { owner, overrides } in image.configs {
-            check_overrides(&overrides).map_err(|refusal| damaged(refusal.message))?;
+            state.check_stored(&overrides)?;
             configs.insert(owner, overrides);
         }
         state.configs = Arc::new(configs);
-        let mut named_configs = BTreeMap::new();
         for NamedConfigs { owner, overrides } in named {
             check_owner(&owner).map_err(|refusal| damaged(refusal.message))?;
-            check_overrides(&overrides).map_err(|refusal| damaged(refusal.message))?;
-            named_configs.insert(owner, overrides);
+            state.check_stored(&overrides)?;
+            state.replace_named_configs(owner, overrides);
         }
-        state.named_configs = Arc::new(named_configs);
         for topic in image.topics {
             state.restore_topic(topic)?;
         }
@@ -184,7 +191,7 @@ impl Cluster {
     }
 
     fn restore_topic(&mut self, topic: TopicImage) -> Result<(), ClusterSnapshotError> {
-        check_overrides(&topic.overrides).map_err(|refusal| damaged(refusal.message))?;
+        self.check_stored(&topic.overrides)?;
         for partition in &topic.partitions {
             partition
                 .check()
@@ -203,20 +210,22 @@ impl Cluster {
         if count == 0 || partitions > MAX_PARTITIONS {
             return Err(damaged("too many partitions, or a topic without any"));
         }
-        self.partitions = partitions;
-        let name: Arc<str> = topic.name.into();
-        let restored = ClusterTopic {
-            name: name.clone(),
+        if self.topic_named(&topic.name).is_some() || self.topic(topic.id).is_some() {
+            return Err(damaged(format!("topic {} is there twice", topic.id)));
+        }
+        self.insert_topic(ClusterTopic {
+            name: topic.name.into(),
             id: topic.id,
             overrides: topic.overrides,
             partitions: topic.partitions.into_iter().map(Arc::new).collect(),
-        };
-        let named = Arc::make_mut(&mut self.names).insert(name, topic.id);
-        let known = Arc::make_mut(&mut self.topics).insert(topic.id, Arc::new(restored));
-        match (named, known) {
-            (None, None) => Ok(()),
-            _ => Err(damaged(format!("topic {} is there twice", topic.id))),
-        }
+        });
+        Ok(())
+    }
+
+    /// The total of all settings is not checked: it has no limit below [`LARGE_METADATA`].
+    fn check_stored(&self, overrides: &[Override]) -> Result<(), ClusterSnapshotError> {
+        let checked = self.check_overrides(overrides, overrides);
+        checked.map_err(|refusal| damaged(refusal.message))
     }
 
     fn unknown_among(&self, replicas: &[BrokerId]) -> Option<BrokerId> {

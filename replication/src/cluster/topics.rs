@@ -7,13 +7,8 @@ use millrace_model::{
 };
 
 use super::partition::once;
-use super::{
-    Applied, Changed, Cluster, ClusterTopic, MAX_OVERRIDES, MAX_REPLICAS, NewTopic, Partition,
-    refuse,
-};
-use crate::metadata::{
-    MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS, Override, Refusal, Topic,
-};
+use super::{Applied, Changed, Cluster, ClusterTopic, MAX_REPLICAS, NewTopic, Partition, refuse};
+use crate::metadata::{Override, Refusal, Topic};
 
 impl Cluster {
     /// What a broker that was alone brings with it, once, before it has anything else.
@@ -48,7 +43,7 @@ impl Cluster {
             });
             let count = usize::try_from(topic.partitions).expect("it is within the limit");
             let partitions = vec![partition; count];
-            changes.push(grown.insert_topic(&topic.name, topic.id, &topic.overrides, partitions));
+            changes.push(grown.add_topic(&topic.name, topic.id, &topic.overrides, partitions));
         }
         grown.next_producer_id = next_producer_id.max(0);
         *self = grown;
@@ -60,24 +55,15 @@ impl Cluster {
         self.check_room(count_of(&topic.assignments)?, 0)?;
         let replication = topic.assignments.first().map_or(0, Vec::len);
         let partitions = self.new_partitions(&topic.assignments, replication)?;
-        let changed = self.insert_topic(&topic.name, topic.id, &topic.overrides, partitions);
+        let changed = self.add_topic(&topic.name, topic.id, &topic.overrides, partitions);
         Ok(Applied::done(vec![changed]))
     }
 
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Applied, Refusal> {
-        let Some(topic) = Arc::make_mut(&mut self.topics).remove(&id) else {
-            return unknown(id);
-        };
-        Arc::make_mut(&mut self.names).remove(&topic.name);
-        let partitions = u32::try_from(topic.partitions.len()).expect("it is within the limit");
-        self.partitions -= partitions;
-        let name = topic.name.to_string();
-        let changed = Changed::TopicDeleted {
-            id,
-            name,
-            partitions,
-        };
-        Ok(Applied::done(vec![changed]))
+        match self.remove_topic(id) {
+            Some(topic) => Ok(Applied::done(vec![topic.deleted()])),
+            None => unknown(id),
+        }
     }
 
     pub(super) fn create_partitions(
@@ -89,7 +75,7 @@ impl Cluster {
         let Some(topic) = self.topic(id) else {
             return unknown(id);
         };
-        let before = u32::try_from(topic.partitions.len()).expect("it is within the limit");
+        let before = topic.partition_count();
         if before != present {
             return refuse(
                 ErrorCode::InvalidPartitions,
@@ -114,31 +100,23 @@ impl Cluster {
             };
             changes.push(Changed::partition(log, partition));
         }
-        self.topic_mut(id)
-            .expect("it was found")
-            .partitions
-            .extend(partitions);
-        self.partitions += more;
+        self.add_partitions(id, partitions).expect("it was found");
         Ok(Applied::done(changes))
     }
 
-    fn insert_topic(
+    fn add_topic(
         &mut self,
         name: &str,
         id: TopicId,
         overrides: &[Override],
         partitions: Vec<Arc<Partition>>,
     ) -> Changed {
-        let name: Arc<str> = name.into();
-        self.partitions += u32::try_from(partitions.len()).expect("it is within the limit");
-        Arc::make_mut(&mut self.names).insert(name.clone(), id);
-        let topic = ClusterTopic {
-            name,
+        self.insert_topic(ClusterTopic {
+            name: name.into(),
             id,
             overrides: overrides.to_vec(),
             partitions,
-        };
-        Arc::make_mut(&mut self.topics).insert(id, Arc::new(topic));
+        });
         Changed::TopicCreated(id)
     }
 
@@ -148,36 +126,14 @@ impl Cluster {
         {
             return refuse(ErrorCode::InvalidTopicException, error.to_string());
         }
-        if self.names.contains_key(name) || self.topics.contains_key(&id) {
+        if self.names.by_name.contains_key(name) || self.topics.contains_key(&id) {
             return refuse(
                 ErrorCode::TopicAlreadyExists,
                 format!("topic `{name}` exists"),
             );
         }
-        if self.topics.len() >= MAX_TOPICS {
-            return refuse(
-                ErrorCode::PolicyViolation,
-                format!("there are {MAX_TOPICS} topics, the limit"),
-            );
-        }
-        check_overrides(overrides)
-    }
-
-    fn check_room(&self, more: u32, present: u32) -> Result<(), Refusal> {
-        let in_topic = u64::from(more) + u64::from(present);
-        if more == 0 || in_topic > u64::from(MAX_PARTITIONS_PER_TOPIC) {
-            return refuse(
-                ErrorCode::InvalidPartitions,
-                format!("a topic has 1 to {MAX_PARTITIONS_PER_TOPIC} partitions, not {in_topic}"),
-            );
-        }
-        if u64::from(self.partitions) + u64::from(more) > u64::from(MAX_PARTITIONS) {
-            return refuse(
-                ErrorCode::InvalidPartitions,
-                format!("{more} more partitions are over the limit of {MAX_PARTITIONS}"),
-            );
-        }
-        Ok(())
+        self.check_topic_count()?;
+        self.check_overrides(&[], overrides)
     }
 
     fn new_partitions(
@@ -235,24 +191,9 @@ impl Cluster {
     }
 }
 
-fn count_of(assignments: &[Vec<BrokerId>]) -> Result<u32, Refusal> {
+pub(super) fn count_of(assignments: &[Vec<BrokerId>]) -> Result<u32, Refusal> {
     u32::try_from(assignments.len())
         .or_else(|_| refuse(ErrorCode::InvalidPartitions, "too many partitions"))
-}
-
-/// Checks that overrides are in order and within their limits.
-pub(super) fn check_overrides(overrides: &[Override]) -> Result<(), Refusal> {
-    let are_sorted = overrides.windows(2).all(|pair| pair[0].name < pair[1].name);
-    let long = |entry: &Override| {
-        entry.name.len().max(entry.value.len()) > crate::metadata::MAX_OVERRIDE_LEN
-    };
-    if !are_sorted || overrides.len() > MAX_OVERRIDES || overrides.iter().any(long) {
-        return refuse(
-            ErrorCode::InvalidConfig,
-            format!("at most {MAX_OVERRIDES} settings, sorted, each once and short"),
-        );
-    }
-    Ok(())
 }
 
 pub(super) fn unknown<T>(id: TopicId) -> Result<T, Refusal> {

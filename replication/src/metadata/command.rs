@@ -5,7 +5,7 @@
 use rkyv::util::AlignedVec;
 
 /// The latest version of a command.
-const VERSION: u16 = 1;
+pub(crate) const VERSION: u16 = 2;
 const PREFIX_LEN: usize = 8;
 
 /// A setting of a topic that differs from the broker's default.

@@ -1,20 +1,20 @@
-//! How much metadata there can be.
+//! How much metadata there can be. `docs/limits.md` lists these limits for users.
 
-/// Topics that exist at a time. A metadata response names each with its settings that
-/// clients need, some 300 bytes with the longest name, and has to stay within the 4 MiB of a
-/// control message.
-pub const MAX_TOPICS: usize = 10_000;
+/// Topics that exist at a time, internal ones included.
+pub const MAX_TOPICS: usize = 200_000;
 
-/// Partitions of one topic: what the largest known Kafka topics have, rounded up.
-pub const MAX_PARTITIONS_PER_TOPIC: u32 = 10_000;
+/// Partitions of one topic. The command that creates them with three replicas fits
+/// [`crate::quorum::MAX_COMMAND_LEN`].
+pub const MAX_PARTITIONS_PER_TOPIC: u32 = 50_000;
 
-/// Partitions of all topics: at a few KiB of memory for each that was touched, a few hundred
-/// MiB on one broker.
-pub const MAX_PARTITIONS: u32 = 100_000;
+/// Partitions of all topics. Every broker keeps the metadata of all of them in memory, and fencing a broker visits each.
+pub const MAX_PARTITIONS: u32 = 500_000;
 
-/// Bytes of a setting's name or value: numbers and words. Every setting
-/// is one of the known ones, so their number is bounded too.
-pub(crate) const MAX_OVERRIDE_LEN: usize = 1024;
+/// Bytes of a setting's name or value: Kafka's limit.
+pub const MAX_SETTING_LEN: usize = i16::MAX as usize;
+
+/// Bytes of the settings of all topics, groups and brokers together. It bounds the size of a snapshot.
+pub const MAX_SETTINGS_LEN: usize = 128 << 20;
 
 /// Brokers whose epochs are remembered.
 pub const MAX_BROKERS: usize = 1_000;

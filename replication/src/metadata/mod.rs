@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{ErrorCode, SettingError, TopicId, TopicSettings, is_internal_topic};
 
 pub use command::{CommandError, Override};
-pub(crate) use command::{PrefixError, decode, encode};
+pub(crate) use command::{PrefixError, VERSION as COMMAND_VERSION, decode, encode};
 pub use limits::{
-    MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS, PRODUCER_ID_BLOCK,
+    MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN,
+    MAX_TOPICS, PRODUCER_ID_BLOCK,
 };
-
-pub(crate) use limits::MAX_OVERRIDE_LEN;
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -78,7 +77,7 @@ pub(crate) fn refuse_internal(name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidTopicException, message))
 }
 
-/// The overrides after these changes, sorted by name, every one legal.
+/// The overrides after these changes, sorted by name, every one legal. Their lengths are not checked.
 pub(crate) fn merge_overrides(
     present: &[Override],
     changes: Vec<(String, Option<String>)>,
@@ -88,12 +87,6 @@ pub(crate) fn merge_overrides(
     let mut merged: BTreeMap<String, String> = present.iter().map(pair).collect();
     let mut changed = BTreeSet::new();
     for (name, value) in changes {
-        let len = name.len().max(value.as_ref().map_or(0, String::len));
-        if len > MAX_OVERRIDE_LEN {
-            return refuse(format!(
-                "a setting of {len} bytes is over {MAX_OVERRIDE_LEN}"
-            ));
-        }
         if !changed.insert(name.clone()) {
             return refuse(format!("{name} is given twice"));
         }
@@ -151,13 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_are_unknown_illegal_too_long_or_repeated_are_refused() {
-        let long = "1".repeat(MAX_OVERRIDE_LEN + 1);
-        let cases: [&[(&str, Option<&str>)]; 5] = [
+    fn settings_that_are_unknown_illegal_or_repeated_are_refused() {
+        let cases: [&[(&str, Option<&str>)]; 4] = [
             &[("no.such.setting", Some("1"))],
             &[("no.such.setting", None)],
             &[("retention.ms", Some("soon"))],
-            &[("retention.ms", Some(&long))],
             &[("retention.ms", Some("1")), ("retention.ms", None)],
         ];
         for changes in cases {

@@ -36,6 +36,8 @@ pub enum Input {
         /// The command.
         command: Bytes,
     },
+    /// The log shall have these commands, in this order. Followers get them in as few messages as possible.
+    ProposeAll(Vec<(ProposalId, Bytes)>),
     /// The members shall be others.
     ChangeMembership {
         /// The proposer's number for it.

@@ -2,7 +2,7 @@
 
 use millrace_model::BrokerId;
 
-/// Bytes of one command: a topic of 10,000 partitions with five replicas each, twice over.
+/// Bytes of one command: a topic of 50,000 partitions with three replicas each.
 pub const MAX_COMMAND_LEN: usize = 1 << 20;
 
 /// Bytes of entries or of a snapshot in one message, or one longer entry. Also what a slow
@@ -25,8 +25,8 @@ pub const MAX_UNCOMMITTED: u64 = 4096;
 /// Members, learners among them. Every broker of a large cluster may learn.
 pub const MAX_MEMBERS: usize = 1_000;
 
-/// Bytes of a snapshot: the largest cluster's state (100,000 partitions) is some 30 MiB.
-pub const MAX_SNAPSHOT_LEN: u64 = 256 << 20;
+/// Bytes of a snapshot: more than the metadata takes with every limit reached at once. 100,000 topics take about 15 MiB.
+pub const MAX_SNAPSHOT_LEN: u64 = 1 << 30;
 
 /// How far behind a learner may be that is to become a voter: what it fetches in one message.
 pub(crate) const MAX_PROMOTION_LAG: u64 = 128;

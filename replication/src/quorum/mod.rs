@@ -210,6 +210,11 @@ impl Quorum {
             }
             Input::Persisted(write) => self.persisted(now, write, effects),
             Input::Propose { id, command } => self.propose(id, command, effects),
+            Input::ProposeAll(proposals) => {
+                for (id, command) in proposals {
+                    self.propose(id, command, effects);
+                }
+            }
             Input::ChangeMembership { id, change } => {
                 self.change_membership(now, id, change, effects)
             }

@@ -1,0 +1,140 @@
+//! The limits that depend on the feature level.
+//!
+//! `apply` refuses a command that exceeds a limit, so all brokers must use the same limits. Below [`LARGE_METADATA`] those of
+//! earlier releases apply.
+
+use millrace_model::ErrorCode;
+
+use super::{Cluster, LARGE_METADATA, MAX_OVERRIDES, NAMED_SETTINGS, refuse};
+use crate::metadata::{
+    MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN, MAX_TOPICS,
+    Override, Refusal,
+};
+
+/// The limits at one feature level.
+#[derive(Clone, Copy)]
+struct Limits {
+    topics: u64,
+    partitions_per_topic: u64,
+    partitions: u64,
+    setting_len: u64,
+    settings_len: u64,
+}
+
+const SMALL: Limits = Limits {
+    topics: 10_000,
+    partitions_per_topic: 10_000,
+    partitions: 100_000,
+    setting_len: 1_024,
+    settings_len: u64::MAX,
+};
+
+const LARGE: Limits = Limits {
+    topics: MAX_TOPICS as u64,
+    partitions_per_topic: MAX_PARTITIONS_PER_TOPIC as u64,
+    partitions: MAX_PARTITIONS as u64,
+    setting_len: MAX_SETTING_LEN as u64,
+    settings_len: MAX_SETTINGS_LEN as u64,
+};
+
+impl Cluster {
+    /// A copy at feature level [`LARGE_METADATA`], if the cluster is below it and every registered broker supports it.
+    /// Below [`NAMED_SETTINGS`] only an operator raises the level.
+    #[must_use]
+    pub fn with_large_limits(&self) -> Option<Self> {
+        let can_rise = (NAMED_SETTINGS..LARGE_METADATA).contains(&self.feature_level)
+            && !self.brokers.is_empty()
+            && self.check_feature_level(LARGE_METADATA).is_ok();
+        can_rise.then(|| Self {
+            feature_level: LARGE_METADATA,
+            ..self.clone()
+        })
+    }
+
+    /// Checks that there is room for one more topic.
+    pub(super) fn check_topic_count(&self) -> Result<(), Refusal> {
+        let count = self.topics.len() as u64 + 1;
+        let what = "topics in the cluster";
+        self.check_limit(count, what, |it| it.topics, ErrorCode::PolicyViolation)
+    }
+
+    /// Checks that a topic with `present` partitions can get `more`.
+    pub(super) fn check_room(&self, more: u32, present: u32) -> Result<(), Refusal> {
+        let code = ErrorCode::InvalidPartitions;
+        if more == 0 {
+            return refuse(code, "the number of new partitions must be at least 1");
+        }
+        let in_topic = u64::from(present) + u64::from(more);
+        let what = "partitions in one topic";
+        self.check_limit(in_topic, what, |it| it.partitions_per_topic, code)?;
+        let in_all = u64::from(self.partitions) + u64::from(more);
+        self.check_limit(
+            in_all,
+            "partitions in the cluster",
+            |it| it.partitions,
+            code,
+        )
+    }
+
+    /// Checks the length of a setting's name or value.
+    fn check_setting_len(&self, text: &str) -> Result<(), Refusal> {
+        let (len, what) = (text.len() as u64, "bytes in one setting");
+        self.check_limit(len, what, |it| it.setting_len, ErrorCode::InvalidConfig)
+    }
+
+    /// Checks that `next` is in order and within the limits, if it replaces `present`.
+    pub(super) fn check_overrides(
+        &self,
+        present: &[Override],
+        next: &[Override],
+    ) -> Result<(), Refusal> {
+        let are_sorted = next.windows(2).all(|pair| pair[0].name < pair[1].name);
+        if !are_sorted || next.len() > MAX_OVERRIDES {
+            return refuse(
+                ErrorCode::InvalidConfig,
+                format!("at most {MAX_OVERRIDES} settings, sorted, each once"),
+            );
+        }
+        for entry in next {
+            self.check_setting_len(&entry.name)?;
+            self.check_setting_len(&entry.value)?;
+        }
+        let growth = settings_len(next).saturating_sub(settings_len(present));
+        if growth == 0 {
+            return Ok(());
+        }
+        let (len, what) = (self.tally.settings_len() + growth, "bytes in all settings");
+        self.check_limit(len, what, |it| it.settings_len, ErrorCode::PolicyViolation)
+    }
+
+    fn check_limit(
+        &self,
+        count: u64,
+        what: &str,
+        limit_of: fn(Limits) -> u64,
+        code: ErrorCode,
+    ) -> Result<(), Refusal> {
+        let (level, large) = (self.feature_level, limit_of(LARGE));
+        let limit = match level < LARGE_METADATA {
+            true => limit_of(SMALL),
+            false => large,
+        };
+        if count <= limit {
+            return Ok(());
+        }
+        let message = match count <= large {
+            true => format!(
+                "{count} {what} exceed the limit of {limit} at feature level {level}: once every broker runs this version, \
+                `kafka-features upgrade --feature millrace.version={LARGE_METADATA}` raises it to {large}"
+            ),
+            false => format!("{count} {what} exceed the limit of {large}"),
+        };
+        refuse(code, message)
+    }
+}
+
+/// The bytes that settings count against [`MAX_SETTINGS_LEN`].
+pub(super) fn settings_len(overrides: &[Override]) -> u64 {
+    let len = |entry: &Override| (entry.name.len() + entry.value.len()) as u64;
+    overrides.iter().map(len).sum()
+}

@@ -1,0 +1,255 @@
+//! Counts and indexes over all topics, so that placement, balancing and changes of settings need not visit every partition.
+//!
+//! **Invariant:** the tally is a function of the rest of the state. It is not stored; a snapshot rebuilds it. Topics and partitions
+//! therefore change only through the methods in this file.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use millrace_model::{BrokerId, LogId, PartitionId, SharedMap, TopicId, TopicImage};
+
+use super::founding::Fingerprint;
+use super::limits::settings_len;
+use super::{Cluster, ClusterTopic, NamedOwner, Partition};
+use crate::metadata::Override;
+
+/// The setting that names the replicas which a follower's replication throttle applies to.
+const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    shares: SharedMap<BrokerId, Share>,
+    /// Partitions whose preferred leader, the first part of the key, is in sync but does not lead.
+    displaced: SharedMap<(BrokerId, LogId), ()>,
+    reassigning: SharedMap<LogId, ()>,
+    leaderless: SharedMap<LogId, ()>,
+    /// Topics that have [`FOLLOWER_THROTTLE`].
+    throttled: SharedMap<TopicId, ()>,
+    /// Names that contain `.` or `_`.
+    metric_names: SharedMap<MetricName, ()>,
+    settings_len: u64,
+    /// The sum of the fingerprints of all topics and partitions.
+    checksum: u64,
+}
+
+/// What one broker has, once all reassignments are complete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Share {
+    /// Partitions of which it is the preferred leader.
+    pub(super) leaders: u64,
+    /// How many of these it could lead and does not.
+    pub(super) displaced: u64,
+    pub(super) replicas: u64,
+}
+
+/// Whether something enters or leaves the tally.
+#[derive(Clone, Copy)]
+enum Step {
+    Add,
+    Remove,
+}
+
+impl Cluster {
+    /// Adds a topic whose name and id are new.
+    pub(super) fn insert_topic(&mut self, topic: ClusterTopic) {
+        let (id, partitions) = (topic.id, topic.partition_count());
+        self.tally.count_topic(Step::Add, &topic);
+        self.partitions += partitions;
+        let image = TopicImage { id, partitions };
+        self.names.by_name.insert(topic.name.to_string(), image);
+        self.names.by_id.insert(id, topic.name.to_string());
+        self.topics.insert(id, Arc::new(topic));
+    }
+
+    pub(super) fn remove_topic(&mut self, id: TopicId) -> Option<Arc<ClusterTopic>> {
+        let topic = self.topics.remove(&id)?;
+        self.tally.count_topic(Step::Remove, &topic);
+        self.partitions -= topic.partition_count();
+        self.names.by_name.remove(&*topic.name);
+        self.names.by_id.remove(&id);
+        Some(topic)
+    }
+
+    pub(super) fn add_partitions(&mut self, id: TopicId, more: Vec<Arc<Partition>>) -> Option<()> {
+        let topic = Arc::make_mut(self.topics.get_mut(&id)?);
+        for partition in more {
+            let log = LogId {
+                topic: id,
+                partition: PartitionId(topic.partition_count()),
+            };
+            self.tally.count_partition(Step::Add, log, &partition);
+            self.partitions += 1;
+            topic.partitions.push(partition);
+        }
+        self.names.by_name.get_mut(&*topic.name)?.partitions = topic.partition_count();
+        Some(())
+    }
+
+    pub(super) fn replace_partition(&mut self, log: LogId, next: Partition) -> Option<()> {
+        let topic = Arc::make_mut(self.topics.get_mut(&log.topic)?);
+        let partition = topic.partitions.get_mut(log.partition.0 as usize)?;
+        self.tally.count_partition(Step::Remove, log, partition);
+        self.tally.count_partition(Step::Add, log, &next);
+        *partition = Arc::new(next);
+        Some(())
+    }
+
+    pub(super) fn replace_overrides(&mut self, id: TopicId, next: Vec<Override>) -> Option<()> {
+        let topic = Arc::make_mut(self.topics.get_mut(&id)?);
+        self.tally.count_overrides(Step::Remove, topic);
+        topic.overrides = next;
+        self.tally.count_overrides(Step::Add, topic);
+        Some(())
+    }
+
+    pub(super) fn replace_named_configs(&mut self, owner: NamedOwner, next: Vec<Override>) {
+        self.tally.settings_len += settings_len(&next);
+        let previous = match next.is_empty() {
+            true => self.named_configs.remove(&owner),
+            false => self.named_configs.insert(owner, next),
+        };
+        self.tally.settings_len -= settings_len(&previous.unwrap_or_default());
+    }
+
+    /// The topics that set `follower.replication.throttled.replicas`.
+    pub fn throttled_topics(&self) -> impl Iterator<Item = &ClusterTopic> {
+        let ids = self.tally.throttled.keys();
+        ids.filter_map(|id| self.topic(*id))
+    }
+
+    /// The partitions whose replicas are changing, by topic id.
+    pub(super) fn reassigning(&self) -> impl Iterator<Item = (LogId, &Partition)> {
+        let logs = self.tally.reassigning.keys();
+        logs.filter_map(|log| Some((*log, self.partition(*log)?)))
+    }
+}
+
+impl Tally {
+    pub(super) fn share(&self, broker: BrokerId) -> Share {
+        self.shares.get(&broker).copied().unwrap_or_default()
+    }
+
+    /// The partitions that this broker is preferred for and could lead, but does not.
+    pub(super) fn displaced(&self, broker: BrokerId) -> impl Iterator<Item = LogId> {
+        let keys = self.displaced.iter_from(&(broker, LogId::default()));
+        keys.map_while(move |((preferred, log), ())| (*preferred == broker).then_some(*log))
+    }
+
+    pub(super) fn leaderless(&self) -> impl Iterator<Item = LogId> {
+        self.leaderless.keys().copied()
+    }
+
+    /// The first name of a topic that differs from `name` at most in `.` and `_`, if `name` has either.
+    pub(super) fn colliding(&self, name: &str) -> Option<&str> {
+        let first = MetricName(name.replace('_', ".").into());
+        let (found, ()) = self.metric_names.iter_from(&first).next()?;
+        found.folded().eq(first.folded()).then_some(&*found.0)
+    }
+
+    pub(super) fn settings_len(&self) -> u64 {
+        self.settings_len
+    }
+
+    pub(super) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    fn count_topic(&mut self, step: Step, topic: &ClusterTopic) {
+        if topic.name.contains(['.', '_']) {
+            step.mark(&mut self.metric_names, MetricName(Arc::clone(&topic.name)));
+        }
+        self.count_overrides(step, topic);
+        for (log, partition) in topic.logs() {
+            self.count_partition(step, log, partition);
+        }
+    }
+
+    fn count_overrides(&mut self, step: Step, topic: &ClusterTopic) {
+        if topic
+            .overrides
+            .iter()
+            .any(|it| it.name == FOLLOWER_THROTTLE)
+        {
+            step.mark(&mut self.throttled, topic.id);
+        }
+        step.count(&mut self.settings_len, settings_len(&topic.overrides));
+        let mut print = Fingerprint::new();
+        print.topic(topic);
+        step.count(&mut self.checksum, print.value());
+    }
+
+    fn count_partition(&mut self, step: Step, log: LogId, partition: &Partition) {
+        let replicas = partition.replicas.iter();
+        let target = replicas.filter(|broker| !partition.removing.contains(broker));
+        for (place, &broker) in target.enumerate() {
+            let is_preferred = place == 0;
+            let is_displaced = is_preferred
+                && partition.leader != Some(broker)
+                && partition.in_sync.contains(&broker)
+                && !partition.is_reassigning();
+            let mut share = self.share(broker);
+            step.count(&mut share.replicas, 1);
+            step.count(&mut share.leaders, is_preferred.into());
+            step.count(&mut share.displaced, is_displaced.into());
+            match share.replicas {
+                0 => self.shares.remove(&broker),
+                _ => self.shares.insert(broker, share),
+            };
+            if is_displaced {
+                step.mark(&mut self.displaced, (broker, log));
+            }
+        }
+        if partition.is_reassigning() {
+            step.mark(&mut self.reassigning, log);
+        }
+        if partition.leader.is_none() {
+            step.mark(&mut self.leaderless, log);
+        }
+        let mut print = Fingerprint::new();
+        print.bytes(&log.topic.0);
+        print.number(log.partition.0.into());
+        print.partition(partition);
+        step.count(&mut self.checksum, print.value());
+    }
+}
+
+impl Step {
+    /// Wraps around, as the checksum needs.
+    fn count(self, sum: &mut u64, amount: u64) {
+        *sum = match self {
+            Self::Add => sum.wrapping_add(amount),
+            Self::Remove => sum.wrapping_sub(amount),
+        };
+    }
+
+    fn mark<K: Ord + Clone>(self, set: &mut SharedMap<K, ()>, key: K) {
+        match self {
+            Self::Add => set.insert(key, ()),
+            Self::Remove => set.remove(&key),
+        };
+    }
+}
+
+/// A topic's name, ordered so that names which differ only in `.` and `_` are adjacent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct MetricName(Arc<str>);
+
+impl MetricName {
+    fn folded(&self) -> impl Iterator<Item = u8> {
+        self.0.bytes().map(|it| if it == b'_' { b'.' } else { it })
+    }
+}
+
+impl Ord for MetricName {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let folded = self.folded().cmp(other.folded());
+        folded.then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for MetricName {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
