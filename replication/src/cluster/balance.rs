@@ -2,9 +2,11 @@
 //! cordoned broker is emptied, the brokers' own topics get the replicas that they want once there are brokers to hold them, and a broker
 //! that has joined gets its share. A few at a time; whoever calls decides how often.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use millrace_model::{BrokerId, ErrorCode, LogId, is_internal_topic};
+use millrace_model::{
+    BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LogId, TRANSACTION_STATE_TOPIC, is_internal_topic,
+};
 
 use super::partition::without;
 use super::place::{Load, SCALE, leads_less, replacement};
@@ -13,7 +15,7 @@ use crate::metadata::Refusal;
 
 /// A broker may lead this share less than it is preferred for before leaders move:
 /// `leader.imbalance.per.broker.percentage`, Kafka's default.
-const TOLERATED_PERCENT: usize = 10;
+const TOLERATED_PERCENT: u64 = 10;
 
 /// A broker may hold so much less than its share, by its cores, before replicas move to it.
 const TOLERATED_LACK_PERCENT: u64 = 20;
@@ -34,23 +36,18 @@ impl Cluster {
     /// brokers that lead much less than they should.
     #[must_use]
     pub fn unbalanced_leaders(&self, most: usize) -> Vec<LeaderMove> {
-        let mut preferred: BTreeMap<BrokerId, usize> = BTreeMap::new();
-        let mut away: BTreeMap<BrokerId, Vec<LeaderMove>> = BTreeMap::new();
-        for (log, partition) in self.topics().flat_map(|topic| topic.logs()) {
-            let Some(to) = partition.target().first().copied() else {
-                continue;
-            };
-            *preferred.entry(to).or_default() += 1;
-            let can = self.is_active(to) && partition.in_sync.contains(&to);
-            if partition.leader != Some(to) && can && !partition.is_reassigning() {
-                let from = partition.leader;
-                away.entry(to)
-                    .or_default()
-                    .push(LeaderMove { log, from, to });
-            }
-        }
-        away.retain(|to, moves| moves.len() * 100 > preferred[to] * TOLERATED_PERCENT);
-        away.into_values().flatten().take(most).collect()
+        let is_unbalanced = |broker: &BrokerId| {
+            let share = self.tally.share(*broker);
+            self.is_active(*broker) && share.displaced * 100 > share.leaders * TOLERATED_PERCENT
+        };
+        let moves_to = |to: BrokerId| {
+            self.tally.displaced(to).filter_map(move |log| {
+                let from = self.partition(log)?.leader;
+                Some(LeaderMove { log, from, to })
+            })
+        };
+        let brokers = self.brokers.keys().copied().filter(is_unbalanced);
+        brokers.flat_map(moves_to).take(most).collect()
     }
 
     /// Partitions that a cordoned broker should give up, each with the replicas it should have:
@@ -62,7 +59,10 @@ impl Cluster {
             .filter(|broker| broker.cordoned)
             .map(|broker| broker.id)
             .collect();
-        if cordoned.is_empty() {
+        if cordoned
+            .iter()
+            .all(|it| self.tally.share(*it).replicas == 0)
+        {
             return Vec::new();
         }
         let mut loads = self.loads();
@@ -82,18 +82,15 @@ impl Cluster {
             // The newcomer takes the place of the one that goes: also that of the preferred leader.
             Some((log, with(&target, leaving, instead)))
         };
-        let mut drained = |are_moving: bool, most: usize| -> Vec<_> {
-            let drains = self.topics().flat_map(|topic| {
-                let is_own = is_internal_topic(&topic.name);
-                let logs = topic.logs();
-                let logs = logs.filter(|(_, it)| it.is_reassigning() == are_moving);
-                logs.map(move |(log, partition)| (is_own, log, partition))
-            });
-            let drains = drains.filter_map(|(is_own, log, it)| drain(is_own, log, it));
-            drains.take(most).collect()
+        let mut drain = |(log, partition): (LogId, &Partition)| {
+            let is_own = is_internal_topic(&self.topic(log.topic)?.name);
+            drain(is_own, log, partition)
         };
-        let mut drains = drained(true, most);
-        drains.extend(drained(false, self.room_to_move(most)));
+        let moving = self.reassigning().filter_map(&mut drain);
+        let mut drains: Vec<_> = moving.take(most).collect();
+        let partitions = self.topics().flat_map(|topic| topic.logs());
+        let resting = partitions.filter(|(_, it)| !it.is_reassigning());
+        drains.extend(resting.filter_map(drain).take(self.room_to_move(most)));
         drains
     }
 
@@ -105,9 +102,9 @@ impl Cluster {
     /// How many partitions are getting other replicas. Copies to a broker that is away do not count: it may never come back.
     #[must_use]
     pub fn moving(&self) -> usize {
-        let partitions = self.topics().flat_map(|topic| topic.logs());
+        let partitions = self.reassigning();
         let is_copied = |(_, partition): &(LogId, &Partition)| {
-            partition.is_reassigning() && partition.adding.iter().all(|it| self.is_active(*it))
+            partition.adding.iter().all(|it| self.is_active(*it))
         };
         partitions.filter(is_copied).count()
     }
@@ -116,7 +113,8 @@ impl Cluster {
     /// what is on its way. They were made when there were fewer brokers, so a newcomer is also preferred to lead its share.
     #[must_use]
     pub fn widenings(&self, wanted: usize, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
-        let own = self.topics().filter(|topic| is_internal_topic(&topic.name));
+        let own = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
+        let own = own.filter_map(|name| self.topic_named(name));
         let mut loads = self.loads();
         let widen = |(log, partition): (LogId, &Partition)| {
             if partition.replicas.len() >= wanted || partition.is_reassigning() {
@@ -160,7 +158,10 @@ impl Cluster {
         let fullness = |load: &Load| load.replicas * SCALE / load.shards;
         loads.sort_by_key(fullness);
         let (to, others) = loads.split_first_mut()?;
-        if to.replicas * shards * 100 >= all * to.shards * (100 - TOLERATED_LACK_PERCENT) {
+        let holds_all = to.replicas == u64::from(self.partitions);
+        if holds_all
+            || to.replicas * shards * 100 >= all * to.shards * (100 - TOLERATED_LACK_PERCENT)
+        {
             return None;
         }
         // The fullest first, as long as it is no emptier than the other afterwards.
