@@ -25,11 +25,8 @@ use super::leader::Leading;
 use super::leader_discovery::LeaderDiscovery;
 use super::lifecycle::Lifecycle;
 use super::port_probes::PortProbes;
+use super::snapshots::{self, Backlog};
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
-
-/// Changes of partitions and the like that are replayed at start before a snapshot of our own is
-/// due: some 20 ms.
-const CHANGES_PER_SNAPSHOT: usize = 30_000;
 
 /// A call of another controller, to be answered with its number.
 #[derive(Debug)]
@@ -77,7 +74,9 @@ pub(super) struct Core {
     writes: Vec<Write>,
     /// What was changed and is not yet published.
     changes: Vec<Changed>,
-    changes_since_snapshot: usize,
+    backlog: Backlog,
+    /// A large state that the task is to encode as a snapshot, with the last entry in it.
+    to_encode: Option<(Index, Cluster)>,
     inputs: VecDeque<Input>,
     next_call: u64,
     failure: Option<String>,
@@ -113,7 +112,8 @@ impl Core {
             network: NetworkEffects::default(),
             writes: Vec::new(),
             changes: Vec::new(),
-            changes_since_snapshot: 0,
+            backlog: Backlog::default(),
+            to_encode: None,
             inputs: VecDeque::new(),
             next_call: 0,
             failure: None,
@@ -367,7 +367,10 @@ impl Core {
             Effect::Send(message) => self.network.messages.push(message),
             Effect::Committed { entry, proposal } => self.commit(now, &entry, proposal),
             Effect::Restore(snapshot) => self.restore(&snapshot),
-            Effect::SnapshotWanted { .. } => self.take_snapshot(),
+            Effect::SnapshotWanted { .. } if self.backlog.is_worthwhile(&self.cluster) => {
+                self.begin_snapshot()
+            }
+            Effect::SnapshotWanted { .. } => {}
             Effect::BecameLeader { term } => self.lead(now, term),
             Effect::BecameFollower { term, leader } => self.follow(now, term, leader),
             Effect::Refused { id, why } => self.ask_refused(now, id, why),
@@ -401,8 +404,9 @@ impl Core {
                 self.commit_founding();
                 self.keep_founding();
             }
+            let changes = outcome.as_ref().map_or(0, |applied| applied.changes.len());
+            self.backlog.applied(bytes.len(), changes);
             let outcome = outcome.map(|applied| {
-                self.changes_since_snapshot += applied.changes.len();
                 self.changes.extend(applied.changes);
                 applied.answer
             });
@@ -411,8 +415,8 @@ impl Core {
             }
         }
         self.confirm_leadership(now, entry.term);
-        if self.changes_since_snapshot >= CHANGES_PER_SNAPSHOT {
-            self.take_snapshot();
+        if self.backlog.is_long(&self.cluster) {
+            self.begin_snapshot();
         }
     }
 
@@ -423,15 +427,28 @@ impl Core {
                 self.cluster = cluster;
                 self.commit_founding();
                 self.applied = snapshot.meta.index;
-                self.changes_since_snapshot = 0;
+                self.backlog = Backlog::default();
                 tracing::info!(index = %self.applied, "took the metadata from a snapshot of the leader");
             }
             Err(error) => self.fail(format!("the leader's snapshot: {error}")),
         }
     }
 
+    fn begin_snapshot(&mut self) {
+        if !snapshots::is_large(&self.cluster) {
+            return self.take_snapshot();
+        }
+        self.backlog = Backlog::default();
+        self.to_encode = Some((self.applied, self.cluster.clone()));
+    }
+
+    /// Takes the state that is to be encoded; then [`Input::SnapshotTaken`].
+    pub(super) fn take_state_to_encode(&mut self) -> Option<(Index, Cluster)> {
+        self.to_encode.take()
+    }
+
     pub(super) fn take_snapshot(&mut self) {
-        self.changes_since_snapshot = 0;
+        self.backlog = Backlog::default();
         let data = self.cluster.to_snapshot().into();
         let index = self.applied;
         self.inputs.push_back(Input::SnapshotTaken { index, data });

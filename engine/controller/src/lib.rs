@@ -9,6 +9,8 @@
 //! | --- | --- |
 //! | `core` | feeds the machines and sorts what they want; awaits nothing |
 //! | `asks` | changes on their way: proposed here, asked of the leader, or waiting for one |
+//! | `projection` | the state on which the leader plans a request: with the changes that are not committed yet |
+//! | `snapshots` | when a snapshot is due |
 //! | `inquiries` | how the quorum stands, as its leader knows it |
 //! | `lifecycle` | this broker's registration, heartbeats and stop |
 //! | `leader` | what falls to the leader: founding, heartbeats of others, balance |
@@ -43,7 +45,9 @@ mod lifecycle;
 mod listeners;
 mod outside;
 mod port_probes;
+mod projection;
 mod run;
+mod snapshots;
 mod start;
 mod voters;
 

@@ -7,7 +7,7 @@ use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Acquaintance, FoundingClaim};
 
-/// A clock that only goes forward, and a way to wait.
+/// A clock that only goes forward, and ways to wait.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
@@ -18,6 +18,11 @@ pub trait Time: Clone + 'static {
 
     /// Returns when this much time has passed.
     async fn sleep(&self, duration: Duration);
+
+    /// Returns the result of a long computation. On a shard, other tasks run meanwhile.
+    async fn compute<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+        work()
+    }
 }
 
 /// What carries bytes to other brokers' controllers.
@@ -86,6 +91,10 @@ impl Time for ShardTime {
 
     async fn sleep(&self, duration: Duration) {
         millrace_runtime::sleep(duration).await;
+    }
+
+    async fn compute<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+        millrace_runtime::blocking(work).await
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
-use millrace_replication::quorum::{Index, Write, WriteId};
+use millrace_replication::quorum::{Index, Input, Write, WriteId};
 use millrace_runtime::across;
 
 use super::asks::Asker;
@@ -40,6 +40,7 @@ enum Event {
     DiskFull,
     Failed(JournalError),
     Published(Index),
+    Encoded(Index, Bytes),
     Called(u64, Result<Bytes, Refusal>),
     Probed(BrokerId, bool),
     TimePassed,
@@ -63,6 +64,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         let mut work = Work {
             disk: Disk::Idle(journal),
             publishing: None,
+            encoding: None,
             calls: Vec::new(),
             port_probes: Vec::new(),
         };
@@ -94,6 +96,12 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
             if work.publishing.is_none() {
                 work.publishing = tell(&mut core, &publish);
             }
+            if work.encoding.is_none()
+                && let Some((index, cluster)) = core.take_state_to_encode()
+            {
+                let data = T::compute(move || Bytes::from(cluster.to_snapshot()));
+                work.encoding = Some(Box::pin(async move { (index, data.await) }));
+            }
             let timer = wait_until(&time, core.deadline(time.now()));
             let working = poll_fn(|cx| work.poll(cx, &time));
             let event = or(working, or(next_of(&inbox), timer)).await;
@@ -110,6 +118,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
 struct Work<'a, J> {
     disk: Disk<J>,
     publishing: Option<Local<'a, Index>>,
+    encoding: Option<Local<'static, (Index, Bytes)>>,
     calls: Vec<Local<'static, (u64, Result<Bytes, Refusal>)>>,
     port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
@@ -125,6 +134,12 @@ impl<J: QuorumJournal> Work<'_, J> {
         {
             self.publishing = None;
             return Poll::Ready(Event::Published(at));
+        }
+        if let Some(encoding) = &mut self.encoding
+            && let Poll::Ready((index, data)) = encoding.as_mut().poll(cx)
+        {
+            self.encoding = None;
+            return Poll::Ready(Event::Encoded(index, data));
         }
         if let Some((id, result)) = first_done(&mut self.calls, cx) {
             return Poll::Ready(Event::Called(id, result));
@@ -283,6 +298,7 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
         Event::DiskFull => core.disk_is_full(),
         Event::Failed(error) => core.fail(error.to_string()),
         Event::Published(at) => core.published(at),
+        Event::Encoded(index, data) => core.feed(now, Input::SnapshotTaken { index, data }),
         Event::Called(id, result) => core.called(now, id, result),
         Event::Probed(broker, is_gone) => core.port_probed(now, broker, is_gone),
         Event::TimePassed | Event::Gone => {}
