@@ -13,17 +13,18 @@ use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, Cluster, ClusterRequest, Command, PartitionOutcome, PeerAnswer, PeerRequest,
-    VoterChange,
+    Answer, Ask, Cluster, ClusterRequest, Command, LARGE_METADATA, PartitionOutcome, PeerAnswer,
+    PeerRequest, VoterChange,
 };
 use millrace_replication::quorum::{
-    Index, Input, Membership, MembershipChange, ProposalId, Refused,
+    Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
 };
 
 use super::client::{Outcome, PeerReply, Reply};
 use super::core::Core;
 use super::inquiries::reported;
 use super::lifecycle::OwnProposal;
+use super::projection::Projection;
 
 /// How long a change looks for a leader that does it. An election takes one second at worst.
 const ASK_TIMEOUT_MS: u64 = 10_000;
@@ -36,6 +37,9 @@ const RETRY_MS: u64 = 50;
 
 /// Changes on their way at a time; each is a request of a client's session, which waits for it.
 const MAX_ASKS: usize = 8_192;
+
+/// Bytes of a change that is passed on to the leader. The command for a longer one would be refused.
+const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
 
 /// Who asks.
 #[derive(Debug)]
@@ -54,6 +58,8 @@ pub(super) struct Pending {
     from: Asker,
     deadline: Timestamp,
     not_before: Timestamp,
+    /// It is not judged while this proposal or an earlier one is pending.
+    after: ProposalId,
     again: bool,
 }
 
@@ -74,6 +80,11 @@ pub(super) struct Asks {
     called: BTreeMap<u64, (BrokerId, Pending)>,
     told: Vec<Told>,
     last_proposal: ProposalId,
+    /// Commands that go to the quorum together, at the end of [`Core::tend_asks`].
+    batch: Vec<(ProposalId, Bytes)>,
+    projection: Projection,
+    /// The last proposal that raises the feature level for the higher limits.
+    raise: ProposalId,
 }
 
 impl Asks {
@@ -108,6 +119,7 @@ impl Core {
             from,
             deadline: later(now, ASK_TIMEOUT_MS),
             not_before: NOW,
+            after: ProposalId::default(),
             again,
         };
         if let Some(refusal) = self.refuses_all() {
@@ -161,7 +173,8 @@ impl Core {
             Ok(PeerRequest::Ask { ask, again }) => match check_peer(from, &ask) {
                 Ok(()) => {
                     self.welcome(from, &ask);
-                    self.ask(now, ask, Asker::Peer(reply), again);
+                    // The next tick tends to it, together with the others that have arrived.
+                    return self.ask(now, ask, Asker::Peer(reply), again);
                 }
                 Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
             },
@@ -214,7 +227,8 @@ impl Core {
         self.expire_asks(now);
         let mut waiting = std::mem::take(&mut self.asks.waiting);
         while let Some(mut pending) = waiting.pop_front() {
-            if pending.not_before > now {
+            let oldest = self.asks.proposed.keys().next();
+            if pending.not_before > now || oldest.is_some_and(|id| *id <= pending.after) {
                 self.asks.waiting.push_back(pending);
                 continue;
             }
@@ -224,7 +238,18 @@ impl Core {
                 leader => self.pass_on(now, pending, leader),
             }
         }
+        if self.asks.proposed.is_empty() {
+            self.asks.projection = Projection::default();
+        }
+        self.queue_batch();
         self.feed_queued(now);
+    }
+
+    fn queue_batch(&mut self) {
+        if !self.asks.batch.is_empty() {
+            let batch = std::mem::take(&mut self.asks.batch);
+            self.queue(Input::ProposeAll(batch));
+        }
     }
 
     /// Judges a change here, for this node leads.
@@ -247,29 +272,90 @@ impl Core {
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
-            Ask::Request(request) => self.cluster().plan(request.clone()),
+            Ask::Request(request) => match self.plan(request) {
+                Some(planned) => planned,
+                None => {
+                    let after = self.asks.last_proposal;
+                    return self.asks.waiting.push_back(Pending { after, ..pending });
+                }
+            },
             Ask::Voters(change) => {
                 let change = *change;
                 return self.judge_voters(now, pending, change);
             }
         };
         match command {
-            Ok(command) => self.propose(pending, &command),
+            Ok(command) => {
+                let id = self.propose(pending, &command);
+                self.asks.projection.proposed(id, command);
+            }
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
         }
     }
 
-    fn propose(&mut self, pending: Pending, command: &Command) {
+    /// The command for a request, or its refusal. `None` if that depends on proposals that are pending.
+    fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
+        let committed = self.cluster().clone();
+        let Asks {
+            projection,
+            proposed,
+            ..
+        } = &mut self.asks;
+        let projected = projection.cluster(&committed, |id| proposed.contains_key(&id));
+        let mut refusal = match projected.plan(request.clone()) {
+            Ok(command) => return Some(Ok(command)),
+            Err(refusal) => refusal,
+        };
+        let may_raise = request.has_limits() && self.are_members_registered();
+        let raised = |cluster: &Cluster| cluster.with_large_limits().filter(|_| may_raise);
+        match raised(&projected).map(|raised| raised.plan(request.clone())) {
+            Some(Ok(_)) => {
+                self.raise_limits();
+                return None;
+            }
+            Some(Err(other)) => refusal = other,
+            None => {}
+        }
+        if !self.has_proposals() {
+            return Some(Err(refusal));
+        }
+        // A client is refused only because of what is committed.
+        let committed = raised(&committed).unwrap_or(committed);
+        committed.plan(request.clone()).err().map(Err)
+    }
+
+    /// A member of the quorum applies its log even if it has never registered, and so never said which feature levels it supports.
+    fn are_members_registered(&self) -> bool {
+        let membership = self.quorum().status().membership;
+        let mut members = membership.members();
+        members.all(|member| self.cluster().broker(member).is_some())
+    }
+
+    fn raise_limits(&mut self) {
+        if !self.asks.proposed.contains_key(&self.asks.raise) {
+            let level = LARGE_METADATA;
+            tracing::info!(
+                level,
+                "raising the feature level, because a request exceeds the limits of earlier releases"
+            );
+            self.propose_unseen(&Command::SetFeatureLevel { level });
+            self.asks.raise = self.asks.last_proposal;
+        }
+    }
+
+    fn propose(&mut self, pending: Pending, command: &Command) -> ProposalId {
         let id = self.unwatched();
         self.asks.proposed.insert(id, pending);
-        let command = command.to_bytes().into();
-        self.queue(Input::Propose { id, command });
+        let command = command.to_bytes_at(self.cluster().feature_level());
+        self.asks.batch.push((id, command.into()));
+        id
     }
 
     /// Proposes other members, for who waits for that.
     pub(super) fn propose_change(&mut self, pending: Pending, change: MembershipChange) {
         let id = self.unwatched();
         self.asks.proposed.insert(id, pending);
+        self.queue_batch();
         self.queue(Input::ChangeMembership { id, change });
     }
 
@@ -280,9 +366,11 @@ impl Core {
             from: Asker::Own(OwnProposal::Lead),
             deadline: Timestamp(i64::MAX),
             not_before: NOW,
+            after: ProposalId::default(),
             again: false,
         };
         self.propose(pending, command);
+        self.queue_batch();
     }
 
     /// Whether something that was proposed here is not yet resolved.
@@ -297,16 +385,24 @@ impl Core {
                 let refusal = self.leads_not();
                 self.answer(now, pending, self.applied(), Err(refusal));
             }
-            (_, Some(to)) => self.forward(pending, to),
+            (_, Some(to)) => self.forward(now, pending, to),
             (_, None) => self.asks.waiting.push_back(pending),
         }
     }
 
-    fn forward(&mut self, pending: Pending, to: BrokerId) {
+    fn forward(&mut self, now: Timestamp, pending: Pending, to: BrokerId) {
         let request = PeerRequest::Ask {
             ask: pending.ask.clone(),
             again: pending.again,
         };
+        let len = request.to_bytes().len();
+        if len > MAX_FORWARDED_LEN {
+            let refusal = Refusal::new(
+                ErrorCode::PolicyViolation,
+                Refused::TooLong { len }.to_string(),
+            );
+            return self.answer(now, pending, self.applied(), Err(refusal));
+        }
         let id = self.call(to, &request, CALL_TIMEOUT);
         self.asks.called.insert(id, (to, pending));
     }

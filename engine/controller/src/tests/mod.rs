@@ -6,5 +6,6 @@ mod alone;
 mod balance;
 mod cluster;
 mod foundings;
+mod limits;
 mod voters;
 mod world;

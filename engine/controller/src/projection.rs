@@ -1,0 +1,68 @@
+//! The cluster as it will be once the proposed changes of topics are committed.
+//!
+//! Many requests share one write of the metadata log, so the leader plans a request before the earlier ones are applied. On the
+//! committed state alone, all new topics of a batch would go to the same broker, and colliding names would pass.
+//!
+//! The projection is only a basis for planning: `apply` checks every command again.
+
+use millrace_replication::cluster::{Cluster, Command};
+use millrace_replication::quorum::{Index, ProposalId};
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(super) struct Projection {
+    /// In the order in which they were proposed.
+    commands: Vec<(ProposalId, Command)>,
+    cached: Option<Cached>,
+}
+
+#[derive(Debug)]
+struct Cached {
+    /// The last command of the committed state on which it is built.
+    base: Index,
+    /// How many of the proposed commands are applied to it.
+    applied: usize,
+    cluster: Cluster,
+}
+
+impl Projection {
+    /// Records a proposed command, if it creates, grows or deletes a topic.
+    pub(super) fn proposed(&mut self, id: ProposalId, command: Command) {
+        if let Command::CreateTopic(_)
+        | Command::CreatePartitions { .. }
+        | Command::DeleteTopic { .. } = command
+        {
+            self.commands.push((id, command));
+        }
+    }
+
+    /// The committed state with the commands that are still pending.
+    pub(super) fn cluster(
+        &mut self,
+        committed: &Cluster,
+        is_pending: impl Fn(ProposalId) -> bool,
+    ) -> Cluster {
+        let base = committed.applied();
+        let has_ended = self
+            .commands
+            .first()
+            .is_some_and(|(id, _)| !is_pending(*id));
+        if has_ended || self.cached.as_ref().is_some_and(|it| it.base != base) {
+            self.commands.retain(|(id, _)| is_pending(*id));
+            self.cached = None;
+        }
+        let cached = self.cached.get_or_insert_with(|| Cached {
+            base,
+            applied: 0,
+            cluster: committed.clone(),
+        });
+        for (_, command) in &self.commands[cached.applied..] {
+            // A command that is refused here will be refused when it is committed.
+            let _ = cached
+                .cluster
+                .apply(cached.cluster.applied().next(), command);
+        }
+        cached.applied = self.commands.len();
+        cached.cluster.clone()
+    }
+}

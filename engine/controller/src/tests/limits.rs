@@ -1,0 +1,107 @@
+//! Many requests at once, and requests beyond the limits of earlier releases.
+
+use millrace_model::{BrokerId, ErrorCode};
+use millrace_replication::cluster::{ClusterRequest, FOUNDING_LEVEL, LARGE_METADATA};
+
+use super::cluster::{image, leader, other_than, request, started, until_all_serve};
+use super::world::{World, create};
+
+/// Submits all requests before any is answered.
+fn together(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec<ErrorCode> {
+    let begin = |request| {
+        let client = world.nodes[&at].client.clone();
+        world.begin(async move { client.request(request).await })
+    };
+    let answers: Vec<_> = requests.into_iter().map(begin).collect();
+    world.until("all are answered", |_| {
+        answers.iter().all(|it| it.borrow().is_some())
+    });
+    let answers = answers.iter().map(|it| it.take().unwrap());
+    answers
+        .map(|it| it.map_or_else(|refusal| refusal.code, |_| ErrorCode::None))
+        .collect()
+}
+
+#[test]
+fn topics_that_are_created_together_are_spread_and_share_their_commits() {
+    let world = started(1);
+    let at = leader(&world);
+    let images = world.nodes[&at].images.borrow().len();
+    let requests = (1..=240).map(|id| create(&format!("t{id}"), id, 1, 1));
+    assert_eq!(
+        together(&world, at, requests.collect()),
+        [ErrorCode::None; 240]
+    );
+    assert!(world.nodes[&at].images.borrow().len() <= images + 10);
+    let cluster = image(&world, at);
+    for broker in cluster.brokers() {
+        assert_eq!(cluster.replicas_of(broker.id), 80);
+    }
+}
+
+#[test]
+fn of_conflicting_topics_that_are_created_together_one_is_refused() {
+    let world = started(2);
+    let at = other_than(&world, leader(&world));
+    for (names, id, code) in [
+        (["a.b", "a_b"], 1, ErrorCode::InvalidTopicException),
+        (["c", "c"], 3, ErrorCode::TopicAlreadyExists),
+    ] {
+        let requests = vec![create(names[0], id, 1, 1), create(names[1], id + 1, 1, 1)];
+        let codes = together(&world, at, requests);
+        assert!(
+            codes.contains(&ErrorCode::None) && codes.contains(&code),
+            "{codes:?}"
+        );
+    }
+}
+
+#[test]
+fn the_level_rises_on_demand_and_a_large_state_reaches_a_new_broker_and_survives_restarts() {
+    let mut world = started(3);
+    let at = other_than(&world, leader(&world));
+    request(&world, at, create("small", 1, 10, 3)).unwrap();
+    let too_large = request(&world, at, create("huge", 2, 1_000_000, 1));
+    assert_eq!(too_large, Err(ErrorCode::InvalidPartitions));
+    assert_eq!(image(&world, at).feature_level(), FOUNDING_LEVEL);
+    request(&world, at, create("large", 3, 10_001, 3)).unwrap();
+    assert_eq!(image(&world, at).feature_level(), LARGE_METADATA);
+    // Enough changes for a snapshot, behind which the log is cut.
+    let grow = ClusterRequest::CreatePartitions {
+        name: "large".to_owned(),
+        total: 45_000,
+        assignments: None,
+    };
+    request(&world, at, grow).unwrap();
+    let grow = ClusterRequest::CreatePartitions {
+        name: "small".to_owned(),
+        total: 20,
+        assignments: None,
+    };
+    request(&world, at, grow).unwrap();
+    world.kill(at);
+    world.until("it is fenced", |world| {
+        world
+            .nodes
+            .keys()
+            .all(|id| !image(world, *id).is_active(at))
+    });
+    world.start(at);
+    world.add(BrokerId(4));
+    world.start(BrokerId(4));
+    until_all_serve(&world);
+    for id in [at, BrokerId(4)] {
+        assert_eq!(image(&world, id).partitions(), 45_020);
+    }
+}
+
+#[test]
+fn the_level_stays_while_a_voter_has_never_registered() {
+    let mut world = World::new(4, 3);
+    world.start(BrokerId(1));
+    world.start(BrokerId(2));
+    until_all_serve(&world);
+    let refused = request(&world, BrokerId(1), create("large", 1, 10_001, 1));
+    assert_eq!(refused, Err(ErrorCode::InvalidPartitions));
+    assert_eq!(image(&world, BrokerId(1)).feature_level(), FOUNDING_LEVEL);
+}
