@@ -137,20 +137,20 @@ impl Partitions {
             )
     }
 
-    /// Takes away the partitions that `gone` names, with `why` for their users, and returns
+    /// Takes away the partitions in `gone`, with `why` for their users, and returns
     /// those that were open. Who opens one finds it gone ([`Partitions::opened`]), and removes it; nobody opens it again before that.
     pub(super) fn remove(
         &self,
-        gone: impl Fn(LogId) -> bool,
+        gone: impl IntoIterator<Item = LogId>,
         why: ErrorCode,
     ) -> Vec<Rc<Partition>> {
         let mut ended = Vec::new();
         let mut leaving = self.leaving.borrow_mut();
-        for (id, slot) in self.slots.borrow_mut().extract_if(|id, _| gone(*id)) {
-            match slot {
-                Slot::Open(partition) => ended.push(partition),
-                Slot::Opening => {}
-                Slot::Failed(..) => continue,
+        for id in gone {
+            match self.slots.borrow_mut().remove(&id) {
+                Some(Slot::Open(partition)) => ended.push(partition),
+                Some(Slot::Opening) => {}
+                Some(Slot::Failed(..)) | None => continue,
             }
             leaving.insert(id);
         }

@@ -156,7 +156,7 @@ impl Shard {
     fn let_go(self: &Rc<Self>, log: LogId) {
         let ended = self
             .partitions
-            .remove(move |id| id == log, ErrorCode::NotLeaderOrFollower);
+            .remove([log], ErrorCode::NotLeaderOrFollower);
         for partition in ended {
             let removing = remove(Rc::clone(self), partition);
             tasks::background(named(Work::RemoveLog.on(log), removing));
@@ -171,10 +171,12 @@ impl Shard {
         }
         let logs: Vec<LogId> = {
             let cluster = self.metadata.cluster();
-            let wanted = cluster
-                .topics()
-                .filter(|known| topic.is_none_or(|id| known.id == id));
-            let logs = wanted.flat_map(ClusterTopic::logs).map(|(log, _)| log);
+            let wanted: Vec<&ClusterTopic> = match topic {
+                Some(id) => cluster.topic(id).into_iter().collect(),
+                None => cluster.topics().collect(),
+            };
+            let logs = wanted.into_iter().flat_map(ClusterTopic::logs);
+            let logs = logs.map(|(log, _)| log);
             logs.filter(|log| self.owns(*log)).collect()
         };
         for log in logs.into_iter().filter(|log| self.metadata.is_held(*log)) {
