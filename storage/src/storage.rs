@@ -223,6 +223,12 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
+    /// False if a log has no directory.
+    pub async fn may_have_log(&self, id: LogId) -> bool {
+        let listed = self.shared.disk.list(&log_dir(&self.shared.root, id)).await;
+        !listed.is_err_and(|error| error.is_not_found())
+    }
+
     /// The logs that exist on the disk.
     ///
     /// # Errors

@@ -25,7 +25,6 @@ use crate::partition::replicas::{ReplicationRates, Throttle};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// A shard's copy of the configuration in force.
 pub(super) struct LiveConfig {
@@ -210,13 +209,7 @@ pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> Replicat
 
 /// From how many brokers throttled replicas of this one catch up.
 fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
-    let throttled = cluster.topics().filter(|topic| {
-        topic
-            .overrides
-            .iter()
-            .any(|entry| entry.name == FOLLOWER_REPLICAS)
-    });
-    let partitions = throttled.flat_map(|topic| topic.logs());
+    let partitions = cluster.throttled_topics().flat_map(|topic| topic.logs());
     let behind = partitions.filter(|(_, partition)| {
         partition.replicas.contains(&follower) && !partition.in_sync.contains(&follower)
     });

@@ -177,7 +177,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
 pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
     // Before that, the image may lack topics that exist, whose logs would be taken for left over.
     shard.joined().wait().await;
-    shard.remove_directories(|_| true).await;
+    shard.remove_directories().await;
     let mut known: HashMap<LogId, Closed> = HashMap::default();
     loop {
         pass_interval(&shard).await;

@@ -131,6 +131,9 @@ impl MetadataImage {
     }
 
     fn known_settings(&self, topic: &ClusterTopic) -> Rc<TopicSettings> {
+        if topic.overrides.is_empty() && !is_internal_topic(&topic.name) {
+            return self.defaults();
+        }
         let mut settings = self.settings.borrow_mut();
         let known = settings.entry(topic.id);
         Rc::clone(known.or_insert_with(|| Rc::new(of_topic(&self.defaults(), topic))))

@@ -4,7 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_controller::Published;
-use millrace_model::{ErrorCode, LogId, ShardId, TopicId, TopicSettings};
+use millrace_model::{ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
+use millrace_net::Stint;
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Changed, NamedKind};
@@ -15,7 +16,7 @@ use millrace_storage::{OpenError, RecoveryReport};
 use super::access::is_about_access;
 use super::partitions::{Found, RETRY_AFTER};
 use super::quotas::is_about_quotas;
-use super::{Shard, dynamic};
+use super::{Shard, dynamic, partition_count};
 use crate::clock;
 use crate::partition::replicas::FindPartition;
 use crate::partition::{Partition, Remedy, partition_name, skip_damage};
@@ -109,10 +110,12 @@ impl Shard {
                 .allow(dynamic::replication_rates(&published.cluster, self.broker));
         }
         self.note_joined();
-        let mut brokers_changed = false;
+        let (mut brokers_changed, mut deleted) = (false, Vec::new());
         for change in &published.changes {
             match change {
-                Changed::TopicDeleted { id, .. } => self.remove_topic(*id),
+                Changed::TopicDeleted { id, partitions, .. } => {
+                    deleted.extend(self.own_logs(*id, *partitions))
+                }
                 Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
                 Changed::BrokerConfigs(_) => self.apply_settings(None),
                 Changed::NamedConfigs(owner) => match owner.kind {
@@ -127,6 +130,9 @@ impl Shard {
                 Changed::Broker(_) | Changed::BrokerGone(_) => brokers_changed = true,
                 Changed::Cluster | Changed::Acls | Changed::User(_) | Changed::Quotas(_) => {}
             }
+        }
+        if !deleted.is_empty() {
+            self.remove_deleted(deleted);
         }
         if published.changes.iter().any(is_about_access) {
             self.learn_access();
@@ -156,22 +162,45 @@ impl Shard {
         })
     }
 
-    fn remove_topic(self: &Rc<Self>, topic: TopicId) {
-        let gone = move |id: LogId| id.topic == topic;
-        let ended = self.partitions.remove(gone, ErrorCode::UnknownTopicId);
-        for partition in ended {
+    /// The partitions that this shard owns of a topic with so many.
+    fn own_logs(&self, topic: TopicId, partitions: u32) -> impl Iterator<Item = LogId> {
+        let logs = (0..partitions).map(PartitionId);
+        let logs = logs.map(move |partition| LogId { topic, partition });
+        logs.filter(|log| self.owns(*log))
+    }
+
+    /// Ends partitions of deleted topics, and removes their files.
+    fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
+        let gone = logs.iter().copied();
+        for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
             let doing = Work::RemoveLog.on(partition.id());
             let removing = remove(Rc::clone(self), partition);
             tasks::background(named(doing, removing));
         }
-        self.remove_unopened(topic);
+        // Whoever uses or opens a log removes it afterwards.
+        logs.retain(|log| !self.partitions.is_in_use(*log));
+        let shard = Rc::clone(self);
+        tasks::background(async move {
+            let mut stint = Stint::default();
+            for log in logs {
+                if stint.awaiting(shard.storage.may_have_log(log)).await {
+                    remove_files(&shard, log).await;
+                }
+                stint.go_on().await;
+            }
+        });
     }
 
     /// Of a topic, or of all.
     pub(super) fn apply_settings(&self, topic: Option<TopicId>) {
-        let is_meant = |id: LogId| topic.is_none_or(|topic| id.topic == topic);
-        let mut open = self.partitions.all_open();
-        open.retain(|partition| is_meant(partition.id()));
+        let open = match topic {
+            None => self.partitions.all_open(),
+            Some(id) => {
+                let count = self.metadata.cluster().topic(id).map_or(0, partition_count);
+                let logs = self.own_logs(id, count);
+                logs.filter_map(|log| self.partitions.open(log)).collect()
+            }
+        };
         for partition in open {
             if let Ok(settings) = self.metadata.settings(partition.id()) {
                 partition.apply_settings(of_log(settings, partition.id()));
@@ -179,17 +208,9 @@ impl Shard {
         }
     }
 
-    /// Removes the directories of a topic's partitions that are not open.
-    fn remove_unopened(self: &Rc<Self>, topic: TopicId) {
-        let shard = Rc::clone(self);
-        tasks::background(async move {
-            shard.remove_directories(|id| id.topic == topic).await;
-        });
-    }
-
-    /// Removes the directories of this shard that are of no topic, or not this broker's to hold, and that `which` names.
-    /// Before the broker has joined its cluster, only what is known to be deleted may be named.
-    pub(super) async fn remove_directories(self: &Rc<Self>, which: impl Fn(LogId) -> bool) {
+    /// Removes the directories of this shard that are of no topic, or not this broker's to hold. The broker must have joined
+    /// its cluster.
+    pub(super) async fn remove_directories(self: &Rc<Self>) {
         let found = match self.storage.directories().await {
             Ok(found) => found,
             Err(error) => {
@@ -197,7 +218,7 @@ impl Shard {
                 return;
             }
         };
-        for id in found.into_iter().filter(|id| self.owns(*id) && which(*id)) {
+        for id in found.into_iter().filter(|id| self.owns(*id)) {
             if !self.metadata.is_held(id) && !self.partitions.is_in_use(id) {
                 remove_files(self, id).await;
             }
