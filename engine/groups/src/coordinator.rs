@@ -401,13 +401,15 @@ impl Coordinator {
             let id = |image: &TopicsImage| image.by_name.get(topic).map(|topic| topic.id);
             id(&before).is_some() && id(&before) != id(&after)
         };
-        let any_gone = before.by_name.keys().any(|topic| gone(topic));
+        let replaced = before.by_name.difference(&after.by_name);
+        let any_gone = replaced.iter().any(|topic| gone(topic));
+        let new = after.by_name.difference(&before.by_name);
         for name in self.names() {
             self.context(now, &name, effects, |group, context| {
                 if any_gone {
                     group.topics_gone(context, gone);
                 }
-                group.members.topics_changed(context);
+                group.members.topics_changed(context, &new);
             });
         }
     }

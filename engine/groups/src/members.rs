@@ -66,11 +66,10 @@ impl Members {
         }
     }
 
-    pub(crate) fn topics_changed(&mut self, context: &mut GroupContext<'_>) {
+    pub(crate) fn topics_changed(&mut self, context: &mut GroupContext<'_>, new: &[&String]) {
         if let Self::Consumer(group) = self {
-            context
-                .records
-                .extend(group.topics_changed(&context.moment()));
+            let records = group.topics_changed_by(&context.moment(), new);
+            context.records.extend(records);
         }
     }
 

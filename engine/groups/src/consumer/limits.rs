@@ -2,7 +2,7 @@
 //! bounded because every member's description is kept in memory and in the log.
 
 /// Names that one member subscribes to: as many topics as there can be.
-pub const MAX_SUBSCRIBED_TOPICS: usize = 10_000;
+pub const MAX_SUBSCRIBED_TOPICS: usize = 200_000;
 
 /// Bytes of the name of a topic, Kafka's bound. A longer one can never exist.
 pub const MAX_TOPIC_NAME_LEN: usize = 249;

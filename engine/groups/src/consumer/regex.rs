@@ -15,10 +15,32 @@ use crate::{Failure, TopicsImage};
 /// # Errors
 /// [`ErrorCode::InvalidRegularExpression`].
 pub(super) fn resolve(expression: &str, topics: &TopicsImage) -> Result<Vec<String>, Failure> {
+    matching(expression, topics.by_name.keys())
+}
+
+/// As [`resolve`], given what the expression has matched before and the topics that are new since.
+pub(super) fn update(
+    expression: &str,
+    known: &[String],
+    new: &[&String],
+    topics: &TopicsImage,
+) -> Result<Vec<String>, Failure> {
+    let mut names = known.to_vec();
+    names.retain(|name| topics.by_name.contains_key(name));
+    if !new.is_empty() {
+        names.extend(matching(expression, new.iter().copied())?);
+        names.sort();
+        names.dedup();
+    }
+    Ok(names)
+}
+
+fn matching<'a>(
+    expression: &str,
+    names: impl Iterator<Item = &'a String>,
+) -> Result<Vec<String>, Failure> {
     let whole = compile(expression)?;
-    Ok(topics
-        .by_name
-        .keys()
+    Ok(names
         .filter(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && whole.is_match(name.as_bytes()))
         .cloned()
         .collect())

@@ -17,12 +17,35 @@ impl ConsumerGroup {
     /// Topics have come, grown or gone. Where that concerns this group its epoch rises, and the next
     /// heartbeat of any member computes the target anew. To be called after a replay too.
     pub fn topics_changed(&mut self, moment: &Moment<'_>) -> Vec<GroupRecord> {
+        self.resolve_again(moment, |expression, _| {
+            regex::resolve(expression, moment.topics)
+        })
+    }
+
+    /// As [`Self::topics_changed`], if `new` includes every topic that was created since the previous call. Regular expressions
+    /// are then matched against these only.
+    pub(crate) fn topics_changed_by(
+        &mut self,
+        moment: &Moment<'_>,
+        new: &[&String],
+    ) -> Vec<GroupRecord> {
+        self.resolve_again(moment, |expression, known| {
+            regex::update(expression, known, new, moment.topics)
+        })
+    }
+
+    /// `resolve` gets each expression with the topics that it has matched so far.
+    fn resolve_again(
+        &mut self,
+        moment: &Moment<'_>,
+        resolve: impl Fn(&str, &[String]) -> Result<Vec<String>, Failure>,
+    ) -> Vec<GroupRecord> {
         let mut records = Vec::new();
         let expressions: Vec<String> = self.regexes.keys().cloned().collect();
         for expression in expressions {
             // It compiled when it was subscribed to; if a later version of the broker is stricter,
             // it stands for what it stood for.
-            if let Ok(topics) = regex::resolve(&expression, moment.topics) {
+            if let Ok(topics) = resolve(&expression, &self.regexes[&expression].topics) {
                 self.write_regex(moment, expression, topics, &mut records);
             }
         }

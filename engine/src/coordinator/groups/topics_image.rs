@@ -1,8 +1,7 @@
 //! The topics as coordinators see them: one image for all coordinators of a shard, made again
 //! when topics change, and only while a coordinator is loaded.
 //!
-//! An image names every topic, so making one for each of many changes would cost the square of
-//! their number. After one was made, changes gather for [`PAUSE`]. Only that a topic was deleted is
+//! An image shares its maps with the cluster's metadata. Each group looks at a new one, so after coordinators got one, changes gather for [`PAUSE`]. Only that a topic was deleted is
 //! never missed, also when it is back by then: what a group has committed is of the topic that is gone.
 //!
 //! **Invariant:** who was told of a topic can commit to it, and is given its partitions, at once: neither a commit nor a
@@ -14,13 +13,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_groups::{AlterOffsets, Input, Request, TopicImage, TopicsImage};
-use millrace_model::is_internal_topic;
+use millrace_groups::{AlterOffsets, Input, Request, TopicsImage};
+use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use millrace_runtime::sleep;
 
 use super::GroupMachine;
 use crate::coordinator::Coordinators;
-use crate::shard::{Shard, partition_count};
+use crate::shard::Shard;
 
 /// Time between two images while topics change all the time. Groups learn of a new partition
 /// that much later, at most.
@@ -52,6 +51,7 @@ impl Images {
     pub(super) fn topics_changed(&self, shard: &Rc<Shard>, deleted: Option<String>) {
         self.image.borrow_mut().take();
         if coordinators(shard).all_loaded().is_empty() {
+            self.told.take();
             return;
         }
         self.deleted.borrow_mut().extend(deleted);
@@ -96,8 +96,12 @@ impl Images {
     fn tell_now(&self, shard: &Shard) {
         self.is_news.set(false);
         let image = self.image(shard);
-        self.told.replace(Some(Arc::clone(&image)));
+        let told = self.told.replace(Some(Arc::clone(&image)));
         let deleted = self.deleted.take();
+        if deleted.is_empty() && told.is_some_and(|told| told == image) {
+            // Only leaders or replicas have changed.
+            return;
+        }
         let before = without(&image, &deleted);
         for coordinator in coordinators(shard).all_loaded() {
             if let Some(before) = &before {
@@ -127,9 +131,7 @@ fn without(image: &TopicsImage, names: &BTreeSet<String>) -> Option<Arc<TopicsIm
     }
     let mut image = image.clone();
     for name in back {
-        if let Some(topic) = image.by_name.remove(name) {
-            image.by_id.remove(&topic.id);
-        }
+        image.remove(name);
     }
     Some(Arc::new(image))
 }
@@ -139,17 +141,8 @@ fn coordinators(shard: &Shard) -> &Coordinators<GroupMachine> {
 }
 
 fn make(shard: &Shard) -> TopicsImage {
-    let cluster = shard.metadata().cluster();
-    let mut image = TopicsImage::default();
-    for topic in cluster
-        .topics()
-        .filter(|topic| !is_internal_topic(&topic.name))
-    {
-        let (id, partitions) = (topic.id, partition_count(topic));
-        image
-            .by_name
-            .insert(topic.name.to_string(), TopicImage { id, partitions });
-        image.by_id.insert(id, topic.name.to_string());
-    }
+    let mut image = shard.metadata().cluster().topics_image().clone();
+    image.remove(GROUP_OFFSETS_TOPIC);
+    image.remove(TRANSACTION_STATE_TOPIC);
     image
 }
