@@ -52,6 +52,11 @@ impl Charge {
         }
     }
 
+    /// Whether `controller_mutation_rate` applies to the client.
+    pub(super) fn limits_changes(&self) -> bool {
+        self.quotas.mutations.is_some()
+    }
+
     /// How long the client is not read from.
     pub(super) fn wait(&self) -> Duration {
         self.wait.get()

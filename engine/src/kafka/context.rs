@@ -68,6 +68,11 @@ impl RequestContext {
         }
     }
 
+    /// Whether `controller_mutation_rate` applies to the client.
+    pub(super) fn limits_changes(&self) -> bool {
+        self.charge.as_ref().is_some_and(|it| it.limits_changes())
+    }
+
     /// A change has created or deleted so many partitions. Clients that do not know the refusal wait now.
     pub(super) fn has_changed(&self, intent: Intent, known_from: i16, partitions: u32) {
         if let Some(charge) = &self.charge

@@ -15,6 +15,7 @@ mod hostile;
 mod hosts;
 mod journal;
 mod keeping;
+mod limits;
 mod logins;
 mod many_shards;
 mod metrics;

@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_kafka::{
-    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResourceResponse,
-    IncrementalAlterConfigsResponse,
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
+    IncrementalAlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules;
 
+use super::batches::{CHANGES_PER_BATCH, in_batches};
 use super::configs::{ResourceType, check_broker, subject};
 use super::{doubles, told};
 use crate::kafka::context::RequestContext;
@@ -34,8 +35,7 @@ pub(in crate::kafka) async fn alter_configs(
     let named = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
     let doubles = doubles(resources.map(|r| named((r.resource_type, &r.resource_name))));
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in &request.resources {
+    let response = async |resource: &AlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
         let configs = configs.map(|config| (config.name.as_str(), SET, config.value.as_deref()));
@@ -47,13 +47,15 @@ pub(in crate::kafka) async fn alter_configs(
             }
         };
         let (error_code, error_message) = told(result);
-        responses.push(AlterConfigsResourceResponse {
+        AlterConfigsResourceResponse {
             error_code,
             error_message,
             resource_type: kind,
             resource_name: name.clone(),
-        });
-    }
+        }
+    };
+    let changes = request.resources.iter().map(|it| (0, response(it)));
+    let responses = in_batches(changes, CHANGES_PER_BATCH).await;
     AlterConfigsResponse {
         responses,
         ..AlterConfigsResponse::default()
@@ -69,8 +71,7 @@ pub(in crate::kafka) async fn incremental_alter_configs(
     let named = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
     let doubles = doubles(resources.map(|r| named((r.resource_type, &r.resource_name))));
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in &request.resources {
+    let response = async |resource: &IncrementalAlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
         let configs = configs.map(|config| {
@@ -85,13 +86,15 @@ pub(in crate::kafka) async fn incremental_alter_configs(
             }
         };
         let (error_code, error_message) = told(result);
-        responses.push(IncrementalAlterConfigsResourceResponse {
+        IncrementalAlterConfigsResourceResponse {
             error_code,
             error_message,
             resource_type: kind,
             resource_name: name.clone(),
-        });
-    }
+        }
+    };
+    let changes = request.resources.iter().map(|it| (0, response(it)));
+    let responses = in_batches(changes, CHANGES_PER_BATCH).await;
     IncrementalAlterConfigsResponse {
         responses,
         ..IncrementalAlterConfigsResponse::default()
@@ -236,11 +239,13 @@ fn list_with(present: &str, changed: &str, adds: bool) -> String {
     let (mut present, changed) = (elements(present), elements(changed));
     match adds {
         true => {
-            let new = changed.into_iter();
-            let new: Vec<&str> = new.filter(|element| !present.contains(element)).collect();
-            present.extend(new);
+            let mut known: HashSet<&str> = present.iter().copied().collect();
+            present.extend(changed.into_iter().filter(|element| known.insert(element)));
         }
-        false => present.retain(|element| !changed.contains(element)),
+        false => {
+            let changed: HashSet<&str> = changed.into_iter().collect();
+            present.retain(|element| !changed.contains(element));
+        }
     }
     present.join(",")
 }

@@ -106,13 +106,12 @@ pub(super) struct TopicEntry {
 
 /// A topic's settings, each with its source.
 pub(super) fn topic_entries(
-    shard: &Shard,
+    layers: &Layers,
     settings: &TopicSettings,
     is_override: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = TopicEntry> {
-    let layers = Layers::of(shard);
     settings.entries().into_iter().map(move |(name, value)| {
-        let chain = topic_chain(&layers, name, &value, is_override(name));
+        let chain = topic_chain(layers, name, &value, is_override(name));
         TopicEntry {
             name: name.to_owned(),
             value,

@@ -5,6 +5,7 @@
 
 mod acls;
 mod alter_configs;
+mod batches;
 mod cluster;
 mod configs;
 mod elections;

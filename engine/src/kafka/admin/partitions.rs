@@ -9,8 +9,10 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 
+use super::batches::{in_batches, topics_per_batch};
 use super::{assignments, doubles, told};
 use crate::kafka::context::RequestContext;
+use crate::kafka::distinct::distinct;
 use crate::operations::names::{self, Asked};
 use crate::operations::{Intent, topics};
 use crate::shard::Shard;
@@ -25,11 +27,7 @@ pub(in crate::kafka) async fn create_partitions(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let doubles = doubles(request.topics.iter().map(|topic| topic.name.as_str()));
-    let mut results: Vec<CreatePartitionsTopicResult> = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        if results.iter().any(|told| told.name == topic.name) {
-            continue;
-        }
+    let result = async |topic: &CreatePartitionsTopic| {
         let result = match doubles.contains(topic.name.as_str()) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
@@ -38,12 +36,15 @@ pub(in crate::kafka) async fn create_partitions(
             false => grow(shard, context, topic, request.validate_only).await,
         };
         let (error_code, error_message) = told(result);
-        results.push(CreatePartitionsTopicResult {
+        CreatePartitionsTopicResult {
             name: topic.name.clone(),
             error_code,
             error_message,
-        });
-    }
+        }
+    };
+    let topics = distinct(&request.topics, |topic| topic.name.clone());
+    let changes = topics.map(|topic| (topic.count.unsigned_abs(), result(topic)));
+    let results = in_batches(changes, topics_per_batch(context)).await;
     CreatePartitionsResponse {
         results,
         ..CreatePartitionsResponse::default()

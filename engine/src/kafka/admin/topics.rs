@@ -14,11 +14,13 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
+use super::batches::{in_batches, topics_per_batch};
 use super::configs::topic_entries;
 use super::{assignments, doubles, told};
 use crate::kafka::context::RequestContext;
 use crate::kafka::distinct::distinct;
 use crate::operations::Intent;
+use crate::operations::layers::Layers;
 use crate::operations::names::{self, Asked};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::shard::Shard;
@@ -26,6 +28,9 @@ use crate::shard::Shard;
 /// The first versions whose clients know that `controller_mutation_rate` is used up.
 const CREATE_KNOWS_QUOTA: i16 = 6;
 const DELETE_KNOWS_QUOTA: i16 = 5;
+
+/// The first version of CreateTopics whose response has the settings of each topic.
+const FIRST_WITH_SETTINGS: i16 = 5;
 
 /// Kafka's way to leave a number to the broker.
 const BROKER_DEFAULT: i32 = -1;
@@ -37,25 +42,39 @@ pub(in crate::kafka) async fn create_topics(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let doubles = doubles(request.topics.iter().map(|topic| topic.name.as_str()));
-    let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        if topics.iter().any(|told| told.name == topic.name) {
-            continue;
-        }
+    // Only later versions have a topic's settings in the response.
+    let layers = (context.version >= FIRST_WITH_SETTINGS).then(|| Layers::of(shard));
+    let result = async |topic: &CreatableTopic| {
         let created = match doubles.contains(topic.name.as_str()) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
                 format!("topic `{}` stands in the request twice", topic.name),
             )),
-            false => create(shard, context, topic, request.validate_only).await,
+            false => {
+                create(
+                    shard,
+                    context,
+                    layers.as_ref(),
+                    topic,
+                    request.validate_only,
+                )
+                .await
+            }
         };
-        topics.push(created.unwrap_or_else(|refusal| CreatableTopicResult {
+        created.unwrap_or_else(|refusal| CreatableTopicResult {
             name: topic.name.clone(),
             error_code: refusal.code as i16,
             error_message: Some(refusal.message),
             ..CreatableTopicResult::default()
-        }));
-    }
+        })
+    };
+    let partitions = |topic: &CreatableTopic| match topic.assignments.len() {
+        0 => u32::try_from(topic.num_partitions).unwrap_or(shard.config().num_partitions.get()),
+        assigned => u32::try_from(assigned).unwrap_or(u32::MAX),
+    };
+    let topics = distinct(&request.topics, |topic| topic.name.clone());
+    let changes = topics.map(|topic| (partitions(topic), result(topic)));
+    let topics = in_batches(changes, topics_per_batch(context)).await;
     CreateTopicsResponse {
         topics,
         ..CreateTopicsResponse::default()
@@ -65,6 +84,7 @@ pub(in crate::kafka) async fn create_topics(
 async fn create(
     shard: &Shard,
     context: &RequestContext,
+    layers: Option<&Layers>,
     topic: &CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatableTopicResult, Refusal> {
@@ -87,14 +107,17 @@ async fn create(
     context.has_changed(intent, CREATE_KNOWS_QUOTA, created.partitions);
     let tells_settings = caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name));
     let is_override = |name: &str| is_override.contains(name);
-    let configs = topic_entries(shard, &created.settings, is_override);
-    let configs = configs.map(|entry| CreatableTopicConfigs {
-        name: entry.name,
-        value: Some(entry.value),
-        read_only: false,
-        config_source: entry.source as i8,
-        is_sensitive: false,
-    });
+    let configs = layers.map(|layers| topic_entries(layers, &created.settings, is_override));
+    let configs = configs
+        .into_iter()
+        .flatten()
+        .map(|entry| CreatableTopicConfigs {
+            name: entry.name,
+            value: Some(entry.value),
+            read_only: false,
+            config_source: entry.source as i8,
+            is_sensitive: false,
+        });
     Ok(CreatableTopicResult {
         name: topic.name.clone(),
         error_message: None,
@@ -199,15 +222,14 @@ pub(in crate::kafka) async fn delete_topics(
         known.map(|known| known.id).map_err(|_| said(topic))
     };
     let doubles = doubles(wanted.iter().map(meant));
-    let mut responses = Vec::with_capacity(wanted.len());
-    for topic in distinct(wanted, said) {
+    let result = async |topic: DeleteTopicState, partitions: u32| {
         let result = match doubles.contains(&meant(&topic)) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
                 "the topic stands in the request twice",
             )),
             false => match asked(&topic) {
-                Ok(asked) => delete(shard, context, asked).await,
+                Ok(asked) => delete(shard, context, asked, partitions).await,
                 Err(refusal) => Err(refusal),
             },
         };
@@ -216,13 +238,19 @@ pub(in crate::kafka) async fn delete_topics(
             Err(_) => (topic.name, topic.topic_id),
         };
         let (error_code, error_message) = told(result.map(drop));
-        responses.push(DeletableTopicResult {
+        DeletableTopicResult {
             name,
             topic_id,
             error_code,
             error_message,
-        });
-    }
+        }
+    };
+    let changes = distinct(wanted, said).map(|topic| {
+        let known = asked(&topic).and_then(|asked| names::find(shard, asked));
+        let partitions = known.map_or(1, |known| known.partitions);
+        (partitions, result(topic, partitions))
+    });
+    let responses = in_batches(changes, topics_per_batch(context)).await;
     DeleteTopicsResponse {
         responses,
         ..DeleteTopicsResponse::default()
@@ -233,8 +261,8 @@ async fn delete(
     shard: &Shard,
     context: &RequestContext,
     asked: Asked<'_>,
+    partitions: u32,
 ) -> Result<(String, Option<TopicId>), Refusal> {
-    let partitions = names::find(shard, asked).map_or(1, |known| known.partitions);
     context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
     let deleted = topics::delete(shard, &context.caller(), asked).await?;
     context.has_changed(Intent::Make, DELETE_KNOWS_QUOTA, partitions);

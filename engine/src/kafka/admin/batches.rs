@@ -1,0 +1,44 @@
+//! The changes of one request, made in batches.
+//!
+//! The changes of a batch are submitted together, so they share a write of the metadata log and one image for the shards.
+
+use millrace_net::Stint;
+
+use crate::join::all;
+use crate::kafka::context::RequestContext;
+
+/// Changes of one batch: as many as the controller takes in one round.
+pub(super) const CHANGES_PER_BATCH: usize = 256;
+
+/// A batch ends once it has this many partitions, because placing and applying them does not yield.
+const PARTITIONS_PER_BATCH: u32 = 5_000;
+
+/// How many topics a client creates, grows or deletes in one batch. A quota is checked before each topic and charged after it.
+pub(super) fn topics_per_batch(context: &RequestContext) -> usize {
+    match context.limits_changes() {
+        true => 1,
+        false => CHANGES_PER_BATCH,
+    }
+}
+
+/// The results of the changes, in their order. Each change comes with the number of partitions that it creates or deletes.
+pub(super) async fn in_batches<T, F: Future<Output = T>>(
+    changes: impl IntoIterator<Item = (u32, F)>,
+    batch_len: usize,
+) -> Vec<T> {
+    let (mut results, mut stint) = (Vec::new(), Stint::default());
+    let mut changes = changes.into_iter().peekable();
+    while changes.peek().is_some() {
+        let (mut batch, mut partitions) = (Vec::new(), 0_u32);
+        while batch.len() < batch_len
+            && partitions < PARTITIONS_PER_BATCH
+            && let Some((count, change)) = changes.next()
+        {
+            partitions = partitions.saturating_add(count);
+            batch.push(change);
+        }
+        results.extend(stint.awaiting(all(batch, batch_len)).await);
+        stint.go_on().await;
+    }
+    results
+}
