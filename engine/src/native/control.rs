@@ -9,8 +9,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_wire::{
-    BrokerInfo, Metadata, OffsetSpec, PartitionLeader, PartitionReplicas, PartitionState, Request,
-    Response, StreamKind, Topic, TopicConfig, TopicDescription,
+    BrokerInfo, OffsetSpec, PartitionLeader, PartitionReplicas, PartitionState, Request, Response,
+    StreamKind, TopicConfig, TopicDescription, encode,
 };
 
 use super::access;
@@ -18,7 +18,8 @@ use super::cluster;
 use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
-use super::stream::{Ending, finish, reset, send_message};
+use super::metadata;
+use super::stream::{Ending, finish, refuse, reset};
 use super::transactions;
 use crate::metrics::{Counter, Exposition};
 use crate::neighbours;
@@ -29,7 +30,6 @@ use crate::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use crate::operations::settings::{self, Subject};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::operations::{Caller, Intent};
-use crate::refusal::wire_error;
 use crate::shard::{Shard, overrides, topic_settings_of};
 
 /// Answers one request and ends its stream.
@@ -40,12 +40,20 @@ pub(super) async fn serve(
     mut send: SendStream,
 ) {
     let response = answer(&shard, (&caller, from), request).await;
-    let response = response.unwrap_or_else(|refusal| Response::Error(wire_error(refusal)));
+    let encoded = response.and_then(|response| {
+        let too_long =
+            |error| Refusal::new(ErrorCode::MessageTooLarge, format!("the response: {error}"));
+        encode(StreamKind::Control, &response).map_err(too_long)
+    });
     shard.metrics().count(Counter::Requests);
-    if matches!(response, Response::Error(_)) {
-        shard.metrics().count(Counter::RequestErrors);
-    }
-    match send_message(&mut send, StreamKind::Control, &response).await {
+    let bytes = match encoded {
+        Ok(bytes) => bytes,
+        Err(refusal) => {
+            shard.metrics().count(Counter::RequestErrors);
+            return refuse(&mut send, refusal).await;
+        }
+    };
+    match send.write_chunk(bytes).await.map_err(Ending::from) {
         Ok(()) => finish(&mut send).await,
         Err(Ending::Reset(code)) => reset(&mut send, code),
         Err(Ending::Gone | Ending::Drain) => {}
@@ -60,12 +68,12 @@ async fn answer(
     match request {
         Request::Metadata { topics } => {
             shard.doubts_resolved().await;
-            Ok(Response::Metadata(metadata(
-                shard,
-                caller,
-                topics.as_deref(),
-            )))
+            let metadata = metadata::whole(shard, caller, topics.as_deref()).await;
+            metadata.map(Response::Metadata)
         }
+        Request::MetadataAfter { after } => Ok(Response::Metadata(
+            metadata::page(shard, caller, &after).await,
+        )),
         Request::CreateTopic {
             name,
             partitions,
@@ -135,35 +143,7 @@ async fn answer(
     }
 }
 
-fn metadata(shard: &Shard, caller: &Caller<'_>, names: Option<&[String]>) -> Metadata {
-    let may_know =
-        |topic: &&ClusterTopic| caller.can(Operation::Describe, Resource::topic(&topic.name));
-    let cluster = shard.metadata().cluster();
-    let topic = |topic: &ClusterTopic| Topic {
-        name: topic.name.to_string(),
-        id: topic.id,
-        leaders: topic.partitions.iter().map(|p| told_leader(p)).collect(),
-        max_message_bytes: topic_settings_of(shard, topic).max_message_bytes,
-    };
-    let topics = match names {
-        None => cluster.topics().filter(may_know).map(topic).collect(),
-        Some(names) => {
-            let named = names.iter().filter_map(|name| cluster.topic_named(name));
-            named.filter(may_know).map(topic).collect()
-        }
-    };
-    Metadata {
-        cluster_id: shard.cluster_id().to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        broker: shard.broker(),
-        shards: shard.shards().get(),
-        connected_shard: shard.id(),
-        brokers: cluster.brokers().map(told_broker).collect(),
-        topics,
-    }
-}
-
-fn told_leader(partition: &Partition) -> PartitionLeader {
+pub(super) fn told_leader(partition: &Partition) -> PartitionLeader {
     PartitionLeader {
         broker: partition.leader,
         epoch: partition.leader_epoch,

@@ -15,6 +15,7 @@ mod forward;
 mod frames;
 mod groups;
 mod login;
+mod metadata;
 mod peers;
 mod produce;
 mod quotas;

@@ -158,8 +158,33 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; so for all that follow.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, ClientError> {
-        let topics = topics.map(|names| names.iter().map(|&name| name.to_owned()).collect());
-        match self.request(&Request::Metadata { topics }).await? {
+        let topics: Option<Vec<String>> =
+            topics.map(|names| names.iter().map(|&name| name.to_owned()).collect());
+        let wants_all = topics.is_none();
+        match self.ask_metadata(&Request::Metadata { topics }).await {
+            Err(ClientError::Broker {
+                code: ErrorCode::MessageTooLarge,
+                ..
+            }) if wants_all => self.metadata_in_pages().await,
+            answer => answer,
+        }
+    }
+
+    async fn metadata_in_pages(&self) -> Result<Metadata, ClientError> {
+        let mut topics: Vec<millrace_wire::Topic> = Vec::new();
+        loop {
+            let after = topics.last().map(|last| last.name.clone());
+            let after = after.unwrap_or_default();
+            let page = self.ask_metadata(&Request::MetadataAfter { after }).await?;
+            if page.topics.is_empty() {
+                return Ok(Metadata { topics, ..page });
+            }
+            topics.extend(page.topics);
+        }
+    }
+
+    async fn ask_metadata(&self, request: &Request) -> Result<Metadata, ClientError> {
+        match self.request(request).await? {
             Response::Metadata(metadata) => {
                 let reached = self.links.answered().addr();
                 self.shared().directory().learn(&metadata, reached);

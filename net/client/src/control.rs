@@ -90,6 +90,7 @@ async fn converse(
 pub(crate) fn repeatable(request: &Request) -> bool {
     match request {
         Request::Metadata { .. }
+        | Request::MetadataAfter { .. }
         | Request::DescribeTopic { .. }
         | Request::ListOffset { .. }
         | Request::DescribePartition { .. }

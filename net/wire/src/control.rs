@@ -95,6 +95,12 @@ pub enum Request {
         /// Kafka's `client.id`.
         client_id: String,
     },
+    /// The next topics in the order of their names: [`Response::Metadata`], without topics when there are no more. For clusters
+    /// that answer [`Request::Metadata`] with `MESSAGE_TOO_LARGE`.
+    MetadataAfter {
+        /// The last name of the previous page; empty for the first page.
+        after: String,
+    },
 }
 
 /// Answers a [`Request`].

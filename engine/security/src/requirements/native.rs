@@ -109,7 +109,7 @@ impl NativeApi {
     #[must_use]
     pub fn of(request: &Request) -> Self {
         match request {
-            Request::Metadata { .. } => Self::Metadata,
+            Request::Metadata { .. } | Request::MetadataAfter { .. } => Self::Metadata,
             Request::CreateTopic { .. } => Self::CreateTopic,
             Request::DeleteTopic { .. } => Self::DeleteTopic,
             Request::AlterTopic { .. } => Self::AlterTopic,

@@ -53,6 +53,12 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
                 configs,
             },
         ),
+        (
+            "metadata_after",
+            Request::MetadataAfter {
+                after: name.clone(),
+            },
+        ),
         ("delete", Request::DeleteTopic { name: name.clone() }),
         (
             "alter",

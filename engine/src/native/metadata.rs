@@ -1,0 +1,90 @@
+//! Metadata for native clients: brokers, topics and leaders.
+
+use millrace_model::ErrorCode;
+use millrace_net::Stint;
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
+use millrace_security::rules::Resource;
+use millrace_wire::{MAX_MESSAGE_LEN, Metadata, Topic};
+
+use super::control::{told_broker, told_leader};
+use crate::operations::Caller;
+use crate::shard::{Shard, topic_settings_of};
+
+/// A page ends with the topic that takes it beyond this many bytes.
+const PAGE_LEN: usize = MAX_MESSAGE_LEN / 4;
+
+/// Encoded bytes of a topic without its name and partitions, and of one partition.
+const TOPIC_LEN: usize = 36;
+const PARTITION_LEN: usize = 12;
+
+/// The topics of these names, or all.
+///
+/// # Errors
+/// `MESSAGE_TOO_LARGE` if they do not fit one message.
+pub(super) async fn whole(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    names: Option<&[String]>,
+) -> Result<Metadata, Refusal> {
+    let cluster = shard.metadata().cluster().clone();
+    let (topics, len) = match names {
+        None => gather(shard, caller, cluster.topics(), MAX_MESSAGE_LEN).await,
+        Some(names) => {
+            let named = names.iter().filter_map(|name| cluster.topic_named(name));
+            gather(shard, caller, named, MAX_MESSAGE_LEN).await
+        }
+    };
+    if len > MAX_MESSAGE_LEN {
+        let message = format!(
+            "the metadata of these topics exceeds {MAX_MESSAGE_LEN} bytes; ask for fewer, or use a client that lists topics in pages"
+        );
+        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+    }
+    Ok(with_topics(shard, &cluster, topics))
+}
+
+/// The next topics whose names sort after `after`. An empty page is the last.
+pub(super) async fn page(shard: &Shard, caller: &Caller<'_>, after: &str) -> Metadata {
+    let cluster = shard.metadata().cluster().clone();
+    let (topics, _) = gather(shard, caller, cluster.topics_after(after), PAGE_LEN).await;
+    with_topics(shard, &cluster, topics)
+}
+
+/// The topics that the caller may describe, until they exceed `max_len` bytes, and about how many bytes they have.
+async fn gather(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    topics: impl Iterator<Item = &ClusterTopic>,
+    max_len: usize,
+) -> (Vec<Topic>, usize) {
+    let (mut gathered, mut len, mut stint) = (Vec::new(), 0, Stint::default());
+    for topic in topics {
+        if caller.can(Operation::Describe, Resource::topic(&topic.name)) {
+            len += TOPIC_LEN + topic.name.len() + PARTITION_LEN * topic.partitions.len();
+            gathered.push(Topic {
+                name: topic.name.to_string(),
+                id: topic.id,
+                leaders: topic.partitions.iter().map(|it| told_leader(it)).collect(),
+                max_message_bytes: topic_settings_of(shard, topic).max_message_bytes,
+            });
+        }
+        if len > max_len {
+            break;
+        }
+        stint.go_on().await;
+    }
+    (gathered, len)
+}
+
+fn with_topics(shard: &Shard, cluster: &Cluster, topics: Vec<Topic>) -> Metadata {
+    Metadata {
+        cluster_id: shard.cluster_id().to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        broker: shard.broker(),
+        shards: shard.shards().get(),
+        connected_shard: shard.id(),
+        brokers: cluster.brokers().map(told_broker).collect(),
+        topics,
+    }
+}
