@@ -1,6 +1,5 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: partitions move to other brokers.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use millrace_kafka::{
@@ -128,10 +127,9 @@ pub(in crate::kafka) async fn list_partition_reassignments(
 }
 
 fn ongoing(topic: &ClusterTopic, which: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
-    let which: Option<BTreeSet<&i32>> = which.map(|which| which.iter().collect());
     let partitions = (0..).zip(&topic.partitions);
     let partitions = partitions.filter(|(index, partition)| {
-        partition.is_reassigning() && which.as_ref().is_none_or(|which| which.contains(index))
+        partition.is_reassigning() && which.is_none_or(|which| which.contains(index))
     });
     let partitions: Vec<_> = partitions
         .map(
