@@ -17,6 +17,7 @@ use super::access::{Access, SharedRules};
 use super::certificates::Certificates;
 use super::compaction::ToCompact;
 use super::deadlines::Deadlines;
+use super::deleted_logs::DeletedLogs;
 use super::dynamic::{self, LiveConfig};
 use super::mesh::{MeshEndpoint, Message};
 use super::partitions::Partitions;
@@ -142,6 +143,7 @@ impl Shard {
             sessions: Cell::new(0),
             session_ended: Notice::default(),
             deadlines: Deadlines::default(),
+            deleted_logs: DeletedLogs::default(),
             rounds: Rounds::default(),
             to_compact: ToCompact::default(),
             begun: millrace_runtime::now(),

@@ -8,6 +8,7 @@ pub(crate) mod access;
 pub(crate) mod certificates;
 mod compaction;
 mod deadlines;
+mod deleted_logs;
 pub(crate) mod dynamic;
 mod inbox;
 pub(crate) mod journal;
@@ -57,6 +58,7 @@ use access::Access;
 use certificates::Certificates;
 use compaction::ToCompact;
 use deadlines::Deadlines;
+use deleted_logs::DeletedLogs;
 use dynamic::LiveConfig;
 use mesh::{Mesh, Message, Reply};
 use partitions::Partitions;
@@ -128,6 +130,7 @@ pub(crate) struct Shard {
     session_ended: Notice,
     /// When the maintenance looks at which open log.
     deadlines: Deadlines,
+    deleted_logs: DeletedLogs,
     /// Who waits until it has looked at all of them.
     rounds: Rounds,
     /// Which of them it found due for compaction.

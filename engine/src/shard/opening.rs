@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use millrace_controller::Published;
 use millrace_model::{ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
-use millrace_net::Stint;
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Changed, NamedKind};
@@ -179,16 +178,7 @@ impl Shard {
         }
         // Whoever uses or opens a log removes it afterwards.
         logs.retain(|log| !self.partitions.is_in_use(*log));
-        let shard = Rc::clone(self);
-        tasks::background(async move {
-            let mut stint = Stint::default();
-            for log in logs {
-                if stint.awaiting(shard.storage.may_have_log(log)).await {
-                    remove_files(&shard, log).await;
-                }
-                stint.go_on().await;
-            }
-        });
+        self.remove_unopened(logs);
     }
 
     /// Of a topic, or of all.

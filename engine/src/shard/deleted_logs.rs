@@ -1,0 +1,63 @@
+//! Removes the directories of deleted partitions that are not open.
+//!
+//! Most such partitions have no directory on this broker. One task per shard finds those that do: it looks for each when they are
+//! few, and lists all directories once when they are many. What a crash leaves is removed at the next start.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use millrace_model::LogId;
+use millrace_net::Stint;
+use millrace_runtime::collections::HashSet;
+
+use super::Shard;
+use super::opening::remove_files;
+use crate::tasks;
+
+/// Fewer partitions than this are always looked for one by one.
+const LEAST_LISTED: usize = 64;
+
+/// Looking for one directory costs about as much as listing this many.
+const ENTRIES_PER_LOOKUP: usize = 100;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(super) struct DeletedLogs {
+    waiting: RefCell<Vec<LogId>>,
+    has_task: Cell<bool>,
+    /// Directories in the last listing.
+    listed: Cell<usize>,
+}
+
+impl Shard {
+    /// Removes the directories of these partitions in the background. Nobody may use or open them.
+    pub(super) fn remove_unopened(self: &Rc<Self>, logs: Vec<LogId>) {
+        self.deleted_logs.waiting.borrow_mut().extend(logs);
+        if !self.deleted_logs.has_task.replace(true) {
+            tasks::background(remove_waiting(Rc::clone(self)));
+        }
+    }
+}
+
+async fn remove_waiting(shard: Rc<Shard>) {
+    let (deleted, mut stint) = (&shard.deleted_logs, Stint::default());
+    loop {
+        let mut logs = deleted.waiting.take();
+        if logs.is_empty() {
+            return deleted.has_task.set(false);
+        }
+        if logs.len() >= LEAST_LISTED.max(deleted.listed.get() / ENTRIES_PER_LOOKUP)
+            && let Ok(found) = shard.storage.directories().await
+        {
+            deleted.listed.set(found.len());
+            let wanted: HashSet<LogId> = logs.into_iter().collect();
+            logs = found.into_iter().filter(|it| wanted.contains(it)).collect();
+        }
+        for log in logs {
+            if stint.awaiting(shard.storage.may_have_log(log)).await {
+                remove_files(&shard, log).await;
+            }
+            stint.go_on().await;
+        }
+    }
+}
