@@ -52,11 +52,6 @@ impl Charge {
         }
     }
 
-    /// Whether `controller_mutation_rate` applies to the client.
-    pub(super) fn limits_changes(&self) -> bool {
-        self.quotas.mutations.is_some()
-    }
-
     /// How long the client is not read from.
     pub(super) fn wait(&self) -> Duration {
         self.wait.get()
@@ -101,6 +96,11 @@ impl Charge {
             owed.as_millis()
         );
         Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))
+    }
+
+    /// Whether `controller_mutation_rate` applies to the client.
+    pub(super) fn limits_changes(&self) -> bool {
+        self.quotas.mutations.is_some()
     }
 
     /// So many partitions were created or deleted. A client that does not know the refusal waits now.
