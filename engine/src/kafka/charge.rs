@@ -109,6 +109,11 @@ impl Charge {
         Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))
     }
 
+    /// Whether `controller_mutation_rate` applies to the client.
+    pub(super) fn limits_changes(&self) -> bool {
+        self.quotas.mutations.is_some()
+    }
+
     /// So many partitions were created or deleted. A client that does not know the refusal waits now.
     pub(super) fn has_changed(&self, partitions: u32, knows_refusal: bool) {
         if let Some(mutations) = &self.quotas.mutations {

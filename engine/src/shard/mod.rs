@@ -9,6 +9,7 @@ pub(crate) mod certificates;
 mod compaction;
 pub(crate) mod condition;
 mod deadlines;
+mod deleted_logs;
 pub(crate) mod dynamic;
 mod in_sync_changes;
 mod inbox;
@@ -60,6 +61,7 @@ use access::Access;
 use certificates::Certificates;
 use compaction::ToCompact;
 use deadlines::Deadlines;
+use deleted_logs::DeletedLogs;
 use dynamic::LiveConfig;
 use mesh::{Mesh, Message, Reply};
 use openings::Openings;
@@ -134,6 +136,7 @@ pub(crate) struct Shard {
     session_ended: Notice,
     /// When the maintenance looks at which open log.
     deadlines: Deadlines,
+    deleted_logs: DeletedLogs,
     /// Who waits until it has looked at all of them.
     rounds: Rounds,
     /// Which of them it found due for compaction.
