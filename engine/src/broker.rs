@@ -7,7 +7,7 @@
 //! **Invariant:** no half-alive broker. A shard that panics ends the process, after the panic's
 //! message: its partitions would otherwise be gone while others pretend to serve.
 
-mod cores;
+pub(crate) mod cores;
 mod life;
 #[cfg(feature = "simulated")]
 pub mod simulated;
@@ -41,6 +41,7 @@ use crate::audit::{Deed, Origin, Trail};
 use crate::checks;
 use crate::config::{Config, Period};
 use crate::data_dir::{DataDir, DataDirError};
+use crate::metrics::Counter;
 use crate::partition::replicas::Throttle;
 use crate::peers;
 use crate::reader_memory::ReaderMemory;
@@ -623,6 +624,19 @@ impl RunningBroker {
                 shard.spawn(async move { reply.send(work.await) });
             }))
         })
+    }
+
+    /// The sum of a counter over all shards, without the work of a scrape.
+    #[must_use]
+    pub fn count(&self, counter: Counter) -> u64 {
+        let of_one = |inbox| {
+            ask_blocking(inbox, |reply| {
+                Message::Work(Box::new(move |shard| {
+                    reply.send(shard.metrics().counter(counter));
+                }))
+            })
+        };
+        self.inboxes.iter().filter_map(of_one).sum()
     }
 
     /// How many shards it has.

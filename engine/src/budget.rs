@@ -71,6 +71,12 @@ impl MemoryBudget {
         }
     }
 
+    /// A budget of `limit` bytes, or one that is never spent, for which any number may wait.
+    #[must_use]
+    pub(crate) fn optional(limit: Option<usize>) -> Self {
+        Self::new(limit.unwrap_or(usize::MAX / 2), usize::MAX)
+    }
+
     /// Waits until `bytes` are free and nobody who asked earlier waits, and takes them.
     ///
     /// # Errors
@@ -109,6 +115,14 @@ impl MemoryBudget {
             budget: self.clone(),
             bytes,
         }))
+    }
+
+    /// A permit for no bytes, which [`Permit::resize`] can grow.
+    pub(crate) fn empty_permit(&self) -> Permit {
+        Permit {
+            budget: self.clone(),
+            bytes: 0,
+        }
     }
 
     /// Bytes that are taken.
@@ -158,14 +172,14 @@ impl State {
 
     /// The waker of the first in the queue, if its request fits now.
     fn head_waker(&mut self) -> Option<Waker> {
-        let free = self.limit - self.used;
+        let free = self.limit.saturating_sub(self.used);
         let head = self.queue.front_mut().filter(|head| head.bytes <= free)?;
         head.waker.take()
     }
 
     /// Grants the request of `ticket` if it is the first and fits; else keeps its waker.
     fn poll(&mut self, ticket: u64, context: &Context<'_>) -> bool {
-        let free = self.limit - self.used;
+        let free = self.limit.saturating_sub(self.used);
         let first = self
             .queue
             .front()
@@ -235,6 +249,13 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
+    /// Sets the permit to `bytes` that are in memory already. This may overdraw the budget, and others then wait until it is repaid.
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.budget.state.borrow_mut().used += bytes;
+        self.budget.release(before);
+    }
+
     /// Takes over the bytes of another permit of the same budget.
     pub(crate) fn absorb(&mut self, mut other: Self) {
         debug_assert!(

@@ -13,10 +13,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, cores};
+use crate::checks::kernel::Kernel;
 use crate::checks::{self, Facts, Finding, Severity};
 use crate::command_line::{DevOptions, Invocation, Task, environment};
-use crate::config::{Config, Effective};
+use crate::config::{Config, Effective, Resources};
 use crate::reload::Reloader;
 use crate::signals::{Asked, Signals};
 use crate::{command_line, dev, health, supervisor, tune};
@@ -67,7 +68,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     match invocation.task {
         Task::Config => print(effective.to_toml()),
-        Task::Check => check(&effective.config),
+        Task::Check => check(effective),
         Task::Tune { json } => tune(&effective.config, json),
         Task::Health => health(&effective.config),
         _ => serve(invocation, effective),
@@ -113,9 +114,24 @@ fn health(config: &Config) -> ExitCode {
     }
 }
 
-fn check(config: &Config) -> ExitCode {
+/// What the process may use at this moment.
+fn resources() -> Resources {
+    // Without an affinity mask the broker does not start, and reports why.
+    Kernel::this().resources(cores::allowed().map_or(1, |cores| cores.len()))
+}
+
+/// Fits the configuration to the resources, and returns what the machine lacks for it.
+fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
     checks::raise_limits();
-    let findings = checks::judge(&Facts::gather(config), config);
+    let shortfall = effective.fit(resources).err();
+    let mut findings = checks::judge(&Facts::gather(&effective.config), &effective.config);
+    findings.extend(shortfall.as_ref().map(checks::judge_memory));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    findings
+}
+
+fn check(mut effective: Effective) -> ExitCode {
+    let findings = examine(&mut effective, &resources());
     let mut text: String = findings
         .iter()
         .map(|finding| format!("{finding}\n"))
@@ -149,9 +165,10 @@ fn is_fit(findings: &[Finding]) -> bool {
         .all(|finding| finding.severity < Severity::Error)
 }
 
-fn serve(invocation: Invocation, effective: Effective) -> ExitCode {
+fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let begun = Instant::now();
-    let started = prepare(&effective).and_then(|prepared| {
+    let resources = resources();
+    let started = prepare(&mut effective, &resources).and_then(|prepared| {
         let broker = Broker::start(effective.config.clone())
             .map_err(|error| complain(&error.to_string(), UNFIT))?;
         Ok((prepared, broker))
@@ -168,7 +185,7 @@ fn serve(invocation: Invocation, effective: Effective) -> ExitCode {
     announce(&effective.config, listening);
     supervisor::tell("READY=1");
     tracing::debug!(ready_ms = begun.elapsed().as_millis(), "ready");
-    let mut reloader = Reloader::new(invocation, effective.config);
+    let mut reloader = Reloader::new(invocation, effective.config, resources);
     let signal = loop {
         let asked = signals.recv();
         match asked.expect("the thread that waits for signals never ends") {
@@ -189,7 +206,10 @@ fn serve(invocation: Invocation, effective: Effective) -> ExitCode {
 
 /// Everything before the broker itself: logs, signals, limits, checks. Gives what the signals ask
 /// for as they come.
-fn prepare(effective: &Effective) -> Result<flume::Receiver<Asked>, ExitCode> {
+fn prepare(
+    effective: &mut Effective,
+    resources: &Resources,
+) -> Result<flume::Receiver<Asked>, ExitCode> {
     crate::logging::start(effective);
     let (sender, signals) = flume::unbounded();
     let tell = move |asked| {
@@ -202,16 +222,33 @@ fn prepare(effective: &Effective) -> Result<flume::Receiver<Asked>, ExitCode> {
     for remark in &effective.remarks {
         tracing::warn!("{remark}");
     }
-    let config = &effective.config;
-    checks::raise_limits();
-    let findings = checks::judge(&Facts::gather(config), config);
+    let configured = effective.config.clone();
+    let findings = examine(effective, resources);
     for finding in &findings {
         write_error(&format!("{finding}\n"));
     }
     if !is_fit(&findings) {
         return Err(complain("this machine cannot serve; see above", UNFIT));
     }
+    log_fitted(&configured, &effective.config, resources);
     Ok(signals)
+}
+
+/// Logs the settings whose defaults the resources have changed.
+fn log_fitted(configured: &Config, fitted: &Config, resources: &Resources) {
+    let pairs = configured.entries().into_iter().zip(fitted.entries());
+    let changed = pairs.filter(|(before, after)| before.value != after.value);
+    let changed: Vec<_> = changed
+        .map(|(_, entry)| format!("{} = {}", entry.name, entry.value))
+        .collect();
+    if !changed.is_empty() {
+        tracing::info!(
+            millicores = resources.millicores,
+            memory_mib = resources.memory.map(|limit| limit.bytes() >> 20),
+            "defaults are fitted to the CPU quota and the memory limit: {}",
+            changed.join(", ")
+        );
+    }
 }
 
 /// Where a broker listens.

@@ -8,7 +8,7 @@
 use crate::audit::Deed;
 use crate::broker::RunningBroker;
 use crate::command_line::{Invocation, environment};
-use crate::config::{Config, differences};
+use crate::config::{Config, MemoryLimit, Resources, differences};
 use crate::logging;
 
 /// In a cluster these are in force everywhere as the broker has them that leads the metadata.
@@ -22,19 +22,22 @@ const OF_WHO_LEADS: [&str; 3] = [
 pub(crate) struct Reloader {
     invocation: Invocation,
     in_force: Config,
+    /// As they were at the start, when the budgets were allotted.
+    resources: Resources,
 }
 
 impl Reloader {
-    pub(crate) fn new(invocation: Invocation, in_force: Config) -> Self {
+    pub(crate) fn new(invocation: Invocation, in_force: Config, resources: Resources) -> Self {
         Self {
             invocation,
             in_force,
+            resources,
         }
     }
 
     /// Takes what the configuration says now, and says in the log what that was.
     pub(crate) fn reload(&mut self, broker: &RunningBroker) {
-        let next = match self.invocation.configure(environment()) {
+        let mut next = match self.invocation.configure(environment()) {
             Ok(next) => next,
             Err(error) => {
                 tracing::error!(%error, "SIGHUP: the configuration cannot be used, and all stays as it was");
@@ -46,6 +49,12 @@ impl Reloader {
             tracing::error!(
                 "SIGHUP: the configuration file is empty, and all stays as it was; a comment in it says that defaults are meant"
             );
+            return;
+        }
+        if let Err(shortfall) = next.fit(&self.resources)
+            && let MemoryLimit::Group(_) = shortfall.limit
+        {
+            tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used, and all stays as it was");
             return;
         }
         for remark in &next.remarks {

@@ -6,8 +6,8 @@
 //!
 //! - While others wait for memory of the [budget](crate::budget), which what arrives is paid from, slow clients may keep one
 //!   [`SLOW_SHARE`]th of it.
-//! - What else they keep alive, such as the pages of a response that they do not read, nobody can wait for. It is never more
-//!   than the budget.
+//! - What else they keep alive, such as the pages of a response that they do not read, is never more than the budget, and while Fetch
+//!   requests wait for memory no more than one [`SLOW_SHARE`]th of the budget for responses.
 //!
 //! Those that hold most are ended first, and no more of them than it takes. Slow is who has moved less than [`PROGRESS`] in
 //! [`PROGRESS_TIMEOUT`], so a long frame on an ordinary line is not.
@@ -76,6 +76,8 @@ pub(crate) struct Memory {
     pub(crate) budget: usize,
     /// Whether somebody waits for some of it.
     pub(crate) is_awaited: bool,
+    /// Bytes of the budget for responses, while somebody waits for some of that.
+    pub(crate) awaited_responses: Option<usize>,
 }
 
 impl StallWatches {
@@ -119,7 +121,9 @@ impl StallWatches {
         if memory.is_awaited {
             end_beyond(memory.budget / SLOW_SHARE, of_budget);
         }
-        end_beyond(memory.budget, beside);
+        let responses = memory.awaited_responses;
+        let allowed = responses.map_or(memory.budget, |budget| budget / SLOW_SHARE);
+        end_beyond(allowed.min(memory.budget), beside);
     }
 }
 
@@ -204,6 +208,7 @@ mod tests {
     const MEMORY: Memory = Memory {
         budget: 8 << 20,
         is_awaited: false,
+        awaited_responses: None,
     };
     const AWAITED: Memory = Memory {
         is_awaited: true,

@@ -17,8 +17,8 @@ use crate::pending::{OpenTransactions, Standing};
 use crate::planted::{Planted, is_planted};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
-    FetchOffsets, GroupRecord, GroupSettings, Input, JoinGroup, LeaveGroup, LogBatch, OwnSettings,
-    RecordError, Request, Response, Ticket, TopicsImage,
+    FetchOffsets, GroupRecord, GroupSettings, GroupType, Input, JoinGroup, LeaveGroup, LogBatch,
+    OwnSettings, RecordError, Request, Response, Ticket, TopicsImage,
 };
 
 /// How often expired offsets are looked for: Kafka's `offsets.retention.check.interval.ms`. Offsets live
@@ -402,7 +402,12 @@ impl Coordinator {
             id(&before).is_some() && id(&before) != id(&after)
         };
         let any_gone = before.by_name.keys().any(|topic| gone(topic));
-        for name in self.names() {
+        // The broker assigns partitions only in groups of its own protocol.
+        let concerned = self.groups.values();
+        let concerned =
+            concerned.filter(|group| any_gone || group.members.group_type() == GroupType::Consumer);
+        let names: Vec<String> = concerned.map(|group| group.name.clone()).collect();
+        for name in names {
             self.context(now, &name, effects, |group, context| {
                 if any_gone {
                     group.topics_gone(context, gone);

@@ -4,7 +4,7 @@ use std::io;
 
 /// Their numbers, in order: what the system's affinity mask allows, which in a container
 /// may be fewer than the machine has.
-pub(super) fn allowed() -> io::Result<Vec<usize>> {
+pub(crate) fn allowed() -> io::Result<Vec<usize>> {
     // SAFETY: all zeros is a valid, empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer and the length are those of `set`, which is writable.

@@ -233,7 +233,7 @@ fn open_to_clients(
     };
     let transport = TransportLimits {
         idle_timeout: shard.config().connections_max_idle.0.min(MAX_QUIC_IDLE),
-        ..TransportLimits::broker()
+        ..native::transport_limits(shard)
     };
     let endpoint = ShardEndpoint::start(EndpointOptions {
         socket: sockets.quic,

@@ -9,11 +9,12 @@
 mod directory;
 mod facts;
 mod io;
+pub(crate) mod kernel;
 
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::config::Config;
+use crate::config::{Config, MemoryLimit, Shortfall};
 
 pub use facts::{DirectIo, Facts, PortInUse, RLimit, raise_limits};
 pub use io::runtime;
@@ -78,6 +79,18 @@ pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
     socket_buffers(facts, &mut findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     findings
+}
+
+/// What it means that the budgets do not fit. A control group's limit is enforced, while a machine may be overcommitted on purpose.
+pub(crate) fn judge_memory(shortfall: &Shortfall) -> Finding {
+    let mut fix = format!("{} MiB of memory", shortfall.needed.div_ceil(1 << 20));
+    if !shortfall.explicit.is_empty() {
+        fix += &format!(", or lower or unset {}", shortfall.explicit.join(", "));
+    }
+    match shortfall.limit {
+        MemoryLimit::Group(_) => error(shortfall.to_string(), fix),
+        MemoryLimit::Machine(_) => warning(shortfall.to_string(), fix),
+    }
 }
 
 fn error(problem: impl Into<String>, fix: impl Into<String>) -> Finding {

@@ -11,6 +11,7 @@ use millrace_model::{ClusterId, SettingError, TopicSettings};
 use millrace_replication::Override;
 
 use super::addresses::{Advertised, Listener};
+use super::budgets::Budgets;
 use super::cluster::{Rack, ReplicaSelector, VoterTarget, Voters};
 use super::error::ConfigError;
 use super::groups::Assignors;
@@ -42,6 +43,8 @@ macro_rules! settings {
             $($(#[doc = $doc])+ pub $field: $type,)*
             /// What was set of the settings that only Kafka has, by its name: for those who heed them, and for tools.
             pub settings_of_kafka: BTreeMap<&'static str, String>,
+            /// The budgets that follow from the memory limit and have no key.
+            pub budgets: Budgets,
         }
 
         /// Every key there is, in the order in which they are printed.
@@ -59,6 +62,7 @@ macro_rules! settings {
                             .map_err(|expected| stated.refused($name, &expected, $default))?
                     },)*
                     settings_of_kafka: layer.settings_of_kafka(),
+                    budgets: Budgets::default(),
                 })
             }
 
@@ -208,7 +212,7 @@ settings! {
     http: Listener = "http", "127.0.0.1:9645";
     /// Names under which browsers reach the console, with commas between: console.example.com, for example where a proxy stands before it. Addresses and localhost need no mention.
     http_hosts: Hosts = "console.hosts", "none";
-    /// Number of shards, one per core: 1 to 255, or all the cores this process may use.
+    /// Number of shards, one per core: 1 to 255, or all for as many as the CPU set, the CPU quota and the memory limit of this process allow.
     cores: Cores = "cores", "all";
     /// Identity of this broker.
     node_id: u32 = "node.id", "0";
@@ -233,11 +237,11 @@ settings! {
     broker_heartbeat_interval: Period = "broker.heartbeat.interval.ms", "200";
 
     /// Bytes of produced frames that a shard holds at a time before it stops reading from its streams; and as many of what it
-    /// follows, where topics have several replicas.
+    /// follows, where topics have several replicas. The default is lowered to fit the memory limit.
     shard_memory_bytes: ByteSize = "shard.memory.bytes", "128MiB";
-    /// Bytes of log that a shard keeps in memory for readers of history: a size, or auto for 32 MiB and what reader.memory.bytes adds.
+    /// Bytes of log that a shard keeps in memory for readers of history: a size, or auto for 32 MiB (less under a low memory limit) and what reader.memory.bytes adds.
     shard_cache_bytes: MemorySize = "shard.cache.bytes", "auto";
-    /// Bytes of the newest writes that a shard keeps in memory for readers of the tail: a size, or auto for 32 MiB and what
+    /// Bytes of the newest writes that a shard keeps in memory for readers of the tail: a size, or auto for 32 MiB (less under a low memory limit) and what
     /// reader.memory.bytes adds.
     shard_tail_bytes: MemorySize = "shard.tail.bytes", "auto";
     /// Free memory that the broker may take besides for what was written and read lately, and gives back when others need it: 0 for none,
@@ -247,7 +251,7 @@ settings! {
     shard_open_files: NonZeroU32 = "shard.open.files", "2048";
     /// Bytes of removed segment files that a shard keeps to overwrite, which is cheaper than growing new ones.
     shard_recycle_bytes: ByteSize = "shard.recycle.bytes", "2GiB";
-    /// Whether each shard keeps to a core of its own. Where several brokers, or much else, share a machine: false, and the system places them.
+    /// Whether each shard keeps to a core of its own. Where several brokers, or much else, share a machine: false, and the system places them. The default is false where a CPU quota or the memory limit leaves cores unused.
     shard_pinned: bool = "shard.pinned", "true";
     /// Time an active shard looks for work before it sleeps, and up to four times as long for what usually comes soon. An idle one sleeps whatever this is.
     shard_spin: Period = "shard.spin", "0s";
@@ -260,11 +264,11 @@ settings! {
     /// Whether small batches of many partitions become durable by one write to a journal, from which they reach their logs later: auto (while the device has no operations left for a write each), on, or off. A shard takes 64 MiB of the disk for it when it first needs one.
     journal: JournalUse = "journal", "auto";
 
-    /// Connections of the whole broker. More are refused.
+    /// Connections of the whole broker. More are refused. The default is lowered to fit the memory limit of a container.
     max_connections: NonZeroU32 = "max.connections", "10000";
     /// A connection on which nothing arrives for this long is closed, over QUIC after 60s at most: its clients say that they are there.
     connections_max_idle: Period = "connections.max.idle.ms", "10m";
-    /// Largest request of the Kafka protocol. A connection that announces a larger one is closed.
+    /// Largest request of the Kafka protocol. A connection that announces a larger one is closed. The default is lowered to fit the memory limit.
     socket_request_max_bytes: ByteSize = "socket.request.max.bytes", "100MiB";
     /// Longest time that a clean shutdown waits for requests in flight.
     shutdown_timeout: Period = "shutdown.timeout.ms", "10s";
@@ -329,7 +333,7 @@ settings! {
     log_cleanup_policy: String = "log.cleanup.policy", "delete";
     /// Whether logs are compacted. Without it compacted topics grow for ever.
     log_cleaner: bool = "log.cleaner.enable", "true";
-    /// Memory that the broker takes to remember keys while it compacts, shared out evenly to its shards: 24 bytes a key. Where it does not hold all of a log, the log is compacted in several passes.
+    /// Memory that the broker takes to remember keys while it compacts, shared out evenly to its shards: 24 bytes a key. Where it does not hold all of a log, the log is compacted in several passes. The default is lowered to fit the memory limit.
     log_cleaner_buffer: ByteSize = "log.cleaner.dedupe.buffer.size", "128MiB";
     /// Default of min.cleanable.dirty.ratio: the part of a log that was not compacted yet from which on it is.
     log_cleaner_ratio: String = "log.cleaner.min.cleanable.ratio", "0.5";

@@ -20,6 +20,7 @@
 //! [`crate::checks`]. Only the names of hosts in listeners are looked up.
 
 mod addresses;
+mod budgets;
 mod cluster;
 mod documentation;
 mod error;
@@ -41,6 +42,8 @@ mod tests;
 mod value;
 
 pub use addresses::{Advertised, Listener};
+pub use budgets::Budgets;
+pub(crate) use budgets::{MemoryLimit, Resources, Shortfall};
 pub use cluster::{ClusterConfig, Rack, ReplicaSelector, Voter, Voters};
 pub use error::{ConfigError, Source};
 pub use groups::Assignors;

@@ -55,6 +55,8 @@ impl Setting for ByteSize {
 pub enum MemorySize {
     /// It follows the memory that is free.
     Auto,
+    /// The same from a smaller base, which the memory limit dictates.
+    AutoFrom(ByteSize),
     /// This many.
     Bytes(ByteSize),
 }
@@ -68,8 +70,14 @@ impl MemorySize {
     pub const fn at_least(self) -> ByteSize {
         match self {
             Self::Auto => Self::USUAL,
-            Self::Bytes(bytes) => bytes,
+            Self::AutoFrom(bytes) | Self::Bytes(bytes) => bytes,
         }
+    }
+
+    /// Whether the size follows the free memory.
+    #[must_use]
+    pub const fn is_auto(self) -> bool {
+        !matches!(self, Self::Bytes(_))
     }
 }
 
@@ -84,7 +92,7 @@ impl Setting for MemorySize {
 
     fn text(&self) -> String {
         match self {
-            Self::Auto => "auto".to_owned(),
+            Self::Auto | Self::AutoFrom(_) => "auto".to_owned(),
             Self::Bytes(bytes) => bytes.text(),
         }
     }

@@ -147,7 +147,7 @@ impl Console {
         {
             return Rc::clone(known);
         }
-        let glance = Rc::new(observe::glance(&cluster).await);
+        let glance = Rc::new(observe::glance(&self.shard, &cluster).await);
         self.glance
             .replace(Some((cluster.applied(), Rc::clone(&glance))));
         glance
@@ -198,7 +198,9 @@ impl Console {
         let others = neighbours.others();
         let (heard, unheard) = neighbours.ask_all(caller, others, &Question::Topics).await;
         let mut sums = figures::by_topic(&self.shard).await?;
+        let mut pace = self.shard.pace();
         for AboutTopic(topic, sum) in heard.into_iter().flat_map(|(_, told): (_, Vec<_>)| told) {
+            pace.step().await;
             sums.entry(topic).or_default().add(sum.bytes, sum.taken);
         }
         let sums = Rc::new(sums);
@@ -215,10 +217,9 @@ impl Console {
             });
             (*topic, (*sum, rates))
         });
-        let rates = Rc::new(TopicRates {
-            of: rates.collect(),
-            unheard,
-        });
+        let mut of = HashMap::with_capacity_and_hasher(sums.len(), Default::default());
+        pace.for_each(rates, |rate| of.extend([rate])).await;
+        let rates = Rc::new(TopicRates { of, unheard });
         self.order.replace(Some((now, Rc::clone(&rates))));
         Ok(rates)
     }

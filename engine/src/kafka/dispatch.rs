@@ -119,6 +119,8 @@ pub(super) fn decode(frame: Bytes) -> Decoded {
 /// How a request ends.
 pub(super) enum Reply {
     Response(Response),
+    /// A response that is encoded already.
+    Encoded(Vec<Bytes>),
     /// The client wants no response.
     Silence,
     /// The connection is to be closed.

@@ -13,7 +13,9 @@ use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 
 use super::connection::{Connection, Handoff, MovingConnection};
+use super::socket_buffers::{BufferShare, SocketBuffers};
 use super::{issuer, openness};
+use crate::config::ByteSize;
 use crate::metrics::{Counter, Gauge};
 use crate::notice::Notice;
 use crate::shard::Shard;
@@ -57,27 +59,34 @@ pub(crate) struct Connections {
     permits: Arc<AtomicUsize>,
     /// As many as there may be open files for. More are closed at once, and so are those above `max.connections`.
     limit: Cell<usize>,
+    buffers: SocketBuffers,
     first_opened: Notice,
 }
 
 /// The place of a connection among those that the shard may accept. It is free again when this is dropped, on whichever shard.
-pub(crate) struct ConnectionPermit(Arc<AtomicUsize>);
+pub(crate) struct ConnectionPermit {
+    permits: Arc<AtomicUsize>,
+    buffers: Option<BufferShare>,
+}
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.permits.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Connections {
-    fn permit(&self, wanted: usize) -> Option<ConnectionPermit> {
+    fn permit(&self, wanted: usize, buffers: Option<ByteSize>) -> Option<ConnectionPermit> {
         // Who has set it to 0 can still change it.
         let limit = wanted.max(1).min(self.limit.get());
         if self.permits.load(Ordering::Relaxed) >= limit {
             return None;
         }
         self.permits.fetch_add(1, Ordering::Relaxed);
-        Some(ConnectionPermit(Arc::clone(&self.permits)))
+        Some(ConnectionPermit {
+            permits: Arc::clone(&self.permits),
+            buffers: buffers.map(|budget| self.buffers.share(budget.as_usize(), limit)),
+        })
     }
 
     fn add(&self, connection: &Rc<Connection>) {
@@ -142,7 +151,8 @@ async fn accept(shard: Rc<Shard>, acceptor: TcpAcceptor) {
 fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     let metrics = shard.metrics();
     let wanted = shard.connections_limit();
-    let Some(permit) = shard.kafka().connections().permit(wanted) else {
+    let buffers = shard.config().budgets.buffers;
+    let Some(permit) = shard.kafka().connections().permit(wanted, buffers) else {
         metrics.count(Counter::KafkaConnectionsRefused);
         tracing::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
         return;
@@ -161,6 +171,11 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
             return;
         }
         account.spend(1.0);
+    }
+    if let Some(len) = permit.buffers.as_ref().and_then(|share| share.len)
+        && let Err(error) = socket.limit_buffers(len)
+    {
+        tracing::debug!(%error, "the buffers of a Kafka connection are not limited");
     }
     metrics.count(Counter::KafkaConnectionsOpened);
     begin(shard, socket, Handoff::new(permit));

@@ -8,6 +8,7 @@
 //! | `charge` | what requests cost clients with quotas |
 //! | `guard` | what is refused of a request before its handler sees it |
 //! | `dispatch` | which handler answers which request |
+//! | `large` | requests and responses that grow with the cluster |
 //! | `appends` | batches on their way into logs, in the order in which they came |
 //! | `admin` | topics, partitions, settings, the cluster |
 //! | `groups` | the APIs of consumer groups |
@@ -20,7 +21,7 @@
 //!
 //! **Invariant:** the first poll of a request's handler happens in the order of the requests of its
 //! connection, so what a handler does before it first awaits keeps that order. Produce does all of
-//! its appends then.
+//! its appends then. The exception is a listing, which changes nothing and may wait for its turn.
 //!
 //! What a request needs is asked for by the operations and by `guard`, before a handler looks whether a thing exists.
 
@@ -37,6 +38,7 @@ mod fetch;
 mod groups;
 mod guard;
 mod issuer;
+mod large;
 mod leaders;
 mod listener;
 mod offsets;
@@ -44,6 +46,7 @@ mod openness;
 mod operations;
 mod produce;
 mod producers;
+mod socket_buffers;
 mod state;
 mod telemetry;
 mod transactions;

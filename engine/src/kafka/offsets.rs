@@ -47,7 +47,9 @@ pub(super) async fn list(
         partitions.map(|partition| (topic.name.as_str(), partition.partition_index))
     });
     let doubles = doubles(all);
+    let mut pace = shard.pace();
     for topic in &request.topics {
+        pace.steps(topic.partitions.len()).await;
         let named = names::find(shard, Asked::Name(&topic.name));
         for partition in &topic.partitions {
             let log = named
@@ -92,6 +94,7 @@ pub(super) async fn list(
     };
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        pace.steps(topic.partitions.len()).await;
         topics.push(ListOffsetsTopicResponse {
             partitions: topic.partitions.iter().map(&mut partition).collect(),
             name: topic.name,
@@ -146,7 +149,9 @@ pub(super) async fn for_leader_epoch(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut questions = Vec::new();
+    let mut pace = shard.pace();
     for topic in &request.topics {
+        pace.steps(topic.partitions.len()).await;
         let named = names::find(shard, Asked::Name(&topic.topic));
         for partition in &topic.partitions {
             let log = named

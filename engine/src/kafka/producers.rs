@@ -67,7 +67,9 @@ pub(super) async fn describe(
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let mut questions = Vec::new();
+    let mut pace = shard.pace();
     for topic in &request.topics {
+        pace.steps(topic.partition_indexes.len()).await;
         let named = names::find(shard, Asked::Name(&topic.name));
         for index in &topic.partition_indexes {
             let log = named
@@ -81,6 +83,7 @@ pub(super) async fn describe(
     let mut answers = answers.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        pace.steps(topic.partition_indexes.len()).await;
         let partitions = topic.partition_indexes.iter().map(|&partition_index| {
             match answers.next().expect("one answer a partition") {
                 Ok(producers) => DescribeProducersPartitionResponse {

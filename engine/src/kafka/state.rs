@@ -12,6 +12,7 @@ use super::appends::Appends;
 use super::connection::connected;
 use super::fetch::Sessions;
 use super::issuer::Issuer;
+use super::large::Listings;
 use super::listener::Connections;
 use super::telemetry::Telemetry;
 use crate::budget::{BudgetError, MemoryBudget, Permit};
@@ -35,6 +36,7 @@ pub(crate) struct KafkaShard {
     connections: Rc<Connections>,
     overdraft: MemoryBudget,
     appends: Appends,
+    listings: Listings,
     fetch_sessions: Sessions,
     issuer: Issuer,
     telemetry: Telemetry,
@@ -52,6 +54,7 @@ impl Default for KafkaShard {
             connections: Rc::default(),
             overdraft: MemoryBudget::new(1, MAX_OVERDRAFT_WAITERS),
             appends: Appends::default(),
+            listings: Listings::default(),
             fetch_sessions: Sessions::default(),
             issuer: Issuer::default(),
             telemetry: Telemetry::default(),
@@ -167,6 +170,10 @@ impl KafkaShard {
         let new = new_identity(shard)?;
         self.identity.replace(Some(new.clone()));
         Ok(new)
+    }
+
+    pub(super) fn listings(&self) -> &Listings {
+        &self.listings
     }
 
     /// Who issues tokens, on shard 0.

@@ -89,6 +89,7 @@ table! {
         "Datagrams that are no QUIC, or that the shard of their connection had no room for." DatagramsIgnored = "datagrams_ignored", Count;
         "Messages sent to other shards." MeshMessages = "mesh_messages", Count;
         "Times a task kept the shard from all else for longer than shard.stall.ms." Stalls = "stalls", Count;
+        "Times a listing or another large request paused to let other work run." ListingPauses = "listing_pauses", Count;
         "Microseconds that the shard's thread ran." CpuMicros = "cpu_microseconds", Count;
         "Microseconds in which tasks ran. The rest of the thread's time it looked for work." TaskMicros = "task_microseconds", Count;
         "Control requests answered." Requests = "requests", Count;

@@ -17,7 +17,7 @@ use millrace_wire::{
 };
 
 use super::control::told_broker;
-use crate::observe::count_partition;
+use crate::observe::{Glance, count_partition, glance};
 use crate::operations::{Caller, cluster};
 use crate::shard::Shard;
 
@@ -30,7 +30,7 @@ pub(super) async fn answer(
     let told = match ask {
         ClusterAsk::Describe => {
             let status = cluster::status(shard, caller).await?;
-            ClusterTold::Described(describe(shard, &status))
+            ClusterTold::Described(describe(shard, &status).await)
         }
         ClusterAsk::Voters => {
             let report = cluster::quorum(shard, caller).await?;
@@ -112,8 +112,8 @@ fn standing(report: &QuorumReport) -> QuorumStanding {
     }
 }
 
-fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescription {
-    let cluster = shard.metadata().cluster();
+async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescription {
+    let cluster = shard.metadata().cluster().clone();
     let quorum = &status.quorum;
     let lag = |id: BrokerId| {
         let peer = quorum.peers.iter().find(|peer| peer.id == id);
@@ -132,8 +132,8 @@ fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescription {
     let membership = &quorum.membership;
     let voters = membership.voters.iter().map(member(true));
     let learners = membership.learners.iter().map(member(false));
-    let (partitions, troubled) = look_over(&cluster);
-    let mut brokers = standings(&cluster);
+    let (partitions, troubled) = look_over(shard, &cluster).await;
+    let mut brokers = standings(&cluster, &glance(shard, &cluster).await);
     if shard.check_joined().is_err() {
         // The image is of an earlier life, in which this broker served.
         let own = brokers.iter_mut().find(|it| it.info.id == shard.broker());
@@ -153,8 +153,9 @@ fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescription {
     }
 }
 
-fn standings(cluster: &Cluster) -> Vec<BrokerStanding> {
-    let mut standings: Vec<_> = cluster
+fn standings(cluster: &Cluster, glance: &Glance) -> Vec<BrokerStanding> {
+    let held = |id| glance.brokers.get(&id).copied().unwrap_or_default();
+    cluster
         .brokers()
         .map(|broker| BrokerStanding {
             info: told_broker(broker),
@@ -165,26 +166,20 @@ fn standings(cluster: &Cluster) -> Vec<BrokerStanding> {
             },
             cordoned: broker.cordoned,
             epoch: broker.epoch,
-            leaders: 0,
-            replicas: 0,
+            leaders: held(broker.id).0,
+            replicas: held(broker.id).1,
         })
-        .collect();
-    for (_, partition) in cluster.topics().flat_map(ClusterTopic::logs) {
-        for standing in &mut standings {
-            let id = standing.info.id;
-            standing.leaders += u32::from(partition.leader == Some(id));
-            standing.replicas += u32::from(partition.replicas.contains(&id));
-        }
-    }
-    standings
+        .collect()
 }
 
-fn look_over(cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
+async fn look_over(shard: &Shard, cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
+    let mut pace = shard.pace();
     let mut counts = PartitionCounts::default();
     let mut troubled = Vec::new();
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);
         for (log, partition) in topic.logs() {
+            pace.step().await;
             let trouble = count_partition(partition, least, &mut counts);
             if let Some(trouble) = trouble.filter(|_| troubled.len() < MAX_TROUBLED_PARTITIONS) {
                 troubled.push(told(topic, log, partition, trouble));

@@ -9,8 +9,9 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_wire::{
-    BrokerInfo, Metadata, OffsetSpec, PartitionLeader, PartitionReplicas, PartitionState, Request,
-    Response, StreamKind, Topic, TopicConfig, TopicDescription,
+    AccessTold, BrokerInfo, GroupResponse, Metadata, OffsetSpec, PartitionLeader,
+    PartitionReplicas, PartitionState, Request, Response, StreamKind, Topic, TopicConfig,
+    TopicDescription, encode,
 };
 
 use super::access;
@@ -18,7 +19,7 @@ use super::cluster;
 use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
-use super::stream::{Ending, finish, reset, send_message};
+use super::stream::{Ending, finish, reset};
 use super::transactions;
 use crate::metrics::{Counter, Exposition};
 use crate::neighbours;
@@ -30,6 +31,7 @@ use crate::operations::settings::{self, Subject};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::operations::{Caller, Intent};
 use crate::refusal::wire_error;
+use crate::shard::pace::beside;
 use crate::shard::{Shard, overrides, topic_settings_of};
 
 /// Answers one request and ends its stream.
@@ -45,10 +47,39 @@ pub(super) async fn serve(
     if matches!(response, Response::Error(_)) {
         shard.metrics().count(Counter::RequestErrors);
     }
-    match send_message(&mut send, StreamKind::Control, &response).await {
+    let encoded = beside(items(&response), move || {
+        encode(StreamKind::Control, &response)
+    });
+    let sent = match encoded.await {
+        Ok(bytes) => send.write_chunk(bytes).await.map_err(Ending::from),
+        Err(_) => Err(Ending::Reset(ErrorCode::UnknownServerError)),
+    };
+    match sent {
         Ok(()) => finish(&mut send).await,
         Err(Ending::Reset(code)) => reset(&mut send, code),
         Err(Ending::Gone | Ending::Drain) => {}
+    }
+}
+
+/// The entries of a response of the kinds that may be large.
+fn items(response: &Response) -> usize {
+    match response {
+        Response::Metadata(metadata) => metadata.topics.iter().map(|it| it.leaders.len()).sum(),
+        Response::Topic(topic) => topic.partitions.len(),
+        Response::Group(response) => match &**response {
+            GroupResponse::Listed(groups) | GroupResponse::ListedPart { groups, .. } => {
+                groups.len()
+            }
+            GroupResponse::Offsets(offsets) => offsets.len(),
+            GroupResponse::Described(group) => group.members.len(),
+            _ => 0,
+        },
+        Response::Access(told) => match &**told {
+            AccessTold::Rules(rules) => rules.len(),
+            AccessTold::Users(users) => users.len(),
+            _ => 0,
+        },
+        _ => 0,
     }
 }
 
@@ -60,11 +91,8 @@ async fn answer(
     match request {
         Request::Metadata { topics } => {
             shard.doubts_resolved().await;
-            Ok(Response::Metadata(metadata(
-                shard,
-                caller,
-                topics.as_deref(),
-            )))
+            let metadata = metadata(shard, caller, topics.as_deref()).await;
+            Ok(Response::Metadata(metadata))
         }
         Request::CreateTopic {
             name,
@@ -135,23 +163,21 @@ async fn answer(
     }
 }
 
-fn metadata(shard: &Shard, caller: &Caller<'_>, names: Option<&[String]>) -> Metadata {
-    let may_know =
-        |topic: &&ClusterTopic| caller.can(Operation::Describe, Resource::topic(&topic.name));
-    let cluster = shard.metadata().cluster();
-    let topic = |topic: &ClusterTopic| Topic {
-        name: topic.name.to_string(),
-        id: topic.id,
-        leaders: topic.partitions.iter().map(|p| told_leader(p)).collect(),
-        max_message_bytes: topic_settings_of(shard, topic).max_message_bytes,
-    };
-    let topics = match names {
-        None => cluster.topics().filter(may_know).map(topic).collect(),
-        Some(names) => {
-            let named = names.iter().filter_map(|name| cluster.topic_named(name));
-            named.filter(may_know).map(topic).collect()
-        }
-    };
+async fn metadata(shard: &Shard, caller: &Caller<'_>, names: Option<&[String]>) -> Metadata {
+    let cluster = shard.metadata().cluster().clone();
+    let all = cluster.topics().take_while(|_| names.is_none()).map(Some);
+    let named = names.into_iter().flatten();
+    let (mut topics, mut pace) = (Vec::new(), shard.pace());
+    for topic in all.chain(named.map(|name| cluster.topic_named(name))) {
+        pace.steps(topic.map_or(1, |it| it.partitions.len())).await;
+        let known = topic.filter(|it| caller.can(Operation::Describe, Resource::topic(&it.name)));
+        topics.extend(known.map(|topic| Topic {
+            name: topic.name.to_string(),
+            id: topic.id,
+            leaders: topic.partitions.iter().map(|p| told_leader(p)).collect(),
+            max_message_bytes: topic_settings_of(shard, topic).max_message_bytes,
+        }));
+    }
     Metadata {
         cluster_id: shard.cluster_id().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -19,6 +19,7 @@ use millrace_wire::{
 use crate::coordinator::transactions::InTransaction;
 use crate::operations::{self, Caller};
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 /// Groups in one part of the list take up to this; an id has 32,767 bytes at most, so that one fits always.
 const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
@@ -49,7 +50,10 @@ pub(super) async fn answer(
         }
         (request, _) => operations::groups::ask(shard, &caller, request).await,
     };
-    let response = told(shard, response, &wanted)?;
+    let response = match response {
+        groups::Response::Listed(all) => beside(all.len(), move || list(all, &wanted)).await,
+        response => told(shard, response, &wanted)?,
+    };
     Ok(Response::Group(Box::new(response)))
 }
 
@@ -216,14 +220,6 @@ fn told(
         groups::Response::Offsets(offsets) => Ok(GroupResponse::Offsets(
             offsets.into_iter().map(told_offset).collect(),
         )),
-        groups::Response::Listed(groups) => {
-            let mut listed: Vec<_> = groups.into_iter().map(told_listed).collect();
-            listed.sort_by(|a, b| a.group.cmp(&b.group));
-            Ok(match wanted {
-                AnswerScope::After(after) => part_of(listed, after),
-                _ => GroupResponse::Listed(listed),
-            })
-        }
         groups::Response::Described(group) if group.state == GroupState::Dead => {
             let name = match wanted {
                 AnswerScope::Group(name) => name,
@@ -234,6 +230,7 @@ fn told(
         }
         groups::Response::Described(group) => Ok(GroupResponse::Described(told_group(group))),
         groups::Response::MemberIdRequired { .. }
+        | groups::Response::Listed(_)
         | groups::Response::Joined(_)
         | groups::Response::Synced { .. }
         | groups::Response::Left(_) => {
@@ -284,6 +281,16 @@ fn told_offset(offset: groups::DescribedOffset) -> GroupOffset {
         partition: offset.partition,
         committed: offset.committed.and_then(committed),
         code: offset.error as i16,
+    }
+}
+
+/// The groups by their ids, or the part of them that is wanted.
+fn list(groups: Vec<groups::ListedGroup>, wanted: &AnswerScope) -> GroupResponse {
+    let mut listed: Vec<_> = groups.into_iter().map(told_listed).collect();
+    listed.sort_by(|a, b| a.group.cmp(&b.group));
+    match wanted {
+        AnswerScope::After(after) => part_of(listed, after),
+        _ => GroupResponse::Listed(listed),
     }
 }
 

@@ -20,6 +20,7 @@ mod produce;
 mod quotas;
 mod stream;
 mod transactions;
+mod windows;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,6 +49,7 @@ use quotas::{Spending, Way};
 use stream::{Ending, Incoming, Opening, OpeningError, refuse, reset};
 
 pub(crate) use connections::NativeConnections;
+pub(crate) use windows::transport_limits;
 
 /// Streams of a shard at a time; more are told to slow down. A stream that waits costs a few
 /// KiB, so this bounds what idle ones cost to some hundred MiB.
@@ -68,6 +70,9 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     let proven = shard
         .peers()
         .and_then(|peers| peers.proven_broker(&connection));
+    if proven.is_some() {
+        windows::widen_for_peer(&connection);
+    }
     let known = shard.native().add(&connection, proven);
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {

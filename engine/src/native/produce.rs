@@ -163,6 +163,7 @@ pub(super) async fn serve(
         destination: &destination,
         cutter: FrameCutter::new(rest, open.log.checksum_seed()),
         max_batch_len: opened.max_message_bytes,
+        client_resends: open.acks != Acks::None,
         stint: Stint::default(),
         client: Acquaintance::default(),
         spending,
@@ -245,6 +246,8 @@ struct Reader<'a> {
     destination: &'a Destination,
     cutter: FrameCutter,
     max_batch_len: u32,
+    /// Whether the client sends again what is not acknowledged when the stream ends.
+    client_resends: bool,
     stint: Stint,
     client: Acquaintance,
     spending: Spending,
@@ -282,8 +285,15 @@ impl Reader<'_> {
             let seen = millrace_runtime::now();
             // A client is not to blame while it waits for others.
             self.incoming.watch.done();
+            let waiting = super::windows::room_to_wait(self.shard);
+            if waiting.is_none() && self.client_resends {
+                // Not this frame alone: later ones would overtake it.
+                return Err(Ending::Reset(ErrorCode::ThrottlingQuotaExceeded));
+            }
             let begun = self.turn(header.len()).await;
-            match self.memory_for(&header).await {
+            let memory = self.memory_for(&header).await;
+            drop(waiting);
+            match memory {
                 Ok(memory) => self.frame(&header, memory, seen).await?,
                 Err(code) => self.refuse(&header, code),
             }

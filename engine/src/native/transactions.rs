@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_model::{ErrorCode, ProducerEpoch, Timestamp};
 use millrace_replication::Refusal;
-use millrace_transactions::{ListFilter, ListedTransaction};
+use millrace_transactions::ListedTransaction;
 use millrace_wire::{
     MAX_MESSAGE_LEN, ProducerIdentity, TopicPartitions, TransactionInfo, TransactionRequest,
     TransactionResponse,
@@ -83,10 +83,7 @@ async fn list(
     caller: &Caller<'_>,
     after: &str,
 ) -> Result<Vec<TransactionInfo>, Refusal> {
-    let mut listed = transactions::list(shard, caller, &ListFilter::default()).await?;
-    listed.retain(|transaction| transaction.transactional_id.as_str() > after);
-    listed.sort_unstable_by(|one, other| one.transactional_id.cmp(&other.transactional_id));
-    listed.truncate(MOST_LISTED);
+    let listed = transactions::page(shard, caller, after, MOST_LISTED).await?;
     let told: Vec<TransactionInfo> = listed.into_iter().map(told).collect();
     let described = RefCell::new(told.clone());
     let all = told.iter().enumerate().map(|(at, info)| {

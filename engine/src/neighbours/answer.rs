@@ -9,8 +9,8 @@ use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_wire::MAX_MESSAGE_LEN;
 use serde::Serialize;
-use serde_json::Value;
 
+use super::parse;
 use super::question::{
     AboutBroker, AboutTopic, Asked, Found, PATH, Part, Partition, Question, Told, times,
 };
@@ -20,6 +20,7 @@ use crate::operations::{
     Caller, Protocol, Rights, Who, browse, figures, produce, progress, records, timeline,
 };
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 /// Bytes of a value in one answer.
 pub(super) const PART: usize = 1 << 20;
@@ -36,7 +37,7 @@ const LISTENER: &str = "HTTP";
 /// Answers another broker, if that is what it asks; else this is a path like others.
 pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
     let asked = path.strip_prefix(PATH)?;
-    let asked: Asked<Question> = match serde_json::from_str(asked) {
+    let asked: Asked<Question> = match parse(asked.to_owned()).await {
         Ok(asked) => asked,
         // That of a later release.
         Err(error) => {
@@ -55,14 +56,13 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
         rights: rules.as_deref().map(Rights::of),
         audit: shard.audit(),
     };
-    let told = match respond(shard, &caller, asked.question).await {
-        Ok(answer) => Told::Answer(answer),
-        Err(Refusal { code, message }) => Told::Refused {
+    let text = match respond(shard, &caller, asked.question).await {
+        Ok(text) => text,
+        Err(Refusal { code, message }) => encoded(&Told::<()>::Refused {
             code: code as i16,
             message,
-        },
+        }),
     };
-    let text = serde_json::to_string(&told).expect("answers have names as keys");
     Some(match text.len() < MAX_MESSAGE_LEN - PATH.len() {
         true => Ok(text),
         false => Err(Refusal::new(
@@ -76,21 +76,31 @@ async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     question: Question,
-) -> Result<Value, Refusal> {
+) -> Result<String, Refusal> {
     match question {
         Question::Broker => told(about(shard).await?),
-        Question::Topics => told(topics(shard).await?),
+        Question::Topics => {
+            let topics = topics(shard).await?;
+            beside(topics.len(), move || told(topics)).await
+        }
         Question::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
             let found = figures::of_open(shard, logs.collect()).await?.into_iter();
             let found = found.map(|(log, figures)| (Partition::from(log), figures));
             told(found.collect::<Vec<_>>())
         }
-        Question::Groups => told(groups(shard, caller).await?),
-        Question::Group(group) => told(progress::one(shard, caller, &group).await?),
+        Question::Groups => {
+            let all = progress::all(shard, caller).await?;
+            let places: usize = all.iter().map(|it| it.places.len()).sum();
+            beside(all.len() + places, move || told(with_few_places(all))).await
+        }
+        Question::Group(group) => {
+            let group = progress::one(shard, caller, &group).await?;
+            beside(group.places.len() + group.size, move || told(group)).await
+        }
         Question::Ends(mut places) => {
             progress::find_ends(shard, places.iter_mut()).await;
-            told(places)
+            beside(places.len(), move || told(places)).await
         }
         Question::PartitionEnds(partition) => {
             told(browse::ends(shard, caller, partition.into()).await?)
@@ -140,8 +150,12 @@ async fn respond(
     }
 }
 
-fn told(answer: impl Serialize) -> Result<Value, Refusal> {
-    Ok(serde_json::to_value(answer).expect("answers have names as keys"))
+fn told(answer: impl Serialize) -> Result<String, Refusal> {
+    Ok(encoded(&Told::Answer(answer)))
+}
+
+fn encoded(told: &Told<impl Serialize>) -> String {
+    serde_json::to_string(told).expect("answers have names as keys")
 }
 
 /// What this broker tells of itself.
@@ -163,14 +177,15 @@ async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Refusal> {
     let sums = figures::by_topic(shard).await?.into_iter();
     let mut sums: Vec<AboutTopic> = sums.map(|(topic, sum)| AboutTopic(topic, sum)).collect();
     if sums.len() > MAX_TOPICS {
-        sums.sort_by_key(|AboutTopic(_, sum)| std::cmp::Reverse(sum.bytes));
+        sums.select_nth_unstable_by_key(MAX_TOPICS, |AboutTopic(_, sum)| {
+            std::cmp::Reverse(sum.bytes)
+        });
         sums.truncate(MAX_TOPICS);
     }
     Ok(sums)
 }
 
-async fn groups(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<progress::Reading>, Refusal> {
-    let mut all = progress::all(shard, caller).await?;
+fn with_few_places(mut all: Vec<progress::Reading>) -> Vec<progress::Reading> {
     let mut places = 0;
     for reading in &mut all {
         places += reading.places.len();
@@ -178,5 +193,5 @@ async fn groups(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<progress::
             reading.places.clear();
         }
     }
-    Ok(all)
+    all
 }

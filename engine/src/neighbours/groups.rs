@@ -129,7 +129,9 @@ impl Neighbours {
         places: impl Iterator<Item = &'a mut Place>,
     ) -> Vec<Unheard> {
         let (mut here, mut asked) = (Vec::new(), HashMap::<_, Vec<&mut Place>>::default());
+        let mut pace = self.shard.pace();
         for place in places.filter(|place| place.end.is_none()) {
+            pace.step().await;
             let log = progress::log_of(&self.shard, place);
             match log.map(|log| self.holder(log)) {
                 Some(Ok(None)) => here.push(place),

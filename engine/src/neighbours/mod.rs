@@ -35,6 +35,7 @@ use serde::de::DeserializeOwned;
 use crate::join;
 use crate::operations::{Caller, Who};
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 pub(crate) use answer::answer;
 pub(crate) use question::{AboutBroker, AboutTopic, Partition, Question};
@@ -104,7 +105,7 @@ impl Neighbours {
     }
 
     /// Asks some brokers the same.
-    pub(crate) async fn ask_all<A: DeserializeOwned>(
+    pub(crate) async fn ask_all<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         brokers: Vec<BrokerId>,
@@ -115,7 +116,7 @@ impl Neighbours {
     }
 
     /// Asks each of some brokers something of its own.
-    pub(crate) async fn ask_each<A: DeserializeOwned>(
+    pub(crate) async fn ask_each<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         questions: impl IntoIterator<Item = (BrokerId, Question)>,
@@ -141,7 +142,7 @@ impl Neighbours {
     ///
     /// # Errors
     /// Its refusal; `BROKER_NOT_AVAILABLE` or `REQUEST_TIMED_OUT` where it does not answer, `UNSUPPORTED_VERSION` where its release does not.
-    pub(crate) async fn ask<A: DeserializeOwned>(
+    pub(crate) async fn ask<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         broker: BrokerId,
@@ -163,7 +164,7 @@ impl Neighbours {
         };
         let path = format!("{PATH}{asked}");
         match self.send(broker, &Request::Observe { path }, timeout).await {
-            Ok(Response::Text(text)) => match serde_json::from_str(&text) {
+            Ok(Response::Text(text)) => match parse(text).await {
                 Ok(Told::Answer(answer)) => Ok(answer),
                 Ok(Told::Refused { code, message }) => Err(refusal(code, message)),
                 Err(_) => Err(self.older(broker)),
@@ -316,6 +317,12 @@ impl Neighbours {
             }
         }
     }
+}
+
+/// Parses a question or an answer, beside the shard if it is long.
+async fn parse<T: DeserializeOwned + Send + 'static>(text: String) -> serde_json::Result<T> {
+    const ITEM_LEN: usize = 64;
+    beside(text.len() / ITEM_LEN, move || serde_json::from_str(&text)).await
 }
 
 /// Whether the code is that of a broker which does not answer.

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use millrace_controller::ControllerStatus;
-use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_wire::PartitionCounts;
@@ -17,6 +16,10 @@ use crate::metrics::{
     MemberLag, MetadataReport, ProcessReport, Report,
 };
 use crate::shard::Shard;
+use crate::shard::pace::beside;
+
+/// About how many samples each shard has.
+const LINES_A_SHARD: usize = 500;
 
 /// The metrics of the broker as text.
 ///
@@ -29,13 +32,17 @@ pub(crate) async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<Str
     let groups = groups::report(shard).await?;
     let transactions = held_back::report(shard).await?;
     let broker = broker(shard).await;
-    let report = Report {
-        shards: &shards,
-        broker: &broker,
-        groups: &groups,
-        transactions: &transactions,
+    let lines = shards.len() * LINES_A_SHARD + 2 * groups.progress.len();
+    let render = move || {
+        let report = Report {
+            shards: &shards,
+            broker: &broker,
+            groups: &groups,
+            transactions: &transactions,
+        };
+        report.render(format)
     };
-    Ok(report.render(format))
+    Ok(beside(lines, render).await)
 }
 
 async fn broker(shard: &Rc<Shard>) -> BrokerReport {
@@ -79,13 +86,13 @@ async fn cluster(shard: &Shard) -> ClusterReport {
     // The parts of a copy are shared with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let (mut counts, mut led_here) = (PartitionCounts::default(), 0);
-    let mut stint = Stint::default();
+    let mut pace = shard.pace();
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);
         for (_, partition) in topic.logs() {
             count_partition(partition, least, &mut counts);
             led_here += u32::from(partition.leader == Some(shard.broker()));
-            stint.go_on().await;
+            pace.step().await;
         }
     }
     let in_state = |state, name| {

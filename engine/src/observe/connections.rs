@@ -14,6 +14,7 @@ use millrace_runtime::sleep;
 
 use super::{Query, Shown, Unseen, json, shards, text};
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 use crate::shard::services::Connected;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
@@ -37,11 +38,15 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
         gather(shard, &asked).await?,
         millrace_runtime::elapsed(begun).as_secs_f64(),
     );
-    let document = document(before, now, seconds, limit);
-    Ok(match as_json {
-        true => json(&document),
-        false => text(document.to_string()),
-    })
+    let items = before.len() + now.len();
+    let show = move || {
+        let document = document(before, now, seconds, limit);
+        match as_json {
+            true => json(&document),
+            false => text(document.to_string()),
+        }
+    };
+    Ok(beside(items, show).await)
 }
 
 async fn gather(shard: &Rc<Shard>, asked: &[ShardId]) -> Result<Vec<Connected>, Refusal> {

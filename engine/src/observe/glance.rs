@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::{BrokerId, PartitionId};
-use millrace_net::Stint;
 use millrace_replication::cluster::Cluster;
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::count_partition;
+use crate::shard::Shard;
 
 /// A topic with partitions that are not well.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +46,8 @@ pub(crate) struct Move {
 }
 
 /// Looks at every partition. Gives way to others meanwhile.
-pub(crate) async fn glance(cluster: &Cluster) -> Glance {
-    let (mut glance, mut stint) = (Glance::default(), Stint::default());
+pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> Glance {
+    let (mut glance, mut pace) = (Glance::default(), shard.pace());
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);
         let mut counts = PartitionCounts::default();
@@ -70,7 +70,7 @@ pub(crate) async fn glance(cluster: &Cluster) -> Glance {
             if let Some(leader) = partition.leader {
                 glance.brokers.entry(leader).or_default().0 += 1;
             }
-            stint.go_on().await;
+            pace.step().await;
         }
         let worst = [
             (Trouble::Leaderless, counts.leaderless),

@@ -8,6 +8,7 @@ use millrace_replication::Refusal;
 use super::{Query, Shown, Unseen, json, text};
 use crate::metrics::{HeldBackPartition, TransactionsReport};
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 
@@ -61,11 +62,16 @@ async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal>
     for of_one in shard.on_all(here).await {
         all.extend(of_one?);
     }
+    let items = all.len();
+    Ok(beside(items, move || sorted(all)).await)
+}
+
+fn sorted(mut all: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
     all.sort_by(|a, b| {
         let key = |entry: &HeldBackEntry| (entry.since_ms, entry.partition);
         key(a).cmp(&key(b)).then_with(|| a.topic.cmp(&b.topic))
     });
-    Ok(all)
+    all
 }
 
 async fn held_back_here(shard: &Shard) -> Vec<HeldBackEntry> {
@@ -81,5 +87,5 @@ async fn held_back_here(shard: &Shard) -> Vec<HeldBackEntry> {
         since_ms: held_back.since.0,
         is_late: held_back.is_late,
     });
-    entry.collect()
+    shard.pace().map(entry, std::convert::identity).await
 }

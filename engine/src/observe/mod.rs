@@ -40,7 +40,7 @@ use query::Query;
 
 pub(crate) use broker::metrics;
 pub(crate) use clients::gather as told_by_clients;
-pub(crate) use glance::{Glance, Move, glance};
+pub(crate) use glance::{Glance, IllTopic, Move, glance};
 pub(crate) use health::{not_in_sync, readiness, troubles};
 pub(crate) use partitions::count_partition;
 pub(crate) use traffic::traffic;

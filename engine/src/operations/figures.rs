@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset, ShardId, TopicId};
-use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 use serde::{Deserialize, Serialize};
@@ -70,12 +69,12 @@ pub(crate) async fn of_open(
     }
     for (owner, logs) in of_owner {
         let here = async move |shard: Rc<Shard>| {
-            let (mut found, mut stint) = (Vec::new(), Stint::default());
+            let (mut found, mut pace) = (Vec::new(), shard.pace());
             for log in logs {
                 if let Some(partition) = shard.open_partition(log) {
                     found.push((log, figures(&shard, &partition)));
                 }
-                stint.go_on().await;
+                pace.step().await;
             }
             found
         };
@@ -92,7 +91,7 @@ pub(crate) async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>,
     let mut all: HashMap<TopicId, Sum> = HashMap::default();
     let here = async |shard: Rc<Shard>| {
         let mut found: HashMap<TopicId, Sum> = HashMap::default();
-        let mut stint = Stint::default();
+        let mut pace = shard.pace();
         for partition in shard.open_partitions() {
             let log = partition.id();
             if shard.metadata().led(log).is_ok() {
@@ -100,12 +99,14 @@ pub(crate) async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>,
                 let sum = found.entry(log.topic).or_default();
                 sum.add(bytes, partition.taken());
             }
-            stint.go_on().await;
+            pace.step().await;
         }
         found
     };
+    let mut pace = shard.pace();
     for of_one in shard.on_all(here).await {
         for (topic, sum) in of_one? {
+            pace.step().await;
             all.entry(topic).or_default().add(sum.bytes, sum.taken);
         }
     }

@@ -129,10 +129,6 @@ impl Withheld {
                 offsets.retain(|offset| describes(&offset.topic));
                 Response::Offsets(offsets)
             }
-            (Self::FromLists, Response::Listed(mut groups)) => {
-                groups.retain(|it| caller.can(Operation::Describe, Resource::group(&it.group)));
-                Response::Listed(groups)
-            }
             // Who is a member says what is read.
             (Self::FromLists, Response::Described(group)) => {
                 let unknown = topics_of(&group).find(|topic| !describes(topic));

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use millrace_groups::{Client, Request, Response, TransactionalCommit};
+use millrace_groups::{Client, ListedGroup, Request, Response, TransactionalCommit};
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
 use super::Caller;
-use super::group_rights::{judge, refused};
+use super::group_rights::{Withheld, judge, refused};
 use crate::coordinator::transactions::InTransaction;
 use crate::shard::Shard;
 
@@ -29,7 +29,16 @@ pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Req
         let deed = ("a group is deleted", Operation::Delete, "group");
         caller.has(deed, group.escape_debug());
     }
-    let response = withheld.told_in(caller, response);
+    let response = match (withheld, response) {
+        (Withheld::FromLists, Response::Listed(groups)) => {
+            let known = |it: ListedGroup| {
+                let may_know = caller.can(Operation::Describe, Resource::group(&it.group));
+                may_know.then_some(it)
+            };
+            Response::Listed(shard.pace().filter_map(groups, known).await)
+        }
+        (withheld, response) => withheld.told_in(caller, response),
+    };
     without_unknown(shard, caller, response)
 }
 

@@ -1,16 +1,17 @@
 //! Topics by a part of their names, in pages. All of it is told from this shard's image of the cluster, and no log is opened.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_model::TopicId;
-use millrace_net::Stint;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
 
 use super::Caller;
 use crate::shard::Shard;
+use crate::shard::pace::{Pace, beside};
 
 /// Names that are told where none matches.
 const NEAR: usize = 3;
@@ -48,19 +49,25 @@ pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter
     // The parts of a copy are shared with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let word = wanted.word.to_ascii_lowercase();
-    let (mut matching, mut stint) = (Vec::new(), Stint::default());
+    let (mut matching, mut pace) = (Vec::new(), shard.pace());
     for topic in cluster.topics() {
         let matches = word.is_empty() || topic.name.to_ascii_lowercase().contains(&word);
         if matches && caller.can(Operation::Describe, Resource::topic(&topic.name)) {
             matching.push(topic);
         }
-        stint.go_on().await;
+        pace.step().await;
     }
     let total = matching.len();
     if let Some(weights) = wanted.weights {
         let weight = |topic: &ClusterTopic| weights.get(&topic.id).copied().unwrap_or(0);
         // Those of one weight stay in the order of their names.
-        matching.sort_by_key(|topic| std::cmp::Reverse(weight(topic)));
+        let key = |(place, topic): (usize, &&ClusterTopic)| (Reverse(weight(topic)), place);
+        let mut order = pace.map(matching.iter().enumerate(), key).await;
+        let order = beside(total, move || {
+            order.sort_unstable();
+            order
+        });
+        matching = pace.map(order.await, |(_, place)| matching[place]).await;
     }
     let from = match (wanted.after, wanted.weights) {
         (None, _) => 0,
@@ -75,7 +82,7 @@ pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter
     let topics: Vec<ClusterTopic> = page.map(|topic| (*topic).clone()).collect();
     let near = match total {
         0 if !word.is_empty() && word.len() <= MAX_WORD => {
-            near(caller, &cluster, &word, &mut stint).await
+            near(caller, &cluster, &word, &mut pace).await
         }
         _ => Vec::new(),
     };
@@ -91,7 +98,7 @@ async fn near(
     caller: &Caller<'_>,
     cluster: &Cluster,
     word: &str,
-    stint: &mut Stint,
+    pace: &mut Pace<'_>,
 ) -> Vec<Arc<str>> {
     let mut near = BTreeSet::new();
     for topic in cluster.topics() {
@@ -104,7 +111,7 @@ async fn near(
                 near.pop_last();
             }
         }
-        stint.go_on().await;
+        pace.step().await;
     }
     near.into_iter().map(|(_, name)| name).collect()
 }

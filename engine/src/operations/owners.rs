@@ -41,7 +41,9 @@ where
     let answers = RefCell::new(Vec::new());
     answers.borrow_mut().resize_with(questions.len(), || None);
     let mut of_owner: BTreeMap<ShardId, Questions<Q>> = BTreeMap::new();
+    let mut pace = shard.pace();
     for (at, (log, question)) in questions.into_iter().enumerate() {
+        pace.step().await;
         let (places, questions) = of_owner.entry(shard.owner(log)).or_default();
         places.push(at);
         questions.push((log, question));
@@ -51,7 +53,9 @@ where
         async move {
             let answered = shard.on(owner, move |owner| async move {
                 let mut answers = Vec::with_capacity(questions.len());
+                let mut pace = owner.pace();
                 for (log, question) in questions {
+                    pace.step().await;
                     answers.push(answer(Rc::clone(&owner), log, question).await);
                 }
                 answers

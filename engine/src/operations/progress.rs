@@ -10,12 +10,11 @@ use futures_lite::future::poll_once;
 use millrace_console::answers::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
-    AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, Failure,
-    FetchOffsets, GroupState, ListedGroup, Request, Response,
+    AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
+    Failure, FetchOffsets, GroupState, ListedGroup, Request, Response,
 };
 use millrace_model::batch::BatchHeader;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_net::Stint;
 use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +22,7 @@ use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, groups};
 use crate::partition::Partition;
+use crate::shard::pace::beside;
 use crate::shard::{Shard, partition_count};
 
 /// Groups whose offsets are looked at for one list. Of more only the names are told.
@@ -73,7 +73,7 @@ pub(crate) async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<Re
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
     };
-    let (mut all, mut stint) = (Vec::with_capacity(listed.len()), Stint::default());
+    let (mut all, mut pace) = (Vec::with_capacity(listed.len()), shard.pace());
     for (at, group) in listed.into_iter().enumerate() {
         let known = match at < MAX_GROUPS {
             true => look(shard, caller, &group.group).await.ok(),
@@ -81,8 +81,8 @@ pub(crate) async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<Re
         };
         let mut known = known.unwrap_or_else(|| by_name(group));
         known.members.clear();
+        pace.steps(1 + known.places.len()).await;
         all.push(known);
-        stint.go_on().await;
     }
     find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
     Ok(all)
@@ -227,6 +227,12 @@ async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Rea
         Response::Offsets(offsets) => offsets,
         other => return Err(refusal(other)),
     };
+    let items = offsets.len() + described.members.len();
+    Ok(beside(items, move || reading(described, offsets)).await)
+}
+
+/// A group with the partitions that it has committed offsets for or reads.
+fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading {
     let committed: BTreeMap<(String, u32), Offset> = offsets
         .into_iter()
         .filter_map(|it| {
@@ -248,14 +254,16 @@ async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Rea
         next_at: None,
     });
     let places = places.collect();
-    Ok(told(described, places))
+    told(described, places)
 }
 
 /// Asks the owners of the partitions that this broker has. Their logs are opened.
 pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item = &'a mut Place>) {
     let (mut asked, mut questions) = (Vec::new(), Vec::new());
     let reads = Arc::new(AtomicUsize::new(0));
+    let mut pace = shard.pace();
     for place in places {
+        pace.step().await;
         if let Some(log) = log_of(shard, place) {
             questions.push((log, (place.committed, Arc::clone(&reads))));
             asked.push(place);

@@ -12,6 +12,7 @@ use millrace_wire::{MarkerToWrite, TransactionRequest, TransactionResponse};
 use super::Caller;
 use crate::coordinator::transactions as coordinator;
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 /// The broker that coordinates a transactional id.
 ///
@@ -71,12 +72,46 @@ pub(crate) async fn list(
     caller: &Caller<'_>,
     filter: &ListFilter,
 ) -> Result<Vec<ListedTransaction>, Refusal> {
-    let mut listed = shard.transactions().list(filter).await?;
-    listed.retain(|transaction| {
-        let id = Resource::transactional_id(&transaction.transactional_id);
-        caller.can(Operation::Describe, id)
-    });
-    Ok(listed)
+    let listed = shard.transactions().list(filter).await?;
+    let known = |transaction| may_know(caller, &transaction).then_some(transaction);
+    Ok(shard.pace().filter_map(listed, known).await)
+}
+
+/// Up to `limit` of them whose ids come after `after`, in order. Empty only if there are no more.
+///
+/// # Errors
+/// A coordinator cannot be loaded.
+pub(crate) async fn page(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<ListedTransaction>, Refusal> {
+    let (mut after, mut pace) = (after.to_owned(), shard.pace());
+    loop {
+        let filter = ListFilter::page(&after, limit);
+        let mut listed = shard.transactions().list(&filter).await?;
+        let mut listed = beside(listed.len(), move || {
+            listed.sort_by(|one, other| one.transactional_id.cmp(&other.transactional_id));
+            listed.truncate(limit);
+            listed
+        })
+        .await;
+        let Some(last) = listed.last() else {
+            return Ok(listed);
+        };
+        after.clone_from(&last.transactional_id);
+        listed.retain(|transaction| may_know(caller, transaction));
+        if !listed.is_empty() {
+            return Ok(listed);
+        }
+        pace.steps(limit).await;
+    }
+}
+
+fn may_know(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
+    let id = Resource::transactional_id(&transaction.transactional_id);
+    caller.can(Operation::Describe, id)
 }
 
 /// Ends transactions in partitions that this broker leads. A code for each partition of each.

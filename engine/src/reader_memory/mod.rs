@@ -1,12 +1,11 @@
 //! Free memory for readers: what was written and read lately stays in memory as long as nobody else needs that.
 //!
-//! A thread beside the shards asks the kernel what is free ([`kernel`]), decides who has how much of it ([`shares`]), and makes new memory
+//! A thread beside the shards asks the kernel what is free ([`Kernel`]), decides who has how much of it ([`shares`]), and makes new memory
 //! ready, so that no shard waits for pages. It sleeps until a shard has dropped something for want of room, and while none has
 //! more than its own memory it has no timer.
 //!
 //! What a shard has of its own is `shard.tail.bytes` and `shard.cache.bytes`. Where these are sizes that somebody has set, they stay.
 
-mod kernel;
 mod shares;
 
 use std::io;
@@ -17,12 +16,12 @@ use flume::RecvTimeoutError;
 use millrace_net::Stint;
 use millrace_storage::ReaderMemory as Limits;
 
+use crate::checks::kernel::{Kernel, Limiter};
 use crate::config::{Config, MemorySize};
 use crate::device_memory::{self, ReadyChunk};
 use crate::metrics::{Counter, Gauge, thread_time};
 use crate::shard::Shard;
 use crate::shard::mesh::Message;
-use kernel::{Kernel, Limiter};
 use shares::{Order, STEP, Shares, Why};
 
 /// The part of the free memory that may hold what was read from files, as a divisor. What of that is not used serves the tail.
@@ -30,9 +29,6 @@ const CACHE_PART: u64 = 4;
 
 /// Processor time that a [`STEP`] is taken to cost before one was made.
 const FIRST_COST: Duration = Duration::from_millis(20);
-
-/// For tests: a directory with files as the kernel has them in `/proc` and `/sys`.
-const KERNEL_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
 
 /// The thread that shares out memory; it ends with this.
 #[derive(Debug)]
@@ -71,10 +67,10 @@ impl ReaderMemory {
             cache: config.shard_cache_bytes,
         };
         let most = match config.reader_memory_bytes {
-            MemorySize::Auto => u64::MAX,
+            MemorySize::Auto | MemorySize::AutoFrom(_) => u64::MAX,
             MemorySize::Bytes(bytes) => bytes.0,
         };
-        let may_grow = [own.tail, own.cache].contains(&MemorySize::Auto);
+        let may_grow = own.tail.is_auto() || own.cache.is_auto();
         if most < STEP || !may_grow {
             return Ok(None);
         }
@@ -85,8 +81,7 @@ impl ReaderMemory {
         }
         let inboxes = inboxes.to_vec();
         let shares = Shares::new(inboxes.len(), most);
-        let root = std::env::var_os(KERNEL_VARIABLE);
-        let kernel = Kernel::new(root.as_deref().unwrap_or("/".as_ref()).as_ref());
+        let kernel = Kernel::this();
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
         // Not joined: it ends at once, and touches nothing that goes before.
         thread.spawn(move || share_out(shares, &kernel, own, &events, &inboxes))?;
@@ -202,7 +197,7 @@ impl Own {
     /// Nothing but what somebody has set.
     fn at_worst(self) -> Limits {
         let set = |own: MemorySize| match own {
-            MemorySize::Auto => 0,
+            MemorySize::Auto | MemorySize::AutoFrom(_) => 0,
             MemorySize::Bytes(bytes) => bytes.as_usize(),
         };
         Limits {
@@ -215,13 +210,13 @@ impl Own {
     fn with(self, more: u64) -> Limits {
         let sum = |own: MemorySize, more: u64| {
             let more = match own {
-                MemorySize::Auto => more,
+                MemorySize::Auto | MemorySize::AutoFrom(_) => more,
                 MemorySize::Bytes(_) => 0,
             };
             usize::try_from(own.at_least().0.saturating_add(more)).unwrap_or(usize::MAX)
         };
         let for_cache = match self.tail {
-            MemorySize::Auto => more / CACHE_PART,
+            MemorySize::Auto | MemorySize::AutoFrom(_) => more / CACHE_PART,
             MemorySize::Bytes(_) => more,
         };
         Limits {

@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::kernel::{Limiter, Room};
+use crate::checks::kernel::{Limiter, Room};
 
 /// What a shard gets at a time.
 pub(super) const STEP: u64 = 16 << 20;

@@ -273,6 +273,7 @@ pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
         sleep(stall::SWEEP_INTERVAL).await;
         let memory = stall::Memory {
             budget: shard.budget.limit(),
+            awaited_responses: (shard.responses.waiters() > 0).then(|| shard.responses.limit()),
             is_awaited: shard.budget.waiters() > 0
                 || shard.services.iter().any(|service| service.awaits_memory()),
         };

@@ -17,6 +17,7 @@ mod maintenance;
 pub(crate) mod mesh;
 mod metadata;
 mod opening;
+pub(crate) mod pace;
 mod partitions;
 pub(crate) mod presence;
 mod producer_ids;
@@ -103,6 +104,12 @@ pub(crate) struct Shard {
     mesh: Mesh,
     lender: Lender,
     budget: MemoryBudget,
+    /// For Kafka responses that are being read or not yet written.
+    responses: MemoryBudget,
+    /// For what native streams receive while they wait for memory.
+    waiting_streams: MemoryBudget,
+    /// The one turn for which paused listings queue.
+    slice_turns: MemoryBudget,
     stalls: Rc<StallWatches>,
     metrics: ShardMetrics,
     audit: Rc<Audit>,
@@ -218,6 +225,14 @@ impl Shard {
 
     pub(crate) fn budget(&self) -> &MemoryBudget {
         &self.budget
+    }
+
+    pub(crate) fn responses(&self) -> &MemoryBudget {
+        &self.responses
+    }
+
+    pub(crate) fn waiting_streams(&self) -> &MemoryBudget {
+        &self.waiting_streams
     }
 
     pub(crate) fn stalls(&self) -> &Rc<StallWatches> {

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use millrace_model::{LogId, Timestamp};
-use millrace_net::{ShardEndpoint, Stint};
+use millrace_net::ShardEndpoint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
 
@@ -45,14 +45,14 @@ impl Shard {
     async fn gather_logs(&self) {
         let open = self.partitions.all_open();
         let (mut latched, mut segments, mut bytes, mut unsettled) = (0, 0, 0, 0);
-        let mut stint = Stint::default();
+        let mut pace = self.pace();
         for partition in &open {
             let stats = partition.log().stats();
             latched += u64::from(partition.log().latched().is_some());
             segments += stats.segments as u64;
             bytes += stats.disk_bytes;
             unsettled += partition.unsettled() as u64;
-            stint.go_on().await;
+            pace.step().await;
         }
         self.metrics.set(Gauge::OpenPartitions, open.len() as u64);
         self.metrics.set(Gauge::LatchedPartitions, latched);
@@ -64,10 +64,10 @@ impl Shard {
     /// How many replicas this shard owns.
     async fn gather_held(&self) {
         let cluster = self.metadata.cluster().clone();
-        let (mut held, mut stint) = (0, Stint::default());
+        let (mut held, mut pace) = (0, self.pace());
         for (log, partition) in cluster.topics().flat_map(ClusterTopic::logs) {
             held += u64::from(self.owns(log) && partition.replicas.contains(&self.broker));
-            stint.go_on().await;
+            pace.step().await;
         }
         self.metrics.set(Gauge::Partitions, held);
     }
@@ -94,11 +94,11 @@ impl Shard {
     /// The open logs of this shard whose readers of committed records wait for the end of a transaction.
     pub(crate) async fn held_back(&self) -> Vec<(LogId, HeldBack)> {
         let max_timeout = self.config().transaction_max_timeout.0;
-        let (mut all, mut stint) = (Vec::new(), Stint::default());
+        let (mut all, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
             let held_back = partition.held_back(max_timeout).await;
             all.extend(held_back.map(|held_back| (partition.id(), held_back)));
-            stint.go_on().await;
+            pace.step().await;
         }
         all
     }

@@ -1,5 +1,8 @@
 //! Which transactions a list has. The filters are those of ListTransactions, and `find-hanging` asks by producer ids.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
 use millrace_model::{ErrorCode, ProducerId, Timestamp};
 use regex::{Regex, RegexBuilder};
 
@@ -18,9 +21,11 @@ const NEVER_LISTED: [&str; 2] = ["Dead", "PrepareEpochFence"];
 #[derive(Clone, Debug, Default)]
 pub struct ListFilter {
     states: Option<Vec<TransactionState>>,
-    producer_ids: Vec<ProducerId>,
+    producer_ids: BTreeSet<ProducerId>,
     open_for_ms: Option<i64>,
     pattern: Option<Regex>,
+    /// Only the first so many ids after this one.
+    page: Option<(String, usize)>,
 }
 
 impl ListFilter {
@@ -53,8 +58,30 @@ impl ListFilter {
             producer_ids: producer_ids.iter().copied().map(ProducerId).collect(),
             open_for_ms: (open_for_ms >= 0).then_some(open_for_ms),
             pattern: pattern.map(compile).transpose()?,
+            page: None,
         };
         Ok((filter, unknown))
+    }
+
+    /// Lists the first `limit` transactions whose ids come after `after`.
+    #[must_use]
+    pub fn page(after: &str, limit: usize) -> Self {
+        Self {
+            page: Some((after.to_owned(), limit)),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn range(&self) -> (Bound<&str>, Bound<&str>) {
+        let after = self.page.as_ref().map(|(after, _)| after.as_str());
+        (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        )
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.page.as_ref().map_or(usize::MAX, |(_, limit)| *limit)
     }
 
     pub(crate) fn list(
@@ -88,6 +115,7 @@ impl PartialEq for ListFilter {
         self.states == other.states
             && self.producer_ids == other.producer_ids
             && self.open_for_ms == other.open_for_ms
+            && self.page == other.page
             && pattern(self) == pattern(other)
     }
 }

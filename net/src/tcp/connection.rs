@@ -156,6 +156,14 @@ impl TcpConnection {
         })
     }
 
+    /// Limits the kernel's memory for unread bytes, and for unsent ones, to about `len` bytes each.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    pub fn limit_buffers(&self, len: usize) -> io::Result<()> {
+        self.socket.limit_buffers(len)
+    }
+
     /// The connection, for another executor. Nothing may be read or written here any more, nor the connection shut down.
     ///
     /// # Errors

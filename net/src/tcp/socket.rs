@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 
 use bytes::BufMut;
 use millrace_runtime::{readable, writable};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
 use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
@@ -78,6 +78,21 @@ impl TcpSocket {
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
         match &self.0 {
             Carrier::System(stream) => stream.set_nodelay(true),
+            #[cfg(feature = "simulated")]
+            Carrier::Simulated(_) => Ok(()),
+        }
+    }
+
+    /// See [`super::TcpConnection::limit_buffers`].
+    pub(super) fn limit_buffers(&self, len: usize) -> io::Result<()> {
+        match &self.0 {
+            Carrier::System(stream) => {
+                let socket = SockRef::from(stream);
+                // The kernel doubles the value to allow for its overhead.
+                socket.set_recv_buffer_size(len / 2)?;
+                // Unlike a fixed send buffer, this does not limit the bytes in flight.
+                socket.set_tcp_notsent_lowat(u32::try_from(len / 2).unwrap_or(u32::MAX))
+            }
             #[cfg(feature = "simulated")]
             Carrier::Simulated(_) => Ok(()),
         }

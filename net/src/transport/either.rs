@@ -188,6 +188,13 @@ impl Connection {
         }
     }
 
+    /// How many unacknowledged bytes this end may have.
+    pub fn set_send_window(&self, bytes: u32) {
+        if let Self::Quic(quic) = self {
+            quic.set_send_window(bytes.into());
+        }
+    }
+
     /// How many streams the other end may have at a time.
     pub fn set_max_concurrent_bi_streams(&self, count: VarInt) {
         if let Self::Quic(quic) = self {

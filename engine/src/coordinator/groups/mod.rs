@@ -492,10 +492,10 @@ async fn answer_here(
 
 /// The groups of this shard's coordinators.
 async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
-    let mut groups = Vec::new();
+    let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<GroupMachine>(shard).await? {
         match ask(shard, &coordinator, Client::default(), Request::List).await {
-            Response::Listed(listed) => groups.extend(listed),
+            Response::Listed(listed) => pace.for_each(listed, |it| groups.push(it)).await,
             Response::Failed(failure) => return Err(refusal_of(failure)),
             _ => {}
         }

@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use millrace_groups::{Client, FetchOffsets, GroupState, GroupType, Request, Response};
 use millrace_model::{LogId, Offset, PartitionId, ShardId};
-use millrace_net::Stint;
 use millrace_replication::Refusal;
 
 use super::{GroupMachine, ask};
@@ -62,6 +61,10 @@ impl GroupsHere {
         self.omitted += other.omitted;
     }
 
+    fn offsets(&self) -> usize {
+        self.progress.len() + usize::try_from(self.omitted).unwrap_or(0)
+    }
+
     fn count(&mut self, state: (&'static str, &'static str), groups: u64, members: u64) {
         let counts = self.states.entry(state).or_default();
         *counts = (counts.0 + groups, counts.1 + members);
@@ -71,7 +74,7 @@ impl GroupsHere {
 /// What this shard's coordinators know.
 async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
     let mut here = GroupsHere::default();
-    let mut stint = Stint::default();
+    let mut pace = shard.pace();
     for coordinator in shard.coordinators::<GroupMachine>().all_loaded() {
         let listed = ask(shard, &coordinator, Client::default(), Request::List).await;
         let Response::Listed(listed) = listed else {
@@ -79,8 +82,9 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
         };
         for group in listed {
             let state = (group.group_type, group.state);
+            let before = here.offsets();
             look_at((shard, &coordinator), group.group, state, &mut here).await;
-            stint.go_on().await;
+            pace.steps(1 + here.offsets() - before).await;
         }
     }
     here
@@ -134,7 +138,9 @@ async fn look_at(
 async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Refusal> {
     let mut asked: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     let mut logs = Vec::with_capacity(progress.len());
+    let mut pace = shard.pace();
     for row in &*progress {
+        pace.step().await;
         let log = log_of(shard, row);
         if let Some(log) = log {
             asked.entry(shard.owner(log)).or_default().push(log);
@@ -143,12 +149,14 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
     }
     let mut ends: HashMap<LogId, Offset> = HashMap::default();
     for (owner, mut logs) in asked {
+        pace.steps(logs.len()).await;
         logs.sort_unstable();
         logs.dedup();
         let here = async |shard: Rc<Shard>| ends_here(&shard, logs);
         ends.extend(shard.on(owner, here).await?);
     }
     for (row, log) in progress.iter_mut().zip(logs) {
+        pace.step().await;
         row.end = log.and_then(|log| ends.get(&log)).map(|end| end.0);
     }
     Ok(())

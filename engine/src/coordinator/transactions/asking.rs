@@ -250,8 +250,11 @@ async fn list_here(
     shard: &Rc<Shard>,
     filter: ListFilter,
 ) -> Result<Vec<ListedTransaction>, Refusal> {
-    let mut all = Vec::new();
+    let (mut all, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<TransactionMachine>(shard).await? {
+        // The filter looks at transactions that it does not list, too.
+        let walked = coordinator.machine(|machine| machine.0.walked_by(&filter));
+        pace.steps(walked).await;
         let request = Request::List(filter.clone());
         let listed = coordinator.ask(|ticket| Input::Request { ticket, request });
         match listed.await {

@@ -340,7 +340,10 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     };
     let found = neighbours.find(&caller, everywhere(position)).await;
     let ends = neighbours.find(&caller, everywhere(Position::Latest)).await;
-    let mut rows = Vec::with_capacity(partitions.len());
+    let places = reading.iter().flat_map(|reading| &reading.places);
+    let places = places.filter(|place| place.topic == *topic.name);
+    let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
+    let (mut rows, mut pace) = (Vec::with_capacity(partitions.len()), shard.pace());
     for ((partition, found), end) in partitions.iter().zip(found).zip(ends) {
         // Nothing is so new: the end.
         let end = end?.unwrap_or(Offset::ZERO);
@@ -349,14 +352,14 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             let message = format!("partition {partition} ends at {end}");
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
         }
-        let places = reading.as_ref().map(|reading| reading.places.iter());
-        let place = places.and_then(|mut places| {
-            places.find(|it| it.topic == *topic.name && it.partition == *partition)
-        });
         rows.push(ResetRow {
             topic: topic.name.to_string(),
             partition: *partition,
-            from: place.and_then(|place| place.committed).map(|it| Long(it.0)),
+            from: committed
+                .get(partition)
+                .copied()
+                .flatten()
+                .map(|it| Long(it.0)),
             to: Long(to.0),
             next: None,
         });
@@ -366,6 +369,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     let command = commands::reset_group(group, &topic.name, reset.partitions.as_deref(), to);
     if intent(request) == Intent::Rehearse {
         for row in &mut rows {
+            pace.step().await;
             let from = From::At(Offset(row.to.0));
             // What cannot be shown is no reason against the plan.
             let next = next_record(

@@ -221,7 +221,10 @@ fn all_troubles(brokers: &[Broker], glance: &Glance, heard: &Brokers) -> Vec<Tro
         broker: Some(broker.id),
         command: Some("millctl cluster describe".to_owned()),
     });
-    let ill = glance.ill.iter().map(|ill| {
+    let is_warning = |ill: &&observe::IllTopic| ill.trouble == Ill::UnderReplicated;
+    let bad = glance.ill.iter().filter(|ill| !is_warning(ill));
+    let ill = bad.chain(glance.ill.iter().filter(is_warning));
+    let ill = ill.take(MAX_TROUBLES).map(|ill| {
         let (severity, kind) = match ill.trouble {
             Ill::Leaderless => (Severity::Bad, sentences::Ill::Leaderless),
             Ill::UnderMinInSync => (Severity::Bad, sentences::Ill::UnderMinInSync),
@@ -237,7 +240,7 @@ fn all_troubles(brokers: &[Broker], glance: &Glance, heard: &Brokers) -> Vec<Tro
         }
     });
     let logs = heard.now.iter().flat_map(|(id, about)| {
-        let logs = about.troubles.iter();
+        let logs = about.troubles.iter().take(MAX_TROUBLES);
         logs.map(|log: &TroubleEntry| Trouble {
             severity: Severity::Bad,
             text: format!("{}-{}: {}", log.topic, log.partition, log.message),

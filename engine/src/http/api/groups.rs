@@ -1,15 +1,18 @@
 //! `GET groups` and `GET group`: who keeps up, the worst first.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_console::answers::{Group, GroupOffset, Groups, OneGroup, ReadBy};
+use hyper::StatusCode;
+use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
 use millrace_console::sentences::{self, Worst};
 use millrace_console::verdict::{LOOKS, Look, Verdict, judge, speeds};
+use millrace_model::BrokerId;
+use millrace_net::http::Reply;
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 use millrace_security::Principal;
@@ -19,6 +22,7 @@ use super::{Answer, Request, cluster, json};
 use crate::clock;
 use crate::neighbours::Unheard;
 use crate::operations::progress::{Place, Reading};
+use crate::shard::pace::{Pace, beside, discard};
 
 /// What was gathered of all groups is so old at most.
 const AGE: Duration = Duration::from_secs(2);
@@ -39,6 +43,8 @@ type Key = (String, String, u32);
 #[derive(Default)]
 pub(in crate::http) struct SeenGroups {
     looks: RefCell<HashMap<Key, VecDeque<Look>>>,
+    /// When outdated looks were last removed.
+    swept_ms: Cell<i64>,
     all: RefCell<Option<Told>>,
 }
 
@@ -53,6 +59,16 @@ struct Told {
 pub(super) struct AllGroups {
     readings: Vec<Reading>,
     unheard: Vec<Unheard>,
+}
+
+impl AllGroups {
+    /// Frees the groups beside the shard, unless a request still uses them.
+    fn discard(self: Rc<Self>) {
+        if let Some(Self { readings, .. }) = Rc::into_inner(self) {
+            let places: usize = readings.iter().map(|it| it.places.len()).sum();
+            discard(readings.len() + places, readings);
+        }
+    }
 }
 
 impl SeenGroups {
@@ -72,13 +88,14 @@ impl SeenGroups {
             },
         };
         let mut looks = self.looks.borrow_mut();
-        if looks.len() >= MAX_KEPT {
+        if looks.len() >= MAX_KEPT && (now - self.swept_ms.get()).abs() >= APART_MS {
+            self.swept_ms.set(now);
             looks.retain(|_, looks| looks.back().is_some_and(|it| now - it.at < OLDEST_MS));
-            if looks.len() >= MAX_KEPT {
-                return vec![look];
-            }
         }
         let key = (group.to_owned(), place.topic.clone(), place.partition);
+        if looks.len() >= MAX_KEPT && !looks.contains_key(&key) {
+            return vec![look];
+        }
         let kept = looks.entry(key).or_default();
         kept.retain(|it| now - it.at < OLDEST_MS);
         let mut all: Vec<Look> = kept.iter().copied().collect();
@@ -110,20 +127,28 @@ async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
         readings: groups.0,
         unheard: groups.1,
     });
-    seen.all.replace(Some(Told {
+    let outdated = seen.all.replace(Some(Told {
         whom: user.clone(),
         since: millrace_runtime::now(),
         groups: Rc::clone(&all),
     }));
+    if let Some(outdated) = outdated {
+        outdated.groups.discard();
+    }
     Ok(all)
 }
 
 /// Groups that have committed something for a topic or read it.
 pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Refusal> {
     let all = all(request).await?;
-    let reads = |reading: &&Reading| reading.places.iter().any(|place| place.topic == topic);
-    let names = all.readings.iter().filter(reads).map(|it| it.group.clone());
-    Ok(names.collect())
+    let (mut names, mut pace) = (Vec::new(), request.shard.pace());
+    for reading in &all.readings {
+        if reading.places.iter().any(|place| place.topic == topic) {
+            names.push(reading.group.clone());
+        }
+        pace.steps(1 + reading.places.len()).await;
+    }
+    Ok(names)
 }
 
 /// Groups that have committed something for a partition, and whether that is behind a record.
@@ -133,7 +158,7 @@ pub(super) async fn read_by(
     offset: u64,
 ) -> Result<Vec<ReadBy>, Refusal> {
     let all = all(request).await?;
-    let read_by = all.readings.iter().filter_map(|reading| {
+    let read_by = |reading: &Reading| {
         let mut places = reading.places.iter();
         let place = places.find(|it| it.topic == topic && it.partition == partition)?;
         let committed = place.committed?;
@@ -142,8 +167,12 @@ pub(super) async fn read_by(
             committed: Long(committed.0),
             has_read: committed.0 > offset,
         })
-    });
-    Ok(read_by.collect())
+    };
+    Ok(request
+        .shard
+        .pace()
+        .filter_map(&all.readings, read_by)
+        .await)
 }
 
 /// `GET groups`.
@@ -152,19 +181,16 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
     let word = request.query.value("match").unwrap_or_default();
     let (word, limit) = (word.to_lowercase(), request.limit()?);
     let now = clock::timestamp().0;
-    let matching = all.readings.iter();
-    let matching =
-        matching.filter(|reading| word.is_empty() || reading.group.to_lowercase().contains(&word));
-    let mut rows: Vec<Group> = matching.map(|reading| row(request, reading, now)).collect();
-    rows.sort_by_cached_key(|row| {
-        let late = Reverse((row.verdict, row.behind_ms, row.lag));
-        (late, row.group.clone())
-    });
+    let (mut rows, mut pace) = (Vec::new(), request.shard.pace());
+    for reading in &all.readings {
+        if word.is_empty() || reading.group.to_lowercase().contains(&word) {
+            rows.push(row(request, reading, now, &mut pace).await);
+        }
+        pace.step().await;
+    }
     let total = rows.len();
-    let after = request.query.value("after");
-    let place = after.and_then(|after| rows.iter().position(|row| row.group == after));
-    let from = place.map_or(0, |place| place + 1);
-    let page: Vec<Group> = rows.into_iter().skip(from).take(limit).collect();
+    let after = request.query.value("after").map(str::to_owned);
+    let (from, page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
     let last = page.last().filter(|_| from + page.len() < total);
     Ok(json(&Groups {
         total,
@@ -174,10 +200,21 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
     }))
 }
 
-fn row(request: &Request<'_>, group: &Reading, now: i64) -> Group {
-    let looks = group.places.iter();
-    let looks = looks.map(|place| request.console.groups.look(&group.group, place, now));
-    let looks: Vec<Vec<Look>> = looks.filter(|looks| !looks.is_empty()).collect();
+/// The rows that follow the group `after`, the worst first, and how many come before them.
+fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<Group>) {
+    let late = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
+    rows.sort_by(|a, b| (late(a), &a.group).cmp(&(late(b), &b.group)));
+    let place = after.and_then(|after| rows.iter().position(|row| row.group == after));
+    let from = place.map_or(0, |place| place + 1);
+    (from, rows.into_iter().skip(from).take(limit).collect())
+}
+
+async fn row(request: &Request<'_>, group: &Reading, now: i64, pace: &mut Pace<'_>) -> Group {
+    let look = |place| {
+        let looks = request.console.groups.look(&group.group, place, now);
+        (!looks.is_empty()).then_some(looks)
+    };
+    let looks: Vec<Vec<Look>> = pace.filter_map(&group.places, look).await;
     let last = || looks.iter().filter_map(|looks| looks.last());
     let verdicts = looks.iter().map(|looks| judge(looks, group.size > 0));
     Group {
@@ -204,6 +241,24 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
     let neighbours = &request.console.neighbours;
     let (group, coordinator, unheard) = neighbours.group(&request.caller(), name).await?;
     let now = clock::timestamp().0;
+    let look = |place| request.console.groups.look(name, place, now);
+    let looks = request.shard.pace().map(&group.places, look).await;
+    let missing = cluster::missing(request.shard, &unheard);
+    let items = group.places.len() + group.members.len();
+    let text = beside(items, move || {
+        let described = described(group, looks, coordinator, missing);
+        serde_json::to_string(&described).expect("answers have names as keys")
+    });
+    Ok(Reply::new(StatusCode::OK, "application/json", text.await))
+}
+
+/// A group with the last looks at each of its partitions, the worst first.
+fn described(
+    group: Reading,
+    looks: Vec<Vec<Look>>,
+    coordinator: BrokerId,
+    missing: Vec<Missing>,
+) -> OneGroup {
     let mut readers: HashMap<(&str, u32), (&str, &str)> = HashMap::default();
     for member in &group.members {
         for (topic, partitions) in &member.partitions {
@@ -213,10 +268,8 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
             }
         }
     }
-    let looked = group.places.iter().map(|place| {
-        let looks = request.console.groups.look(name, place, now);
-        (judge(&looks, group.size > 0), looks, place)
-    });
+    let looked = group.places.iter().zip(looks);
+    let looked = looked.map(|(place, looks)| (judge(&looks, group.size > 0), looks, place));
     let mut looked: Vec<_> = looked.collect();
     looked.sort_by_key(|(verdict, looks, place)| {
         let behind = looks.last().and_then(|look| look.behind_ms);
@@ -246,11 +299,11 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
         }
     });
     let offsets = offsets.collect();
-    Ok(json(&OneGroup {
+    OneGroup {
         sentence,
         offsets,
         coordinator: Some(coordinator.0),
-        missing: cluster::missing(request.shard, &unheard),
+        missing,
         group: group.group,
         state: group.state,
         kind: group.kind,
@@ -258,5 +311,5 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
         assignor: group.assignor,
         epoch: group.epoch,
         members: group.members,
-    }))
+    }
 }

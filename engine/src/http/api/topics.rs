@@ -6,6 +6,7 @@ use millrace_console::answers::{Missing, OneTopic, Partition, Partitions, Settin
 use millrace_console::record::Long;
 use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_replication::cluster::{Cluster, ClusterTopic};
+use millrace_runtime::collections::HashMap;
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;
@@ -41,16 +42,19 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
     let caller = request.caller();
     let rates = request.console.topic_rates(&caller, order != Order::Name);
     let rates = rates.await?;
-    let weights = (order != Order::Name).then(|| {
-        let weight = |(topic, (sum, rates)): (&_, &(figures::Sum, Option<[f64; 2]>))| {
+    let mut weights = None;
+    if order != Order::Name {
+        let all = HashMap::with_capacity_and_hasher(rates.of.len(), Default::default());
+        let weights = weights.insert(all);
+        let weigh = |(topic, (sum, rates)): (&_, &(figures::Sum, Option<[f64; 2]>))| {
             let weight = match order {
                 Order::Rate => rates.map_or(sum.taken.bytes, |[bytes, _]| bytes as u64),
                 _ => sum.bytes,
             };
-            (*topic, weight)
+            weights.insert(*topic, weight);
         };
-        rates.of.iter().map(weight).collect()
-    });
+        request.shard.pace().for_each(&rates.of, weigh).await;
+    }
     let wanted = TopicFilter {
         word: request.query.value("match").unwrap_or_default(),
         after: request.query.value("after"),

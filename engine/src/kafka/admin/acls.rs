@@ -16,6 +16,7 @@ use super::told;
 use crate::kafka::context::RequestContext;
 use crate::operations::rules;
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 /// Answers DescribeAcls: the rules of one resource stand together.
 pub(in crate::kafka) async fn describe_acls(
@@ -28,7 +29,7 @@ pub(in crate::kafka) async fn describe_acls(
     match found {
         Ok(found) => DescribeAclsResponse {
             error_message: None,
-            resources: by_resource(&found),
+            resources: beside(found.len(), move || by_resource(&found)).await,
             ..DescribeAclsResponse::default()
         },
         Err(refusal) => DescribeAclsResponse {

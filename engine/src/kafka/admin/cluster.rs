@@ -105,30 +105,33 @@ pub(in crate::kafka) async fn describe_topic_partitions(
         topics: Vec::new(),
         next: None,
     };
-    let cluster = shard.metadata().cluster();
-    // No topic named: all of them, as the first page of a list.
-    let names: BTreeSet<String> = match request.topics.is_empty() {
-        true => cluster
-            .topics()
-            .map(|topic| topic.name.to_string())
-            .filter(|name| caller.can(Operation::Describe, Resource::topic(name)))
-            .collect(),
-        false => request.topics.into_iter().map(|topic| topic.name).collect(),
-    };
-    drop(cluster);
     let from = request.cursor;
     let begins = |name: &str| {
         from.as_ref()
             .is_none_or(|cursor| name >= cursor.topic_name.as_str())
     };
-    for name in names.into_iter().filter(|name| begins(name)) {
+    let (cluster, mut pace) = (shard.metadata().cluster().clone(), shard.pace());
+    let mut named = BTreeSet::new();
+    let add = |topic: TopicRequest| {
+        named.insert(topic.name);
+    };
+    pace.for_each(request.topics, add).await;
+    // No topic named: all of them, as the first page of a list.
+    let lists_all = named.is_empty();
+    let all = cluster.topics().take_while(|_| lists_all);
+    let all = all.map(|topic| &*topic.name);
+    for name in all.chain(named.iter().map(String::as_str)) {
+        pace.step().await;
+        if !begins(name) || lists_all && !caller.can(Operation::Describe, Resource::topic(name)) {
+            continue;
+        }
         let first = from
             .as_ref()
             .filter(|cursor| cursor.topic_name == name)
             .map_or(0, |cursor| {
                 u32::try_from(cursor.partition_index).unwrap_or(0)
             });
-        answer.topic(name, first);
+        answer.topic(name.to_owned(), first);
         if answer.next.is_some() {
             break;
         }

@@ -3,6 +3,7 @@
 //! What a setting is (type, documentation, whether it can be changed) stands in the [`catalogue`]; which value
 //! it has and where that comes from is found by [`Layers`].
 
+use std::convert::identity;
 use std::rc::Rc;
 
 use millrace_kafka::{
@@ -12,7 +13,8 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, TopicName, TopicSettings};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{NamedKind, NamedOwner, Operation};
+use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, Operation};
+use millrace_runtime::collections::HashSet;
 use millrace_security::rules::Resource;
 
 use super::told;
@@ -150,8 +152,9 @@ pub(in crate::kafka) async fn describe_configs(
 ) -> DescribeConfigsResponse {
     let (caller, layers) = (context.caller(), Layers::of(shard));
     let describe = |resource: DescribeConfigsResource| {
+        let keys = resource.configuration_keys.iter().flatten();
         let wants = Wants {
-            keys: resource.configuration_keys.as_deref(),
+            keys: keys.map(String::as_str).collect(),
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
@@ -186,25 +189,24 @@ pub(in crate::kafka) async fn describe_configs(
     let named = |resource: &DescribeConfigsResource| {
         (resource.resource_type, resource.resource_name.clone())
     };
+    let resources = distinct(request.resources, named);
     DescribeConfigsResponse {
-        results: distinct(request.resources, named).map(describe).collect(),
+        results: shard.pace().map(resources, describe).await,
         ..DescribeConfigsResponse::default()
     }
 }
 
 /// What a client wants to know of a resource.
 struct Wants<'a> {
-    /// Only these; `None` for all.
-    keys: Option<&'a [String]>,
+    /// Only these. Kafka reads an empty list as all.
+    keys: HashSet<&'a str>,
     synonyms: bool,
     documentation: bool,
 }
 
 impl Wants<'_> {
     fn key(&self, name: &str) -> bool {
-        // Kafka reads an empty list as all, too.
-        self.keys
-            .is_none_or(|keys| keys.is_empty() || keys.iter().any(|key| key == name))
+        self.keys.is_empty() || self.keys.contains(name)
     }
 
     /// A setting with its value and where that comes from.
@@ -408,36 +410,31 @@ pub(in crate::kafka) async fn list_config_resources(
             ..ListConfigResourcesResponse::default()
         };
     };
+    let cluster = shard.metadata().cluster().clone();
     let resources = wanted.into_iter().flat_map(|kind| {
-        let names = names_of(shard, kind).into_iter();
-        names.map(move |resource_name| ConfigResource {
+        names_of(&cluster, kind).map(move |resource_name| ConfigResource {
             resource_name,
             resource_type: kind as i8,
         })
     });
     ListConfigResourcesResponse {
-        config_resources: resources.collect(),
+        config_resources: shard.pace().map(resources, identity).await,
         ..ListConfigResourcesResponse::default()
     }
 }
 
-fn names_of(shard: &Shard, kind: ResourceType) -> Vec<String> {
-    let cluster = shard.metadata().cluster();
+fn names_of(cluster: &Cluster, kind: ResourceType) -> Box<dyn Iterator<Item = String> + '_> {
     let named = |kind| {
         let owners = cluster
             .named_owners()
             .filter(move |owner| owner.kind == kind);
-        owners.map(|owner| owner.name.clone()).collect()
+        Box::new(owners.map(|owner| owner.name.clone()))
     };
     match kind {
-        ResourceType::Topic => cluster
-            .topics()
-            .map(|topic| topic.name.to_string())
-            .collect(),
-        ResourceType::Broker | ResourceType::BrokerLogger => cluster
-            .brokers()
-            .map(|broker| broker.id.to_string())
-            .collect(),
+        ResourceType::Topic => Box::new(cluster.topics().map(|topic| topic.name.to_string())),
+        ResourceType::Broker | ResourceType::BrokerLogger => {
+            Box::new(cluster.brokers().map(|broker| broker.id.to_string()))
+        }
         ResourceType::ClientMetrics => named(NamedKind::ClientMetrics),
         ResourceType::Group => named(NamedKind::Group),
     }

@@ -46,8 +46,8 @@ pub(in crate::kafka) async fn elect_leaders(
     };
     let names_all = request.topic_partitions.is_none();
     let wanted = match request.topic_partitions {
-        Some(topics) => named(shard, topics),
-        None => needed(shard, kind),
+        Some(topics) => named(shard, topics).await,
+        None => needed(shard, kind).await,
     };
     let logs: Vec<LogId> = wanted
         .iter()
@@ -56,12 +56,14 @@ pub(in crate::kafka) async fn elect_leaders(
     let elected = cluster::elect(shard, &context.caller(), kind, &logs).await;
     let mut elected = elected.into_iter();
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
+    let mut pace = shard.pace();
     for PartitionElection {
         topic,
         partition,
         log,
     } in wanted
     {
+        pace.step().await;
         let result = log.and_then(|_| elected.next().expect("one outcome a partition"));
         let is_needless =
             matches!(&result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
@@ -88,9 +90,10 @@ pub(in crate::kafka) async fn elect_leaders(
     }
 }
 
-fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<PartitionElection> {
-    let mut wanted = Vec::new();
+async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<PartitionElection> {
+    let (mut wanted, mut pace) = (Vec::new(), shard.pace());
     for topic in topics {
+        pace.steps(1 + topic.partitions.len()).await;
         let named = names::find(shard, Asked::Name(&topic.topic));
         wanted.extend(topic.partitions.iter().map(|index| {
             PartitionElection {
@@ -107,12 +110,12 @@ fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<Partiti
 }
 
 /// The partitions that have something to elect, as far as this broker knows.
-fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
+async fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
     let is_needed = |partition: &Partition| match kind {
         ElectionKind::Preferred => partition.leader != partition.target().first().copied(),
         ElectionKind::Unclean => partition.leader.is_none(),
     };
-    let cluster = shard.metadata().cluster();
+    let cluster = shard.metadata().cluster().clone();
     let needed = |topic: &ClusterTopic| -> Vec<PartitionElection> {
         let logs = (0..).zip(topic.logs());
         let logs = logs.filter(|(_, (_, partition))| is_needed(partition));
@@ -123,5 +126,10 @@ fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
         })
         .collect()
     };
-    cluster.topics().flat_map(needed).collect()
+    let (mut wanted, mut pace) = (Vec::new(), shard.pace());
+    for topic in cluster.topics() {
+        wanted.extend(needed(topic));
+        pace.steps(topic.partitions.len()).await;
+    }
+    wanted
 }

@@ -1,7 +1,8 @@
 //! DescribeLogDirs: the data directory, its partitions' sizes, and the room on its file system.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use millrace_kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -9,9 +10,11 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, LogId, PartitionId};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::ClusterTopic;
 
 use crate::file_system::{Space, space};
 use crate::kafka::context::RequestContext;
+use crate::operations::owners::ask_owners;
 use crate::shard::{Shard, partition_count};
 
 /// Answers DescribeLogDirs. A topic that does not exist is left out, as in Kafka.
@@ -20,27 +23,13 @@ pub(in crate::kafka) async fn describe_log_dirs(
     _: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let wanted = wanted(shard, &request);
+    let wanted = wanted(shard, &request).await;
     let data_dir = std::path::absolute(&shard.config().data_dir)
         .unwrap_or_else(|_| shard.config().data_dir.clone());
-    let (sizes, error) = match sizes(shard, wanted.keys().copied().collect()).await {
-        Ok(sizes) => (sizes, ErrorCode::None),
-        Err(refusal) => (BTreeMap::new(), refusal.code),
+    let (topics, error) = match described(shard, wanted).await {
+        Ok(topics) => (topics, ErrorCode::None),
+        Err(refusal) => (Vec::new(), refusal.code),
     };
-    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (log, bytes) in sizes {
-        let partition = DescribeLogDirsPartition {
-            partition_index: i32::try_from(log.partition.0).unwrap_or(i32::MAX),
-            partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
-            ..DescribeLogDirsPartition::default()
-        };
-        topics
-            .entry(wanted[&log].clone())
-            .or_default()
-            .push(partition);
-    }
-    let topics = topics.into_iter();
-    let topics = topics.map(|(name, partitions)| DescribeLogDirsTopic { name, partitions });
     // A file system that does not say is one of unknown size, which Kafka writes as -1.
     let space = space(&data_dir).ok();
     let bytes = |of: fn(Space) -> u64| {
@@ -50,7 +39,7 @@ pub(in crate::kafka) async fn describe_log_dirs(
         results: vec![DescribeLogDirsResult {
             error_code: error as i16,
             log_dir: data_dir.display().to_string(),
-            topics: topics.collect(),
+            topics,
             total_bytes: bytes(|space| space.total),
             usable_bytes: bytes(|space| space.usable),
         }],
@@ -58,36 +47,40 @@ pub(in crate::kafka) async fn describe_log_dirs(
     }
 }
 
-/// The partitions that are asked for and exist, with their topics' names.
-fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> BTreeMap<LogId, String> {
-    let cluster = shard.metadata().cluster();
-    let mut wanted = BTreeMap::new();
-    let mut add = |name: &str, of: &mut dyn Iterator<Item = u32>| {
-        let Some(topic) = cluster.topic_named(name) else {
-            return;
+/// Partitions by topic, each once and in order.
+type Wanted = BTreeMap<Arc<str>, BTreeSet<LogId>>;
+
+/// The partitions that are asked for and that this broker holds.
+async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> Wanted {
+    let cluster = shard.metadata().cluster().clone();
+    let (mut wanted, mut pace) = (Wanted::new(), shard.pace());
+    let mut add = |topic: &ClusterTopic, partition: u32| {
+        let log = LogId {
+            topic: topic.id,
+            partition: PartitionId(partition),
         };
-        for partition in of.filter(|partition| *partition < partition_count(topic)) {
-            let partition = PartitionId(partition);
-            let log = LogId {
-                topic: topic.id,
-                partition,
-            };
-            if shard.metadata().is_held(log) {
-                wanted.insert(log, name.to_owned());
-            }
+        if partition < partition_count(topic) && shard.metadata().is_held(log) {
+            let logs = wanted.entry(Arc::clone(&topic.name)).or_default();
+            logs.insert(log);
         }
     };
     match &request.topics {
         None => {
             for topic in cluster.topics() {
-                add(&topic.name, &mut (0..partition_count(topic)));
+                let all = 0..partition_count(topic);
+                pace.for_each(all, |partition| add(topic, partition)).await;
             }
         }
         Some(topics) => {
-            for topic in topics {
-                let partitions = topic.partitions.iter();
-                let mut partitions = partitions.filter_map(|p| u32::try_from(*p).ok());
-                add(&topic.topic, &mut partitions);
+            for asked in topics {
+                pace.step().await;
+                let Some(topic) = cluster.topic_named(&asked.topic) else {
+                    continue;
+                };
+                let named = asked.partitions.iter();
+                let named = named.filter_map(|index| u32::try_from(*index).ok());
+                pace.for_each(named, |partition| add(topic, partition))
+                    .await;
             }
         }
     }
@@ -95,32 +88,30 @@ fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> BTreeMap<LogId, St
 }
 
 /// The size of each log, asked of the shards that own them.
-async fn sizes(shard: &Rc<Shard>, logs: Vec<LogId>) -> Result<BTreeMap<LogId, u64>, Refusal> {
-    let mut of_all = BTreeMap::new();
-    for owner in shard.all_shards() {
-        let owned: Vec<LogId> = logs
-            .iter()
-            .copied()
-            .filter(|log| shard.owner(*log) == owner)
-            .collect();
-        if owned.is_empty() {
-            continue;
+async fn described(
+    shard: &Rc<Shard>,
+    wanted: Wanted,
+) -> Result<Vec<DescribeLogDirsTopic>, Refusal> {
+    let mut pace = shard.pace();
+    let questions = pace.map(wanted.values().flatten(), |log| (*log, ())).await;
+    let size = |owner: Rc<Shard>, log, ()| async move {
+        let bytes = owner.disk_bytes(log).await;
+        bytes.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))
+    };
+    let mut sizes = ask_owners(shard, questions, size).await.into_iter();
+    let mut topics = Vec::with_capacity(wanted.len());
+    for (name, logs) in wanted {
+        let mut partitions = Vec::with_capacity(logs.len());
+        for (log, bytes) in logs.into_iter().zip(&mut sizes) {
+            partitions.push(DescribeLogDirsPartition {
+                partition_index: i32::try_from(log.partition.0).unwrap_or(i32::MAX),
+                partition_size: i64::try_from(bytes?).unwrap_or(i64::MAX),
+                ..DescribeLogDirsPartition::default()
+            });
         }
-        let sizes = shard
-            .on(owner, move |shard| own_sizes(shard, owned))
-            .await??;
-        of_all.extend(sizes);
+        pace.steps(partitions.len()).await;
+        let name = name.to_string();
+        topics.push(DescribeLogDirsTopic { name, partitions });
     }
-    Ok(of_all)
-}
-
-async fn own_sizes(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<Vec<(LogId, u64)>, Refusal> {
-    let mut sizes = Vec::with_capacity(logs.len());
-    for log in logs {
-        let bytes = shard.disk_bytes(log).await;
-        let bytes =
-            bytes.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        sizes.push((log, bytes));
-    }
-    Ok(sizes)
+    Ok(topics)
 }

@@ -1,5 +1,6 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: partitions move to other brokers.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use millrace_kafka::{
@@ -31,19 +32,29 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let may_resize = request.allow_replication_factor_change;
-    let topics: Vec<(ReassignableTopic, Result<Named, Refusal>)> = request
-        .topics
-        .into_iter()
-        .map(|topic| {
-            let named = names::find(shard, Asked::Name(&topic.name));
-            (topic, named)
-        })
-        .collect();
+    let mut pace = shard.pace();
+    let with_name = |topic: ReassignableTopic| {
+        let named = names::find(shard, Asked::Name(&topic.name));
+        (topic, named)
+    };
+    let topics = pace.map(request.topics, with_name).await;
     let changes = topics.iter().flat_map(|(topic, named)| {
         let partitions = topic.partitions.iter();
         partitions.map(move |partition| reassign((shard, context), named, partition, may_resize))
     });
-    let mut results = all(changes, COMMANDS_AT_A_TIME).await.into_iter();
+    let (mut changes, mut results) = (changes.peekable(), Vec::new());
+    while changes.peek().is_some() {
+        results.extend(
+            all(
+                changes.by_ref().take(COMMANDS_AT_A_TIME),
+                COMMANDS_AT_A_TIME,
+            )
+            .await,
+        );
+        pace.steps(COMMANDS_AT_A_TIME).await;
+    }
+    drop(changes);
+    let mut results = results.into_iter();
     let mut response = |partition: ReassignablePartition| {
         let (error_code, error_message) = told(results.next().expect("one result a partition"));
         ReassignablePartitionResponse {
@@ -56,7 +67,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     for (topic, _) in topics {
         responses.push(ReassignableTopicResponse {
             name: topic.name,
-            partitions: topic.partitions.into_iter().map(&mut response).collect(),
+            partitions: pace.map(topic.partitions, &mut response).await,
         });
     }
     AlterPartitionReassignmentsResponse {
@@ -105,20 +116,24 @@ pub(in crate::kafka) async fn list_partition_reassignments(
     _: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let cluster = shard.metadata().cluster();
-    let topics = match &request.topics {
-        None => cluster
-            .topics()
-            .filter_map(|topic| ongoing(topic, None))
-            .collect(),
-        Some(asked) => {
-            let known = asked.iter().filter_map(|asked| {
-                let topic = cluster.topic_named(&asked.name)?;
-                ongoing(topic, Some(&asked.partition_indexes))
-            });
-            known.collect()
+    let (cluster, mut pace) = (shard.metadata().cluster().clone(), shard.pace());
+    let mut topics = Vec::new();
+    match &request.topics {
+        None => {
+            for topic in cluster.topics() {
+                topics.extend(ongoing(topic, None));
+                pace.steps(topic.partitions.len()).await;
+            }
         }
-    };
+        Some(asked) => {
+            for asked in asked {
+                let topic = cluster.topic_named(&asked.name);
+                let which: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
+                topics.extend(topic.and_then(|topic| ongoing(topic, Some(&which))));
+                pace.steps(topic.map_or(1, |it| it.partitions.len())).await;
+            }
+        }
+    }
     ListPartitionReassignmentsResponse {
         error_message: None,
         topics,
@@ -126,7 +141,10 @@ pub(in crate::kafka) async fn list_partition_reassignments(
     }
 }
 
-fn ongoing(topic: &ClusterTopic, which: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
+fn ongoing(
+    topic: &ClusterTopic,
+    which: Option<&BTreeSet<i32>>,
+) -> Option<OngoingTopicReassignment> {
     let partitions = (0..).zip(&topic.partitions);
     let partitions = partitions.filter(|(index, partition)| {
         partition.is_reassigning() && which.is_none_or(|which| which.contains(index))

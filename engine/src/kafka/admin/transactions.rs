@@ -37,17 +37,15 @@ pub(in crate::kafka) async fn list_transactions(
         Ok(filter) => filter,
         Err(code) => return refused(code),
     };
+    let entry = |listed: millrace_transactions::ListedTransaction| ListedTransaction {
+        transactional_id: listed.transactional_id,
+        producer_id: listed.producer_id.0,
+        transaction_state: listed.state.name().to_owned(),
+    };
     match transactions::list(shard, &context.caller(), &filter).await {
         Ok(listed) => ListTransactionsResponse {
             unknown_state_filters,
-            transaction_states: listed
-                .into_iter()
-                .map(|listed| ListedTransaction {
-                    transactional_id: listed.transactional_id,
-                    producer_id: listed.producer_id.0,
-                    transaction_state: listed.state.name().to_owned(),
-                })
-                .collect(),
+            transaction_states: shard.pace().map(listed, entry).await,
             ..Default::default()
         },
         Err(refusal) => {
@@ -64,7 +62,9 @@ pub(in crate::kafka) async fn describe_transactions(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
+    let mut pace = shard.pace();
     for transactional_id in distinct(request.transactional_ids, String::clone) {
+        pace.step().await;
         let describe = Request::Describe {
             transactional_id: transactional_id.clone(),
         };

@@ -46,23 +46,20 @@ pub(in crate::kafka) async fn metadata(
         Some(topics) => topics.is_empty() && context.version == 0,
     };
     let topics = if asks_for_all {
-        let cluster = shard.metadata().cluster();
-        let topics = cluster.topics();
-        let topics =
-            topics.filter(|topic| caller.can(Operation::Describe, Resource::topic(&topic.name)));
-        topics.map(|topic| describe(&cluster, topic)).collect()
+        all(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;
         let asked = request.topics.unwrap_or_default();
         named(shard, context, asked, may_create).await
     };
-    let topics = topics.into_iter().map(|topic| {
+    let with_operations = |topic: MetadataResponseTopic| {
         let name = Resource::topic(topic.name.as_deref().unwrap_or_default());
         MetadataResponseTopic {
             topic_authorized_operations: operations::told(&caller, name, tells_operations),
             ..topic
         }
-    });
+    };
+    let topics = shard.pace().map(topics, with_operations).await;
     let brokers = listed_brokers(shard, context).into_iter();
     let brokers = brokers.map(|broker| MetadataResponseBroker {
         node_id: broker.id,
@@ -74,7 +71,7 @@ pub(in crate::kafka) async fn metadata(
         brokers: brokers.collect(),
         cluster_id: Some(shard.cluster_id().to_owned()),
         controller_id: controller_id(shard),
-        topics: topics.collect(),
+        topics,
         cluster_authorized_operations: operations::told(
             &caller,
             Resource::CLUSTER,
@@ -84,6 +81,18 @@ pub(in crate::kafka) async fn metadata(
     }
 }
 
+async fn all(shard: &Shard, caller: &Caller<'_>) -> Vec<MetadataResponseTopic> {
+    let cluster = shard.metadata().cluster().clone();
+    let (mut topics, mut pace) = (Vec::new(), shard.pace());
+    for topic in cluster.topics() {
+        if caller.can(Operation::Describe, Resource::topic(&topic.name)) {
+            topics.push(describe(&cluster, topic));
+        }
+        pace.steps(1 + topic.partitions.len()).await;
+    }
+    topics
+}
+
 async fn named(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -91,14 +100,16 @@ async fn named(
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
     let mut left_to_create = if may_create { MAX_CREATED } else { 0 };
-    let mut topics = Vec::with_capacity(asked.len());
+    let (mut topics, mut pace) = (Vec::with_capacity(asked.len()), shard.pace());
     for topic in distinct(asked, |topic| (topic.name.clone(), topic.topic_id)) {
-        topics.push(match topic.name {
+        let topic = match topic.name {
             Some(name) if topic.topic_id == TopicId::default() => {
                 by_name((shard, context), name, may_create, &mut left_to_create).await
             }
             _ => by_id(shard, context, topic.topic_id),
-        });
+        };
+        pace.steps(1 + topic.partitions.len()).await;
+        topics.push(topic);
     }
     topics
 }

@@ -227,7 +227,9 @@ pub(super) async fn find_coordinator(
 ) -> FindCoordinatorResponse {
     if context.version >= FIRST_WITH_MANY_KEYS {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
+        let mut pace = shard.pace();
         for key in request.coordinator_keys {
+            pace.step().await;
             coordinators.push(coordinator(shard, context, request.key_type, key).await);
         }
         return FindCoordinatorResponse {

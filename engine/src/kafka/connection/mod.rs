@@ -42,7 +42,8 @@ use millrace_security::sasl::Admission;
 use super::charge::{Charge, Timed};
 use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
-use super::{fetch, groups, guard, listener};
+use super::{fetch, groups, guard, large, listener};
+use crate::budget::Permit;
 use crate::lane::{Lane, Place};
 use crate::metrics::Counter;
 use crate::notice::{Notice, Signal};
@@ -85,6 +86,8 @@ pub(super) struct Connection {
     fetches: Cell<usize>,
     /// Bytes of responses that are not written.
     unwritten: Cell<usize>,
+    /// The same in the shard's budget for responses.
+    unwritten_memory: RefCell<Permit>,
     arrivals: Rc<Arrivals>,
     /// How well the client's batches are known.
     acquaintance: Rc<Acquaintance>,
@@ -141,6 +144,7 @@ impl Connection {
             in_flight: Cell::new(0),
             fetches: Cell::new(0),
             unwritten: Cell::new(0),
+            unwritten_memory: RefCell::new(shard.responses().empty_permit()),
             arrivals: Rc::default(),
             acquaintance: Rc::default(),
             rights: Rc::default(),
@@ -306,7 +310,7 @@ impl Connection {
             && bytes.len() <= MAX_HANDOFF_LEN
             && self.handoff.borrow().may_move();
         let whole_frame = may_move.then(|| bytes.clone());
-        let (header, request) = match dispatch::decode(bytes) {
+        let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
             Decoded::Answer(correlation_id, response, version) => {
                 self.arrivals.note();
@@ -381,10 +385,12 @@ impl Connection {
         let (version, correlation_id, api) = (header.version, header.correlation_id, header.api);
         let charged = charge.clone();
         let mut serving = Timed::new(charge, async move {
+            let _turn = connection.shard.kafka().listings().turn(&request).await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &charged {
                 connection.tell_wait(charge, &mut reply);
             }
+            let reply = large::encode(version, correlation_id, reply).await;
             let len = connection.finish_request(api, version, correlation_id, place, &reply);
             if let Some(charge) = charged.filter(|_| is_fetch) {
                 charge.fetched(len);
@@ -428,6 +434,7 @@ impl Connection {
         self.freed.notify();
         let chunks = match reply {
             Reply::Response(response) => dispatch::encode(version, correlation_id, response),
+            Reply::Encoded(chunks) => Some(chunks.clone()),
             Reply::Silence => return 0,
             Reply::Close => None,
         };
@@ -442,9 +449,14 @@ impl Connection {
 
     fn put(&self, place: Place, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
         let len: usize = chunks.iter().map(Bytes::len).sum();
-        self.unwritten.set(self.unwritten.get() + len);
+        self.set_unwritten(self.unwritten.get() + len);
         self.answers.settle(place, Answer { chunks, is_fetch });
         len
+    }
+
+    fn set_unwritten(&self, len: usize) {
+        self.unwritten.set(len);
+        self.unwritten_memory.borrow_mut().resize(len);
     }
 
     fn answer_at_once(

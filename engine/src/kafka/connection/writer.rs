@@ -30,7 +30,7 @@ pub(super) async fn run(connection: &Rc<Connection>) {
         connection.is_writing.set(false);
         connection.fetches.set(connection.fetches.get() - fetches);
         let unwritten = connection.unwritten.get();
-        connection.unwritten.set(unwritten - len);
+        connection.set_unwritten(unwritten - len);
         if fetches > 0 || unwritten >= MAX_UNWRITTEN {
             connection.freed.notify();
         }

@@ -31,6 +31,7 @@ use super::cluster::signed_id;
 use super::connection::Behind;
 use super::context::RequestContext;
 use super::leaders::Leaders;
+use crate::budget::Permit;
 use crate::config::ReplicaSelector;
 use crate::faults;
 use crate::join::{First, Together};
@@ -48,6 +49,15 @@ pub(crate) use session::{Sessions, is_in_session, names_all};
 /// Bytes of records in one response at most, but for a first batch that is longer, whatever the
 /// client takes: what a connection can hold of the log's pages. A client that wants more asks again.
 const MAX_RESPONSE: usize = 8 << 20;
+
+/// One response takes at most this part of the shard's budget for responses, as a divisor.
+const RESPONSES_AT_A_TIME: usize = 4;
+
+/// What a Fetch reserves at least, because its first batch is read whatever the limits: the default of `max.message.bytes`.
+const MIN_RESERVED: usize = 1 << 20;
+
+/// How long a Fetch waits for that memory before it is answered without records: well below the timeouts of clients.
+const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// The longest that a client waits, whatever it asks for. It comes again.
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -191,6 +201,7 @@ impl<'a> Gathering<'a> {
         let quota = context.charge.as_ref();
         let most = quota.and_then(|charge| charge.most_to_fetch());
         let most = most.unwrap_or(MAX_RESPONSE).min(MAX_RESPONSE);
+        let most = most.min(shard.responses().limit() / RESPONSES_AT_A_TIME);
         Self {
             shard,
             wanted,
@@ -209,9 +220,13 @@ impl<'a> Gathering<'a> {
     }
 
     async fn run(mut self) -> Vec<Found> {
-        let news = self.look().await;
+        let Some(mut memory) = self.reserve().await else {
+            return self.without_records().await;
+        };
+        let news = self.look(self.terms(false)).await;
         self.take(news);
         while !self.is_enough() {
+            memory.resize(self.bytes());
             let left = self
                 .until
                 .saturating_duration_since(millrace_runtime::now());
@@ -238,6 +253,34 @@ impl<'a> Gathering<'a> {
         self.trim()
     }
 
+    /// Waits for memory for the records that the first read may return. Gives up when another request follows, because its response
+    /// cannot be written before this one and may hold that memory.
+    async fn reserve(&self) -> Option<Permit> {
+        let budget = self.shard.responses();
+        let wanted = self.wanted.values().flatten().map(|it| it.max_bytes);
+        let bytes = wanted.fold(0, usize::saturating_add).min(self.max_bytes);
+        let bytes = bytes.max(MIN_RESERVED).min(budget.limit());
+        let reserved = async { budget.acquire(bytes).await.ok() };
+        let given_up = async {
+            let behind = self.behind.clone().other_than_fetch_came();
+            or(behind, sleep(MAX_MEMORY_WAIT)).await;
+            None
+        };
+        or(reserved, given_up).await
+    }
+
+    /// The offsets and errors of the partitions, for a client that has to ask again.
+    async fn without_records(mut self) -> Vec<Found> {
+        let terms = Terms {
+            max_bytes: 0,
+            at_least_one: false,
+            ..self.terms(false)
+        };
+        let news = self.look(terms).await;
+        self.take(news);
+        self.trim()
+    }
+
     fn terms(&self, waits: bool) -> Terms {
         let held = self.bytes();
         Terms {
@@ -251,8 +294,7 @@ impl<'a> Gathering<'a> {
     }
 
     /// Reads of all shards what is there.
-    async fn look(&self) -> Vec<Found> {
-        let terms = self.terms(false);
+    async fn look(&self, terms: Terms) -> Vec<Found> {
         let news = RefCell::new(Vec::new());
         let looks = self.wanted.iter().map(|(owner, wanted)| {
             let look = self.ask(*owner, wanted.clone(), terms.clone());

@@ -119,6 +119,7 @@ pub(in super::super) async fn consumer_group_describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut described = Vec::with_capacity(request.group_ids.len());
+    let mut pace = shard.pace();
     for group in distinct(request.group_ids, String::clone) {
         let describe = Request::Describe {
             group: group.clone(),
@@ -130,6 +131,7 @@ pub(in super::super) async fn consumer_group_describe(
         };
         let is_asked_for = request.include_authorized_operations;
         entry.authorized_operations = operations(context, &entry.group_id, is_asked_for);
+        pace.steps(1 + entry.members.len()).await;
         described.push(entry);
     }
     ConsumerGroupDescribeResponse {

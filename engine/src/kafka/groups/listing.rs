@@ -1,5 +1,6 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{self as groups, GroupState, GroupType, Request, Response};
@@ -22,6 +23,7 @@ pub(in super::super) async fn describe_groups(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let mut described = Vec::with_capacity(request.groups.len());
+    let mut pace = shard.pace();
     for group in distinct(request.groups, String::clone) {
         let describe = Request::Describe {
             group: group.clone(),
@@ -33,6 +35,7 @@ pub(in super::super) async fn describe_groups(
         };
         let is_asked_for = request.include_authorized_operations;
         entry.authorized_operations = operations(context, &entry.group_id, is_asked_for);
+        pace.steps(1 + entry.members.len()).await;
         described.push(entry);
     }
     DescribeGroupsResponse {
@@ -98,25 +101,38 @@ pub(in super::super) async fn list_groups(
             };
         }
     };
-    let wanted = |filter: &[String], name: &str| {
-        filter.is_empty()
-            || filter
-                .iter()
-                .any(|wanted| wanted.eq_ignore_ascii_case(name))
+    let mut states = NameFilter::new(&request.states_filter);
+    let mut types = NameFilter::new(&request.types_filter);
+    let entry = |group: groups::ListedGroup| {
+        let (state, kind) = (group.state.name(), group.group_type.name());
+        (states.passes(state) && types.passes(kind)).then(|| ListedGroup {
+            group_id: group.group,
+            protocol_type: group.protocol_type,
+            group_state: state.to_owned(),
+            group_type: kind.to_owned(),
+        })
     };
-    let groups = listed.into_iter().filter(|group| {
-        wanted(&request.states_filter, group.state.name())
-            && wanted(&request.types_filter, group.group_type.name())
-    });
-    let groups = groups.map(|group| ListedGroup {
-        group_id: group.group,
-        protocol_type: group.protocol_type,
-        group_state: group.state.name().to_owned(),
-        group_type: group.group_type.name().to_owned(),
-    });
     ListGroupsResponse {
-        groups: groups.collect(),
+        groups: shard.pace().filter_map(listed, entry).await,
         ..ListGroupsResponse::default()
+    }
+}
+
+/// A filter of ListGroups. It is searched once for each state or type, not once for each group.
+struct NameFilter<'a> {
+    wanted: &'a [String],
+    verdicts: BTreeMap<&'static str, bool>,
+}
+
+impl<'a> NameFilter<'a> {
+    fn new(wanted: &'a [String]) -> Self {
+        let verdicts = BTreeMap::new();
+        Self { wanted, verdicts }
+    }
+
+    fn passes(&mut self, name: &'static str) -> bool {
+        let is_named = || self.wanted.iter().any(|it| it.eq_ignore_ascii_case(name));
+        self.wanted.is_empty() || *self.verdicts.entry(name).or_insert_with(is_named)
     }
 }
 
@@ -127,7 +143,9 @@ pub(in super::super) async fn delete_groups(
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
+    let mut pace = shard.pace();
     for group_id in distinct(request.groups_names, String::clone) {
+        pace.step().await;
         let delete = Request::Delete {
             group: group_id.clone(),
         };

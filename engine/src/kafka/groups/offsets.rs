@@ -20,6 +20,7 @@ use super::super::cluster::epoch;
 use super::super::context::RequestContext;
 use super::{ask_group, exists, failure};
 use crate::shard::Shard;
+use crate::shard::pace::beside;
 
 /// What stands for an offset or an epoch that is not known.
 const NONE: i32 = -1;
@@ -140,11 +141,17 @@ pub(in super::super) async fn offset_fetch(
             .topics
             .map(|topics| topics.into_iter().map(named).collect());
         let fetch = fetch(request.group_id, None, NONE, topics, require_stable);
-        return single_response(ask(shard, context, fetch).await, context.version);
+        let (fetched, version) = (ask(shard, context, fetch).await, context.version);
+        let items = fetched.as_ref().map_or(0, Vec::len);
+        return beside(items, move || single_response(fetched, version)).await;
     }
     let mut groups = Vec::with_capacity(request.groups.len());
+    let mut pace = shard.pace();
     for group in request.groups {
-        groups.push(fetch_group(shard, context, group, require_stable).await);
+        let group = fetch_group(shard, context, group, require_stable).await;
+        let offsets = group.topics.iter().map(|topic| topic.partitions.len());
+        pace.steps(1 + offsets.sum::<usize>()).await;
+        groups.push(group);
     }
     OffsetFetchResponse {
         groups,
@@ -171,13 +178,14 @@ async fn fetch_group(
     });
     let (member, epoch) = (group.member_id, group.member_epoch);
     let fetch = fetch(group.group_id, member, epoch, topics, require_stable);
+    let topic = |name, offsets: Vec<DescribedOffset>| OffsetFetchResponseTopics {
+        name,
+        partitions: offsets.into_iter().map(batched_partition).collect(),
+    };
     match ask(shard, context, fetch).await {
         Ok(offsets) => OffsetFetchResponseGroup {
             group_id,
-            topics: by_topic(offsets, |name, offsets| OffsetFetchResponseTopics {
-                name,
-                partitions: offsets.into_iter().map(batched_partition).collect(),
-            }),
+            topics: beside(offsets.len(), move || by_topic(offsets, topic)).await,
             error_code: ErrorCode::None as i16,
         },
         Err((code, _)) => OffsetFetchResponseGroup {

@@ -209,9 +209,6 @@ pub(super) fn judge(
             }
             .into()
         }
-        Request::ListTransactions(_) => {
-            return Ok(Withheld::FromList(Box::new(context.clone())));
-        }
         // They need nothing.
         Request::ApiVersions(_)
         | Request::SaslHandshake(_)
@@ -237,6 +234,7 @@ pub(super) fn judge(
         | Request::SyncGroup(_)
         | Request::DescribeGroups(_)
         | Request::ListGroups(_)
+        | Request::ListTransactions(_)
         | Request::DeleteGroups(_)
         | Request::ConsumerGroupHeartbeat(_)
         | Request::ConsumerGroupDescribe(_)
@@ -279,21 +277,6 @@ pub(super) fn with_refusals(response: Response, refusals: Response) -> Response 
         DescribeProducers: topics, OffsetCommit: topics, OffsetDelete: topics, FindCoordinator: coordinators,
         AddPartitionsToTxn: results_by_topic, TxnOffsetCommit: topics, DescribeTransactions: transaction_states
     )
-}
-
-/// A list without what its client may not know of.
-pub(super) fn without_unknown(context: &RequestContext, response: Response) -> Response {
-    match response {
-        Response::ListTransactions(mut listed) => {
-            let caller = context.caller();
-            listed.transaction_states.retain(|it| {
-                let id = Resource::transactional_id(&it.transactional_id);
-                caller.can(Operation::Describe, id)
-            });
-            listed.into()
-        }
-        response => response,
-    }
 }
 
 /// With a transactional id the client needs a right with that, too. A producer without acknowledgements learns of a refusal by the end of

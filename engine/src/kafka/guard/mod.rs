@@ -30,8 +30,6 @@ enum Withheld {
     Nothing,
     /// These refusals belong into the response.
     Refusals(Box<Response>),
-    /// The response may have more than the client may know.
-    FromList(Box<RequestContext>),
 }
 
 /// How a request is refused: with this response, or by the end of its connection.
@@ -56,9 +54,6 @@ pub(super) async fn serve(
     match (withheld, reply) {
         (Withheld::Refusals(refusals), Reply::Response(response)) => {
             Reply::Response(items::with_refusals(response, *refusals))
-        }
-        (Withheld::FromList(context), Reply::Response(response)) => {
-            Reply::Response(items::without_unknown(&context, response))
         }
         (_, reply) => reply,
     }

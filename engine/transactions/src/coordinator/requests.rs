@@ -194,6 +194,12 @@ impl Coordinator {
         }
     }
 
+    /// How many transactions a list with this filter examines at most.
+    #[must_use]
+    pub fn walked_by(&self, filter: &ListFilter) -> usize {
+        self.transactions.len().min(filter.limit())
+    }
+
     fn list(
         &mut self,
         now: Timestamp,
@@ -201,9 +207,9 @@ impl Coordinator {
         filter: &ListFilter,
         effects: &mut Vec<Effect>,
     ) {
-        let all = self.transactions.iter();
+        let all = self.transactions.range::<str, _>(filter.range());
         let listed = all.filter_map(|(id, transaction)| filter.list(now, id, transaction));
-        let response = Response::Listed(listed.collect());
+        let response = Response::Listed(listed.take(filter.limit()).collect());
         self.answers.answer_after_all(ticket, response, effects);
     }
 

@@ -1,5 +1,5 @@
-//! What the kernel says of memory: how much is free on the machine and in the control groups of the process, and how long
-//! somebody has waited for some.
+//! What the kernel reports about the resources of the process: its CPU quota, the limit and the free memory of the machine and
+//! of its control groups, and the time spent waiting for memory.
 //!
 //! Containers show all kinds of parts of this: a group without its path, a limit of `max`, the names of version 1 or files that are
 //! missing. What is missing limits nothing. Everything is read anew each time, for limits change while a process runs.
@@ -8,15 +8,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::config::{MemoryLimit, Resources};
+
+/// For tests: a directory with files as the kernel has them in `/proc` and `/sys`.
+const ROOT_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
+
 /// Where groups of version 2 are mounted; the second where version 1 stands beside it.
 const UNIFIED: [&str; 2] = ["sys/fs/cgroup", "sys/fs/cgroup/unified"];
 
-/// Where the memory's groups of version 1 are.
-const LEGACY: &str = "sys/fs/cgroup/memory";
+/// Where groups of version 1 are mounted, each controller under its name.
+const LEGACY: &str = "sys/fs/cgroup";
 
 /// Who limits memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limiter {
+pub(crate) enum Limiter {
     /// There is no more.
     Machine,
     /// A control group, such as that of a container.
@@ -25,36 +30,59 @@ pub(super) enum Limiter {
 
 /// What a process can get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Room {
+pub(crate) struct Room {
     /// Bytes that are free, or that the kernel would make so without harm.
-    pub(super) free: u64,
+    pub(crate) free: u64,
     /// Bytes that there are in all.
-    pub(super) total: u64,
+    pub(crate) total: u64,
     /// Who says so.
-    pub(super) limiter: Limiter,
+    pub(crate) limiter: Limiter,
 }
 
 /// Reads what the kernel says.
 #[derive(Debug)]
-pub(super) struct Kernel {
+pub(crate) struct Kernel {
     /// `/`, but in tests.
     root: PathBuf,
 }
 
 impl Kernel {
-    pub(super) fn new(root: &Path) -> Self {
+    /// The kernel that runs this process.
+    pub(crate) fn this() -> Self {
+        let root = std::env::var_os(ROOT_VARIABLE);
+        Self::new(root.as_deref().unwrap_or("/".as_ref()).as_ref())
+    }
+
+    fn new(root: &Path) -> Self {
         let root = root.to_owned();
         Self { root }
     }
 
+    /// The tightest limits of the machine and of all groups, for a process whose affinity mask has `cores`.
+    pub(crate) fn resources(&self, cores: usize) -> Resources {
+        let unified = self.unified_groups().filter_map(|it| quota_of_unified(&it));
+        let legacy = self.legacy_groups("cpu");
+        let quotas = unified.chain(legacy.filter_map(|it| quota_of_legacy(&it)));
+        let unified = self.unified_groups().filter_map(|it| limit_of_unified(&it));
+        let legacy = self.legacy_groups("memory");
+        let groups = unified.chain(legacy.filter_map(|it| limit_of_legacy(&it)));
+        let machine = self.machine().map(|room| MemoryLimit::Machine(room.total));
+        let limits = groups.map(MemoryLimit::Group).chain(machine);
+        Resources {
+            cores,
+            millicores: quotas.min(),
+            memory: limits.min_by_key(|limit| limit.bytes()),
+        }
+    }
+
     /// The least room that the machine and each group leave. `None`: the machine does not say.
-    pub(super) fn room(&self) -> Option<Room> {
+    pub(crate) fn room(&self) -> Option<Room> {
         let machine = self.machine()?;
         let unified = self
             .unified_groups()
             .filter_map(|group| room_of_unified(&group));
         let legacy = self
-            .legacy_groups()
+            .legacy_groups("memory")
             .filter_map(|group| room_of_legacy(&group));
         // A limit above the machine's memory leaves more than there is, and so does not count.
         let least = unified.chain(legacy).min_by_key(|group| group.free);
@@ -66,7 +94,7 @@ impl Kernel {
 
     /// How long somebody on the machine or in the own group has waited for memory so far. A kernel that does not count it says
     /// nothing.
-    pub(super) fn waited(&self) -> Duration {
+    pub(crate) fn waited(&self) -> Duration {
         let own = self.unified_groups().next();
         let own = own.map(|group| group.join("memory.pressure"));
         let files = [Some(self.root.join("proc/pressure/memory")), own];
@@ -106,9 +134,9 @@ impl Kernel {
             .flat_map(move |mount| upwards(&mount, path.as_deref()))
     }
 
-    fn legacy_groups(&self) -> impl Iterator<Item = PathBuf> {
-        let path = self.own_group(|controllers| controllers.split(',').any(|it| it == "memory"));
-        upwards(&self.root.join(LEGACY), path.as_deref()).into_iter()
+    fn legacy_groups(&self, controller: &str) -> impl Iterator<Item = PathBuf> {
+        let path = self.own_group(|controllers| controllers.split(',').any(|it| it == controller));
+        upwards(&self.root.join(LEGACY).join(controller), path.as_deref()).into_iter()
     }
 
     /// The path of the own group in the hierarchy of such controllers.
@@ -136,19 +164,50 @@ fn upwards(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The room in a group of version 2, if it has a limit.
-fn room_of_unified(group: &Path) -> Option<Room> {
+/// The CPU quota of a group of version 2 in thousandths of a core, if it has one.
+fn quota_of_unified(group: &Path) -> Option<u64> {
+    let text = text(&group.join("cpu.max"))?;
+    let (quota, period) = text.trim().split_once(' ')?;
+    millicores(quota.parse().ok()?, period.parse().ok()?)
+}
+
+/// The same in version 1, where -1 stands for no quota.
+fn quota_of_legacy(group: &Path) -> Option<u64> {
+    let quota = number(&group.join("cpu.cfs_quota_us"))?;
+    millicores(quota, number(&group.join("cpu.cfs_period_us"))?)
+}
+
+fn millicores(quota: u64, period: u64) -> Option<u64> {
+    quota.saturating_mul(1000).checked_div(period)
+}
+
+/// The memory limit of a group of version 2, if it has one.
+fn limit_of_unified(group: &Path) -> Option<u64> {
     // Above the lower one its members are held up, above the other they are killed.
     let limits = ["memory.high", "memory.max"].map(|name| number(&group.join(name)));
-    let limit = limits.into_iter().flatten().min()?;
+    limits.into_iter().flatten().min()
+}
+
+/// The same in version 1, where a huge number stands for no limit.
+fn limit_of_legacy(group: &Path) -> Option<u64> {
+    const UNLIMITED: u64 = 1 << 60;
+    // The second includes the groups above, which a container does not see.
+    let own = number(&group.join("memory.limit_in_bytes"));
+    let limits = [own, statistic(group, "hierarchical_memory_limit")];
+    let lowest = limits.into_iter().flatten().min();
+    lowest.filter(|limit| *limit < UNLIMITED)
+}
+
+/// The room in a group of version 2, if it has a limit.
+fn room_of_unified(group: &Path) -> Option<Room> {
+    let limit = limit_of_unified(group)?;
     let used = number(&group.join("memory.current"))?;
     Some(below(limit, used, cached(group, "inactive_file")))
 }
 
-/// The same in version 1, where a huge number stands for no limit.
+/// The same in version 1.
 fn room_of_legacy(group: &Path) -> Option<Room> {
-    const UNLIMITED: u64 = 1 << 60;
-    let limit = number(&group.join("memory.limit_in_bytes")).filter(|limit| *limit < UNLIMITED)?;
+    let limit = limit_of_legacy(group)?;
     let used = number(&group.join("memory.usage_in_bytes"))?;
     Some(below(limit, used, cached(group, "total_inactive_file")))
 }
@@ -163,12 +222,14 @@ fn below(limit: u64, used: u64, cached: u64) -> Room {
 
 /// What a group holds of files that nobody has used lately, which goes first.
 fn cached(group: &Path, name: &str) -> u64 {
-    let stat = text(&group.join("memory.stat")).unwrap_or_default();
-    let bytes = stat.lines().find_map(|line| {
+    statistic(group, name).unwrap_or(0)
+}
+
+fn statistic(group: &Path, name: &str) -> Option<u64> {
+    text(&group.join("memory.stat"))?.lines().find_map(|line| {
         let (found, bytes) = line.split_once(' ')?;
         (found == name).then(|| bytes.trim().parse().ok())?
-    });
-    bytes.unwrap_or(0)
+    })
 }
 
 /// The time behind `total=` in the line `some`.
@@ -283,6 +344,38 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.usage_in_bytes", "1073741824\n"),
         ]);
         assert_eq!(kernel.room(), room(6 * GIB, 8 * GIB, Limiter::Machine));
+    }
+
+    #[test]
+    fn the_lowest_quota_and_limit_of_nested_groups_count() {
+        let limits = |files: &[(&str, &str)]| {
+            let resources = machine(files).1.resources(8);
+            (resources.millicores, resources.memory.unwrap())
+        };
+        assert_eq!(limits(&[]), (None, MemoryLimit::Machine(8 * GIB)));
+        let unified = [
+            ("proc/self/cgroup", "0::/a/b/c\n"),
+            ("sys/fs/cgroup/cgroup.controllers", "cpu memory"),
+            ("sys/fs/cgroup/a/cpu.max", "75000 50000\n"),
+            ("sys/fs/cgroup/a/b/cpu.max", "400000 100000\n"),
+            ("sys/fs/cgroup/a/b/c/cpu.max", "max 100000\n"),
+            ("sys/fs/cgroup/a/memory.high", "1073741824\n"),
+            ("sys/fs/cgroup/a/b/c/memory.max", "2147483648\n"),
+        ];
+        assert_eq!(limits(&unified), (Some(1500), MemoryLimit::Group(GIB)));
+        let legacy = [
+            ("proc/self/cgroup", "5:cpu,cpuacct:/a\n4:memory:/docker/x\n"),
+            ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "200000\n"),
+            ("sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
+            ("sys/fs/cgroup/cpu/a/cpu.cfs_quota_us", "-1\n"),
+            ("sys/fs/cgroup/cpu/a/cpu.cfs_period_us", "100000\n"),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2147483648\n"),
+            (
+                "sys/fs/cgroup/memory/memory.stat",
+                "hierarchical_memory_limit 1073741824\n",
+            ),
+        ];
+        assert_eq!(limits(&legacy), (Some(2000), MemoryLimit::Group(GIB)));
     }
 
     #[test]

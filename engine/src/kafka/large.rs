@@ -1,0 +1,117 @@
+//! Requests and responses that grow with the number of topics, partitions, groups or transactions.
+//!
+//! They are decoded, encoded and freed beside the shard. A shard builds one complete listing of each kind at a time, because many
+//! that advance in turns would all be in memory at once.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use millrace_kafka::{ApiKey, Request, Response};
+
+use super::dispatch::{self, Decoded, Reply};
+use crate::budget::{MemoryBudget, Permit};
+use crate::shard::pace::beside;
+
+/// Bytes of a request for each name or partition in it, roughly.
+const ITEM_LEN: usize = 32;
+
+/// The turns of a shard's listings, by API.
+#[derive(Default)]
+pub(super) struct Listings(RefCell<Vec<(ApiKey, MemoryBudget)>>);
+
+impl Listings {
+    /// Waits until no other listing of this kind is being built, if the request is one.
+    pub(super) async fn turn(&self, request: &Request) -> Option<Permit> {
+        if !is_listing(request) {
+            return None;
+        }
+        self.turns(request.api()).acquire(1).await.ok()
+    }
+
+    fn turns(&self, api: ApiKey) -> MemoryBudget {
+        let mut all = self.0.borrow_mut();
+        if let Some((_, turns)) = all.iter().find(|(known, _)| *known == api) {
+            return turns.clone();
+        }
+        let turns = MemoryBudget::new(1, usize::MAX);
+        all.push((api, turns.clone()));
+        turns
+    }
+}
+
+/// Whether the response may be large although the request is short.
+fn is_listing(request: &Request) -> bool {
+    match request {
+        Request::Metadata(request) => request.topics.is_none(),
+        Request::DescribeLogDirs(request) => request.topics.is_none(),
+        Request::ListGroups(_)
+        | Request::ListTransactions(_)
+        | Request::ListConfigResources(_)
+        | Request::DescribeAcls(_) => true,
+        _ => false,
+    }
+}
+
+/// Decodes a frame. Records are not copied, so the length of a Produce request says nothing of the work.
+pub(super) async fn decode(frame: Bytes) -> Decoded {
+    let items = frame.len() / ITEM_LEN;
+    match frame.starts_with(&ApiKey::Produce.key().to_be_bytes()) {
+        true => dispatch::decode(frame),
+        false => beside(items, move || dispatch::decode(frame)).await,
+    }
+}
+
+/// Encodes and frees a response of the kinds that may be large. Other replies are returned as they are.
+pub(super) async fn encode(version: i16, correlation_id: i32, reply: Reply) -> Reply {
+    let Reply::Response(response) = reply else {
+        return reply;
+    };
+    let Some(items) = items(&response) else {
+        return Reply::Response(response);
+    };
+    let encode = move || dispatch::encode(version, correlation_id, &response);
+    let chunks = Box::pin(beside(items, encode)).await;
+    chunks.map_or(Reply::Close, Reply::Encoded)
+}
+
+/// The entries of a response. `None` for Fetch in particular, whose pages must be dropped on their shard.
+fn items(response: &Response) -> Option<usize> {
+    fn nested<T>(outer: &[T], inner: impl Fn(&T) -> usize) -> usize {
+        outer.len() + outer.iter().map(inner).sum::<usize>()
+    }
+    Some(match response {
+        Response::Metadata(it) => nested(&it.topics, |it| it.partitions.len()),
+        Response::ListOffsets(it) => nested(&it.topics, |it| it.partitions.len()),
+        Response::FindCoordinator(it) => it.coordinators.len(),
+        Response::ListGroups(it) => it.groups.len(),
+        Response::DescribeGroups(it) => nested(&it.groups, |it| it.members.len()),
+        Response::ConsumerGroupDescribe(it) => nested(&it.groups, |it| it.members.len()),
+        Response::DeleteGroups(it) => it.results.len(),
+        Response::OffsetFetch(it) => {
+            let batched = nested(&it.groups, |it| {
+                nested(&it.topics, |it| it.partitions.len())
+            });
+            batched + nested(&it.topics, |it| it.partitions.len())
+        }
+        Response::DescribeConfigs(it) => nested(&it.results, |it| it.configs.len()),
+        Response::ListConfigResources(it) => it.config_resources.len(),
+        Response::DescribeLogDirs(it) => nested(&it.results, |it| {
+            nested(&it.topics, |it| it.partitions.len())
+        }),
+        Response::DescribeTopicPartitions(it) => nested(&it.topics, |it| it.partitions.len()),
+        Response::DescribeAcls(it) => nested(&it.resources, |it| it.acls.len()),
+        Response::ListTransactions(it) => it.transaction_states.len(),
+        Response::DescribeTransactions(it) => nested(&it.transaction_states, |it| it.topics.len()),
+        Response::DescribeProducers(it) => nested(&it.topics, |it| {
+            nested(&it.partitions, |it| it.active_producers.len())
+        }),
+        Response::ListPartitionReassignments(it) => nested(&it.topics, |it| it.partitions.len()),
+        Response::AlterPartitionReassignments(it) => {
+            nested(&it.responses, |it| it.partitions.len())
+        }
+        Response::ElectLeaders(it) => {
+            nested(&it.replica_election_results, |it| it.partition_result.len())
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,41 @@
+//! Flow control windows of native clients under a memory limit.
+//!
+//! A stream that waits for memory keeps receiving until its window is full. So windows shrink with the budget for such streams, and
+//! a stream ends with `THROTTLING_QUOTA_EXCEEDED` if that budget has no room for it. The window of a connection stays:
+//! streams that wait would otherwise use it up, and starve the one that has memory.
+
+use millrace_net::TransportLimits;
+use millrace_net::transport::Connection;
+
+use crate::budget::Permit;
+use crate::shard::Shard;
+
+/// The smallest window of a stream: 64 MB/s at a round trip of 1 ms.
+const MIN_WINDOW: u32 = 64 << 10;
+
+/// Windows shrink so that this many streams can wait.
+const WAITING_STREAMS: usize = 256;
+
+/// What this shard grants a client.
+pub(crate) fn transport_limits(shard: &Shard) -> TransportLimits {
+    let usual = TransportLimits::broker();
+    let share = shard.waiting_streams().limit() / WAITING_STREAMS;
+    let share = u32::try_from(share).unwrap_or(u32::MAX);
+    let stream_window = share.clamp(MIN_WINDOW, usual.stream_window);
+    TransportLimits {
+        stream_window,
+        send_window: usual.send_window.min(2 * stream_window),
+        ..usual
+    }
+}
+
+/// Replication keeps its full window: there are few brokers, and the memory for them is set aside.
+pub(super) fn widen_for_peer(connection: &Connection) {
+    connection.set_send_window(TransportLimits::broker().send_window);
+}
+
+/// Memory for the window of a stream that may have to wait, if there is any left.
+pub(super) fn room_to_wait(shard: &Shard) -> Option<Permit> {
+    let window = transport_limits(shard).stream_window as usize;
+    shard.waiting_streams().try_acquire(window).ok().flatten()
+}

@@ -1,0 +1,211 @@
+//! Keeps work that grows with the number of topics, partitions, groups or transactions from holding a shard.
+//!
+//! A loop over such items goes through a [`Pace`], which pauses after each *slice*. A step that cannot be divided, such as sorting,
+//! encoding or freeing a large answer, runs on another thread ([`beside`]).
+//!
+//! **Invariant:** one paused task resumes per round of the executor, so any number of listings delay a producer as little as one.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_lite::future::{or, pending};
+use millrace_runtime::{blocking, sleep, yield_to_all};
+
+use super::Shard;
+use crate::budget::MemoryBudget;
+use crate::metrics::{Counter, ShardMetrics};
+use crate::tasks;
+
+/// Items in one slice.
+const SLICE_ITEMS: usize = 1024;
+
+/// A slice of expensive items ends after this time.
+const SLICE_TIME: Duration = Duration::from_micros(500);
+
+/// The clock is read after this many items. A request with fewer never pauses.
+const CLOCK_ITEMS: usize = 16;
+
+/// Undivided work on fewer items takes about a millisecond at most, and stays on the shard.
+const BESIDE_ITEMS: usize = 4096;
+
+/// How long work waits for a thread. The threads also open files, and a hung disk must not keep clients from their metadata.
+const THREAD_WAIT: Duration = Duration::from_secs(1);
+
+/// The progress of one task through its current slice.
+pub(crate) struct Pace<'a> {
+    turns: &'a MemoryBudget,
+    metrics: &'a ShardMetrics,
+    items: usize,
+    begun: Option<Instant>,
+}
+
+impl Shard {
+    /// A pace for a task on this shard.
+    pub(crate) fn pace(&self) -> Pace<'_> {
+        Pace::new(&self.slice_turns, &self.metrics)
+    }
+}
+
+impl<'a> Pace<'a> {
+    fn new(turns: &'a MemoryBudget, metrics: &'a ShardMetrics) -> Self {
+        Self {
+            turns,
+            metrics,
+            items: 0,
+            begun: None,
+        }
+    }
+
+    /// Counts one item, and pauses if that ends the slice.
+    pub(crate) async fn step(&mut self) {
+        self.steps(1).await;
+    }
+
+    /// Counts several items, and pauses if they end the slice.
+    pub(crate) async fn steps(&mut self, items: usize) {
+        if !self.ends_slice(items) {
+            return;
+        }
+        self.metrics.count(Counter::ListingPauses);
+        let turn = self.turns.acquire(1).await;
+        yield_to_all().await;
+        drop(turn);
+        (self.items, self.begun) = (0, None);
+    }
+
+    /// Calls `visit` with each item.
+    pub(crate) async fn for_each<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut visit: impl FnMut(T),
+    ) {
+        for item in items {
+            visit(item);
+            self.step().await;
+        }
+    }
+
+    /// As [`Iterator::map`], collected.
+    pub(crate) async fn map<T, U>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut make: impl FnMut(T) -> U,
+    ) -> Vec<U> {
+        let items = items.into_iter();
+        let mut made = Vec::with_capacity(items.size_hint().0);
+        self.for_each(items, |item| made.push(make(item))).await;
+        made
+    }
+
+    /// As [`Iterator::filter_map`], collected. Items that are left out count too, unlike those of a filter before [`Pace::map`].
+    pub(crate) async fn filter_map<T, U>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut make: impl FnMut(T) -> Option<U>,
+    ) -> Vec<U> {
+        let mut made = Vec::new();
+        self.for_each(items, |item| made.extend(make(item))).await;
+        made
+    }
+
+    fn ends_slice(&mut self, items: usize) -> bool {
+        let before = self.items;
+        self.items += items;
+        if self.items / CLOCK_ITEMS == before / CLOCK_ITEMS {
+            return false;
+        }
+        let begun = *self.begun.get_or_insert_with(millrace_runtime::now);
+        self.items >= SLICE_ITEMS || millrace_runtime::is_over(begun, SLICE_TIME)
+    }
+}
+
+/// Does `work`, which handles about `items` items, on another thread unless they are few.
+pub(crate) async fn beside<T: Send + 'static>(
+    items: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if items < BESIDE_ITEMS {
+        return work();
+    }
+    let slot = Arc::new(Mutex::new(Some(work)));
+    let claim = move || {
+        let work = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        work.map(|work| work())
+    };
+    let on_thread = blocking(claim.clone());
+    let on_shard = async {
+        sleep(THREAD_WAIT).await;
+        match claim() {
+            Some(outcome) => Some(outcome),
+            None => pending().await,
+        }
+    };
+    let outcome = or(on_thread, on_shard).await;
+    outcome.expect("whoever claims the work returns its outcome")
+}
+
+/// Frees `value`, which has about `items` allocations, on another thread unless they are few.
+pub(crate) fn discard(items: usize, value: impl Send + 'static) {
+    if items >= BESIDE_ITEMS {
+        tasks::background(beside(items, move || drop(value)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use std::cell::Cell;
+    use std::rc::Rc;
+
+    use millrace_model::ShardId;
+    use millrace_runtime::{Kind, Start};
+
+    use super::*;
+
+    fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
+        let how = Start {
+            name: "pace".to_owned(),
+            core: None,
+            kind: Kind::Portable,
+        };
+        millrace_runtime::start(&how, test).unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn many_listings_together_handle_few_slices_between_two_turns_of_a_producer() {
+        const LISTINGS: usize = 20;
+        const ITEMS: usize = 20 * SLICE_ITEMS;
+        run(|| async {
+            let (turns, handled) = (MemoryBudget::new(1, usize::MAX), Rc::new(Cell::new(0)));
+            for _ in 0..LISTINGS {
+                let (turns, handled) = (turns.clone(), Rc::clone(&handled));
+                tasks::foreground(async move {
+                    let metrics = ShardMetrics::new(ShardId(0));
+                    let count = |_| handled.set(handled.get() + 1);
+                    Pace::new(&turns, &metrics).for_each(0..ITEMS, count).await;
+                });
+            }
+            // The first slice of each needs no turn.
+            while handled.get() < LISTINGS * SLICE_ITEMS {
+                yield_to_all().await;
+            }
+            while handled.get() < LISTINGS * ITEMS {
+                let before = handled.get();
+                yield_to_all().await;
+                assert!(handled.get() - before <= 2 * SLICE_ITEMS);
+            }
+        });
+    }
+
+    #[test]
+    fn only_large_work_leaves_the_shard() {
+        run(|| async {
+            let thread = || std::thread::current().id();
+            assert_eq!(beside(BESIDE_ITEMS - 1, thread).await, thread());
+            let on_shard = thread();
+            let begun = Instant::now();
+            let elsewhere = beside(BESIDE_ITEMS, thread).await != on_shard;
+            assert!(elsewhere || begun.elapsed() >= THREAD_WAIT);
+        });
+    }
+}

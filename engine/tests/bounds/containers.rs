@@ -1,0 +1,143 @@
+//! The broker fits itself to the limits of its control group, which it is shown by files as the kernel has them.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+
+use crate::client::{Kafka, batch, records};
+
+/// A control group and a data directory.
+struct Container(tempfile::TempDir);
+
+struct Broker {
+    child: Child,
+    kafka: SocketAddr,
+}
+
+impl Container {
+    fn new(memory_mib: u64) -> Self {
+        let container = Self(tempfile::tempdir().unwrap());
+        container.set("cgroup.controllers", "cpu memory");
+        container.set("memory.max", &(memory_mib << 20).to_string());
+        container
+    }
+
+    fn set(&self, file: &str, text: &str) {
+        let group = self.0.path().join("sys/fs/cgroup");
+        fs::create_dir_all(&group).unwrap();
+        fs::write(group.join(file), text).unwrap();
+    }
+
+    fn command(&self, settings: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+        command.env_clear();
+        command.env("MILLRACE_TEST_KERNEL", self.0.path());
+        for listener in ["--quic", "--kafka", "--http"] {
+            command.args([listener, "127.0.0.1:0"]);
+        }
+        command.arg("--data-dir").arg(self.0.path().join("data"));
+        command.args(settings).arg("serve");
+        command
+    }
+
+    fn start(&self, settings: &[&str]) -> Broker {
+        let mut command = self.command(settings);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut ready = String::new();
+        let mut stdout = BufReader::new(child.stdout.take().unwrap());
+        stdout.read_line(&mut ready).unwrap();
+        let mut words = ready.split_whitespace();
+        let kafka = words.find_map(|word| word.strip_prefix("kafka="));
+        let kafka = kafka.unwrap().parse().unwrap();
+        Broker { child, kafka }
+    }
+}
+
+impl Broker {
+    fn shards(&self) -> usize {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
+        let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
+        let names = threads.flatten().filter_map(name);
+        let numbers = names.filter_map(|name| name.trim().strip_prefix("shard-")?.parse().ok());
+        numbers.max().map_or(0, |last: usize| last + 1)
+    }
+
+    fn peak_memory_mib(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let kib = peak.unwrap().split_whitespace().next().unwrap();
+        kib.parse::<u64>().unwrap() >> 10
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        // It has ended already where a test has failed for that.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn a_broker_that_cannot_fit_does_not_start_and_says_why() {
+    for (mib, settings, reason) in [
+        (48, &[][..], "control group is 48 MiB"),
+        (256, &["--cores=16"], "lower or unset cores"),
+        (256, &["--shard-memory-bytes=1GiB"], "shard.memory.bytes"),
+    ] {
+        let output = Container::new(mib).command(settings).output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(3), "{log}");
+        assert!(log.contains(reason), "{log}");
+    }
+}
+
+#[test]
+fn a_directory_of_more_shards_opens_under_a_quota_and_a_limit() {
+    let container = Container::new(8192);
+    let before = container.start(&["--cores=3", "--journal=on", "--num-partitions=6"]);
+    let mut kafka = Kafka::connect(before.kafka);
+    kafka.topic("t");
+    for partition in 0..6 {
+        kafka.produce("t", partition, batch(&["kept"]));
+    }
+    drop(before);
+    container.set("cpu.max", "150000 100000");
+    container.set("memory.max", &(256 << 20).to_string());
+    let after = container.start(&[]);
+    assert_eq!(after.shards(), 1);
+    let mut kafka = Kafka::connect(after.kafka);
+    for partition in 0..6 {
+        let found = records(&kafka.fetch("t", partition, 0));
+        assert_eq!(found, [(0, "kept".to_owned())]);
+    }
+}
+
+#[test]
+fn many_producers_and_consumers_stay_within_the_limit() {
+    const CLIENTS: i64 = 150;
+    const LIMIT_MIB: u64 = 160;
+    let container = Container::new(LIMIT_MIB);
+    let broker = container.start(&["--cores=1"]);
+    Kafka::connect(broker.kafka).topic("t");
+    let large = batch(&[&"x".repeat(1_000_000)]);
+    std::thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            scope.spawn(|| {
+                Kafka::connect(broker.kafka).produce("t", 0, large.clone());
+            });
+        }
+    });
+    std::thread::scope(|scope| {
+        for offset in 0..CLIENTS {
+            let address = broker.kafka;
+            scope.spawn(move || {
+                let found = Kafka::connect(address).fetch("t", 0, offset);
+                assert!(!found.records.is_empty());
+            });
+        }
+    });
+    let peak = broker.peak_memory_mib();
+    assert!(peak < LIMIT_MIB, "{peak} MiB");
+}
