@@ -9,8 +9,8 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_wire::{
-    BrokerInfo, OffsetSpec, PartitionLeader, PartitionReplicas, PartitionState, Request, Response,
-    StreamKind, TopicConfig, TopicDescription, encode,
+    AccessTold, BrokerInfo, GroupResponse, OffsetSpec, PartitionLeader, PartitionReplicas,
+    PartitionState, Request, Response, StreamKind, TopicConfig, TopicDescription, encode,
 };
 
 use super::access;
@@ -30,6 +30,7 @@ use crate::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use crate::operations::settings::{self, Subject};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::operations::{Caller, Intent};
+use crate::shard::pace::beside;
 use crate::shard::{Shard, overrides, topic_settings_of};
 
 /// Answers one request and ends its stream.
@@ -39,12 +40,16 @@ pub(super) async fn serve(
     request: Request,
     mut send: SendStream,
 ) {
-    let response = answer(&shard, (&caller, from), request).await;
-    let encoded = response.and_then(|response| {
+    let encoded = async {
+        let response = answer(&shard, (&caller, from), request).await?;
+        let encoding = beside(items(&response), move || {
+            encode(StreamKind::Control, &response)
+        });
         let too_long =
             |error| Refusal::new(ErrorCode::MessageTooLarge, format!("the response: {error}"));
-        encode(StreamKind::Control, &response).map_err(too_long)
-    });
+        encoding.await.map_err(too_long)
+    };
+    let encoded = encoded.await;
     shard.metrics().count(Counter::Requests);
     let bytes = match encoded {
         Ok(bytes) => bytes,
@@ -57,6 +62,28 @@ pub(super) async fn serve(
         Ok(()) => finish(&mut send).await,
         Err(Ending::Reset(code)) => reset(&mut send, code),
         Err(Ending::Gone | Ending::Drain) => {}
+    }
+}
+
+/// The entries of a response of the kinds that may be large.
+fn items(response: &Response) -> usize {
+    match response {
+        Response::Metadata(metadata) => metadata.topics.iter().map(|it| it.leaders.len()).sum(),
+        Response::Topic(topic) => topic.partitions.len(),
+        Response::Group(response) => match &**response {
+            GroupResponse::Listed(groups) | GroupResponse::ListedPart { groups, .. } => {
+                groups.len()
+            }
+            GroupResponse::Offsets(offsets) => offsets.len(),
+            GroupResponse::Described(group) => group.members.len(),
+            _ => 0,
+        },
+        Response::Access(told) => match &**told {
+            AccessTold::Rules(rules) => rules.len(),
+            AccessTold::Users(users) => users.len(),
+            _ => 0,
+        },
+        _ => 0,
     }
 }
 

@@ -1,7 +1,6 @@
 //! Metadata for native clients: brokers, topics and leaders.
 
 use millrace_model::ErrorCode;
-use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
@@ -58,7 +57,7 @@ async fn gather(
     topics: impl Iterator<Item = &ClusterTopic>,
     max_len: usize,
 ) -> (Vec<Topic>, usize) {
-    let (mut gathered, mut len, mut stint) = (Vec::new(), 0, Stint::default());
+    let (mut gathered, mut len, mut pace) = (Vec::new(), 0, shard.pace());
     for topic in topics {
         if caller.can(Operation::Describe, Resource::topic(&topic.name)) {
             len += TOPIC_LEN + topic.name.len() + PARTITION_LEN * topic.partitions.len();
@@ -72,7 +71,7 @@ async fn gather(
         if len > max_len {
             break;
         }
-        stint.go_on().await;
+        pace.steps(topic.partitions.len()).await;
     }
     (gathered, len)
 }
