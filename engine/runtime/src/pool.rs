@@ -5,6 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_channel::oneshot;
+
 use crate::bell::across;
 use crate::home::current;
 use crate::timer::sleep;
@@ -158,7 +160,7 @@ impl std::fmt::Debug for State {
 /// # Panics
 /// If `work` does.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (tell, told) = oneshot::async_channel();
+    let (tell, told) = oneshot::channel();
     current().run_beside(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         // Who asked may have gone.

@@ -25,6 +25,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_channel::oneshot;
+use futures_lite::future::block_on;
 use millrace_controller::Published;
 use millrace_model::{BrokerEpoch, ShardId};
 use millrace_runtime::across;
@@ -47,8 +49,8 @@ impl<T> Reply<T> {
 }
 
 /// Where an answer goes, and where it comes.
-pub(crate) fn reply<T>() -> (Reply<T>, oneshot::AsyncReceiver<T>) {
-    let (reply, answer) = oneshot::async_channel();
+pub(crate) fn reply<T>() -> (Reply<T>, oneshot::Receiver<T>) {
+    let (reply, answer) = oneshot::channel();
     (Reply(reply), answer)
 }
 
@@ -152,7 +154,7 @@ pub(crate) fn ask_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,
 ) -> Option<T> {
-    let (reply, answer) = oneshot::channel();
-    inbox.send(message(Reply(reply))).ok()?;
-    answer.recv().ok()
+    let (reply, answer) = reply();
+    inbox.send(message(reply)).ok()?;
+    block_on(answer).ok()
 }
