@@ -49,7 +49,7 @@ pub struct Task<T>(Kind<T>);
 
 #[derive(Debug)]
 enum Kind<T> {
-    Uring(glommio::Task<T>),
+    Uring(uring::Task<T>),
     Portable(portable::Task<T>),
     #[cfg(feature = "simulated")]
     Simulated(crate::simulated::Task<T>),
@@ -59,7 +59,7 @@ impl<T: 'static> Task<T> {
     /// Lets the task go on by itself.
     pub fn detach(self) {
         match self.0 {
-            Kind::Uring(task) => drop(task.detach()),
+            Kind::Uring(task) => task.detach(),
             Kind::Portable(task) => task.detach(),
             #[cfg(feature = "simulated")]
             Kind::Simulated(task) => task.detach(),

@@ -2,14 +2,50 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::future::{pending, poll_fn};
 use std::hint::spin_loop;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::poll_once;
-use millrace_runtime::{Kind, blocking, quiesce, run};
+use millrace_runtime::{Class, Kind, blocking, quiesce, run, spawn, yield_to_all};
 
 const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
+
+thread_local! {
+    /// Allocations minus deallocations of this thread.
+    static LIVE: Cell<isize> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: every call is passed on to the system allocator.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        LIVE.set(LIVE.get() + 1);
+        // SAFETY: as the caller promises.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        LIVE.set(LIVE.get() - 1);
+        // SAFETY: as the caller promises.
+        unsafe { System.dealloc(memory, layout) }
+    }
+}
+
+/// As many rounds of a race as fit into a second.
+fn rounds() -> impl Iterator<Item = u32> {
+    let began = Instant::now();
+    (0..).take_while(move |_| began.elapsed() < Duration::from_secs(1))
+}
 
 /// Spins until `flag` is set. The bound keeps a test fast when the other thread has no core.
 fn spin_until(flag: &AtomicBool) {
@@ -26,8 +62,8 @@ fn spin_until(flag: &AtomicBool) {
 fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
     for kind in KINDS {
         let result = Arc::new(());
-        let rounds = async {
-            for round in 0..10_000 {
+        let body = async {
+            for round in rounds() {
                 let flags = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
                 let (theirs, result) = (Arc::clone(&flags), Arc::clone(&result));
                 let mut answer = Box::pin(blocking(move || {
@@ -44,7 +80,55 @@ fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
             }
             quiesce().await;
         };
-        run(kind, rounds).unwrap();
+        run(kind, body).unwrap();
         assert_eq!(Arc::strong_count(&result), 1, "each result is dropped once");
+    }
+}
+
+#[test]
+fn a_cancelled_task_is_freed() {
+    for kind in KINDS {
+        let body = async {
+            let before = LIVE.get();
+            for _ in 0..1_000 {
+                let task = spawn(Class::Foreground, pending::<()>());
+                yield_to_all().await;
+                drop(task);
+            }
+            yield_to_all().await;
+            LIVE.get() - before
+        };
+        let leaked = run(kind, body).unwrap();
+        assert!(leaked < 100, "{leaked} allocations are left on {kind}");
+    }
+}
+
+/// glommio frees the task under the other thread if that holds the last waker.
+#[test]
+fn a_finished_task_can_be_dropped_while_another_thread_drops_its_waker() {
+    for kind in KINDS {
+        let body = async {
+            for round in rounds() {
+                let mut task = spawn(
+                    Class::Foreground,
+                    poll_fn(|cx| Poll::Ready(cx.waker().clone())),
+                );
+                let waker = (&mut task).await;
+                let flags = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
+                let theirs = Arc::clone(&flags);
+                poll_once(blocking(move || {
+                    theirs[0].store(true, Ordering::Release);
+                    spin_until(&theirs[1]);
+                    drop(waker);
+                }))
+                .await;
+                spin_until(&flags[0]);
+                flags[1].store(true, Ordering::Release);
+                (0..round % 64).for_each(|_| spin_loop());
+                drop(task);
+            }
+            quiesce().await;
+        };
+        run(kind, body).unwrap();
     }
 }

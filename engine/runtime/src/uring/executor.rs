@@ -9,6 +9,7 @@ use glommio::{
 };
 
 use super::PREEMPTION_TIMER;
+use super::task::keep_main_task;
 use crate::task::Class;
 
 /// Memory that an executor registers with its ring: the least there is, for files are read and written by the shard's own ring. It counts
@@ -77,6 +78,7 @@ where
     F::Output: Send + 'static,
 {
     let started = builder(core).name(name).spawn(move || async move {
+        keep_main_task().await;
         let _queues = Queues::create();
         shard().await
     });
@@ -87,19 +89,13 @@ where
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let executor = builder(None).make().map_err(|error| refused(&error))?;
     Ok(executor.run(async move {
+        keep_main_task().await;
         let _queues = Queues::create();
         future.await
     }))
 }
 
-/// Starts a task. On an executor that somebody else has made there is but the queue of who calls.
-pub(crate) fn spawn<T: 'static>(
-    class: Class,
-    task: impl Future<Output = T> + 'static,
-) -> glommio::Task<T> {
-    match QUEUES.get() {
-        Some(queues) => glommio::spawn_local_into(task, queues[class.index()])
-            .expect("the queues live as long as their executor"),
-        None => glommio::spawn_local(task),
-    }
+/// The queue of a class, if this thread's executor was made here.
+pub(super) fn queue(class: Class) -> Option<TaskQueueHandle> {
+    QUEUES.get().map(|queues| queues[class.index()])
 }

@@ -20,6 +20,7 @@
 mod backstop;
 mod driver;
 mod executor;
+mod task;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -40,7 +41,8 @@ use crate::operation::{Operations, Request};
 use backstop::Backstop;
 
 pub(crate) use driver::start as start_driver;
-pub(crate) use executor::{run, spawn, start};
+pub(crate) use executor::{run, start};
+pub(crate) use task::{Task, spawn};
 
 /// The preemption timer of an executor, and the latency of its task queues: longer than a thread can be kept from running between two
 /// system calls, so that it never fires.
