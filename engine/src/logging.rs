@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing_subscriber::EnvFilter;
 
 use crate::config::{Effective, KAFKAS_LEVELS, LogFormat, LogLevel, ROOT_LOGGER};
+use crate::signals;
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
@@ -68,13 +69,13 @@ pub fn start(effective: &Effective) {
                 .with_ansi(std::io::stderr().is_terminal())
                 .with_filter_reloading();
             let handle = builder.reload_handle();
-            builder.init();
+            install(builder.finish());
             Box::new(move |filter| handle.reload(filter).is_ok())
         }
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
-            builder.init();
+            install(builder.finish());
             Box::new(move |filter| handle.reload(filter).is_ok())
         }
     };
@@ -82,6 +83,19 @@ pub fn start(effective: &Effective) {
     let levels = Mutex::new(Levels { configured, own });
     let is_first = LOG.set(Log { exchange, levels }).is_ok();
     assert!(is_first, "a second subscriber would have been refused");
+}
+
+/// Unlike the builder's `init`, this behaves the same whichever features other crates enable in `tracing-subscriber`.
+fn install(subscriber: impl tracing::Subscriber + Send + Sync) {
+    tracing::subscriber::set_global_default(subscriber).expect("logging is started once");
+}
+
+/// The format in which a fatal signal is logged. That report bypasses `tracing`, which locks and allocates.
+pub(crate) fn crash_format(effective: &Effective) -> signals::Format {
+    match effective.config.log_format {
+        LogFormat::Text => signals::Format::Text,
+        LogFormat::Json => signals::Format::Json,
+    }
 }
 
 /// Logs from now on as this configuration says, if it says something new.

@@ -197,6 +197,7 @@ fn prepare(effective: &Effective) -> Result<flume::Receiver<Asked>, ExitCode> {
         let _ = sender.send(asked);
     };
     Signals::block()
+        .and_then(|signals| signals.log_fatal(crate::logging::crash_format(effective)))
         .and_then(|signals| signals.listen(tell))
         .map_err(|error| complain(&format!("cannot wait for signals: {error}"), FAILED))?;
     for remark in &effective.remarks {

@@ -1,16 +1,16 @@
 //! Wakes a shard that sleeps, from other threads. glommio does not know of a ring's naps.
 
 use std::cell::Cell;
-use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Wake, Waker};
 
 use crate::home::{Backend, existing};
+use crate::sync::{AtomicBool, File};
 
 /// Rung by other threads, heard by one.
 ///

@@ -37,6 +37,7 @@ pub mod simulated;
 mod spin;
 mod start;
 mod stats;
+mod sync;
 mod task;
 mod timer;
 pub mod uring;

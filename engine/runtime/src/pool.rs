@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
 
 use crate::bell::across;
 use crate::home::current;
+use crate::sync::{Condvar, Mutex, MutexGuard, thread};
 use crate::timer::sleep;
 
 /// A thread without work ends after this time.
@@ -91,9 +92,9 @@ impl Drop for Pool {
 
 /// A thread that may run on every core of the process: it would inherit that of its shard, and they would wait for each other.
 fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-    let shard = std::thread::current();
+    let shard = thread::current();
     let name = format!("{}-io", shard.name().unwrap_or("shard"));
-    let thread = std::thread::Builder::new().name(name).spawn(|| {
+    let thread = thread::Builder::new().name(name).spawn(|| {
         leave_core();
         work();
     });

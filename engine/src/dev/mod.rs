@@ -104,6 +104,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
         let _ = told.send(());
     };
     Signals::block()
+        .and_then(|signals| signals.log_fatal(logging::crash_format(&effective)))
         .and_then(|signals| signals.listen(tell))
         .map_err(unfit)?;
     logging::start(&effective);

@@ -3,13 +3,17 @@
 //! too, and the broker serves on.
 //!
 //! The signals are blocked in the first thread before it starts any other, so that every
-//! thread inherits the mask; one thread waits for them (`sigwait`). No code ever runs in a
-//! signal handler.
+//! thread inherits the mask; one thread waits for them (`sigwait`). Only fatal signals have a
+//! handler, in [`fatal`].
+
+mod fatal;
 
 use std::io;
 use std::mem::MaybeUninit;
 use std::thread;
 use std::time::{Duration, Instant};
+
+pub use fatal::Format;
 
 /// Signals that are waited for.
 const SIGNALS: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
@@ -53,6 +57,14 @@ impl Signals {
             0 => Ok(Self { set: *set }),
             error => Err(io::Error::from_raw_os_error(error)),
         }
+    }
+
+    /// Makes fatal signals log the version and a backtrace. It starts a thread, which must inherit the mask.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn log_fatal(self, format: Format) -> io::Result<Self> {
+        fatal::install(format).map(|()| self)
     }
 
     /// Waits in a thread of its own: tells what is asked for, up to the first signal to stop, and

@@ -1,0 +1,196 @@
+//! The models. One fails if an assertion fails, or if a thread sleeps for ever.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed};
+use std::task::Poll;
+
+use loom::sync::atomic::{AtomicBool, AtomicUsize};
+use loom::sync::mpsc;
+use millrace_model::ShardId;
+
+use crate::bell::Bell;
+use crate::home::{await_ring, run};
+use crate::home_bytes::share;
+use crate::lent::Lender;
+use crate::mesh::{Mesh, Message, Reply, mesh};
+use crate::metrics::ShardMetrics;
+use crate::pool::{Pool, blocking};
+use crate::sync::TIMEOUTS;
+use crate::sync::thread::spawn;
+use crate::{Receiver, Shard, across};
+
+macro_rules! named {
+    ($($model:ident,)*) => { &[$((stringify!($model), $model)),*] };
+}
+
+pub(crate) const ALL: &[(&str, fn())] = named![
+    bell_publishes_each_of_two_writes,
+    pool_runs_jobs_side_by_side,
+    pool_loses_no_job_to_a_thread_that_times_out,
+    pool_finishes_its_jobs_when_dropped,
+    pool_is_idle_only_after_the_job,
+    pool_wakes_the_shard_after_a_cancelled_job,
+    mesh_answers_after_a_cancelled_question,
+    mesh_reports_a_shard_that_ends,
+    lent_page_is_dropped_at_home_after_the_last_read,
+    lent_page_is_never_dropped_abroad_when_its_shard_ends,
+];
+
+/// Polls a future once and drops it, as a Fetch does with all but the first answer.
+async fn cancel(future: impl Future) {
+    let mut future = pin!(future);
+    let _ = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
+}
+
+fn bell_publishes_each_of_two_writes() {
+    let (bell, value) = (
+        Arc::new(Bell::new().unwrap()),
+        Arc::new(AtomicUsize::new(0)),
+    );
+    let (their_bell, their_value) = (Arc::clone(&bell), Arc::clone(&value));
+    spawn(move || {
+        for next in 1..=2 {
+            their_value.store(next, Relaxed);
+            their_bell.ring();
+        }
+    });
+    await_ring(&bell);
+    while value.load(Relaxed) < 2 {
+        await_ring(&bell);
+    }
+}
+
+/// The second job must get a thread although the first one blocks, also where one thread is idle for both.
+fn pool_runs_jobs_side_by_side() {
+    let pool = Pool::new(2);
+    run_and_wait(&pool);
+    let (second, after_second) = mpsc::channel();
+    pool.run(Box::new(move || after_second.recv().unwrap()));
+    pool.run(Box::new(move || second.send(()).unwrap()));
+}
+
+fn run_and_wait(pool: &Pool) {
+    let (done, is_done) = mpsc::channel();
+    pool.run(Box::new(move || done.send(()).unwrap()));
+    is_done.recv().unwrap();
+}
+
+fn pool_loses_no_job_to_a_thread_that_times_out() {
+    TIMEOUTS.set(1);
+    let pool = Pool::new(1);
+    (0..3).for_each(|_| run_and_wait(&pool));
+}
+
+fn pool_finishes_its_jobs_when_dropped() {
+    let (pool, (done, order)) = (Pool::new(1), mpsc::channel());
+    for job in 0..2 {
+        let done = done.clone();
+        pool.run(Box::new(move || done.send(job).unwrap()));
+    }
+    drop(pool);
+    assert_eq!([order.recv(), order.recv()], [Ok(0), Ok(1)]);
+}
+
+fn pool_is_idle_only_after_the_job() {
+    let (pool, is_done) = (Pool::new(1), Arc::new(AtomicBool::new(false)));
+    let done = Arc::clone(&is_done);
+    pool.run(Box::new(move || done.store(true, Relaxed)));
+    assert!(!pool.is_idle() || is_done.load(Relaxed));
+}
+
+fn pool_wakes_the_shard_after_a_cancelled_job() {
+    run(async {
+        cancel(blocking(|| 1)).await;
+        assert_eq!(blocking(|| 2).await, 2);
+    });
+}
+
+/// A way to one other shard, and that shard's inbox.
+fn mesh_to_one() -> (Mesh, Receiver<Message>) {
+    mesh(1)[0].attach(ShardMetrics)
+}
+
+fn echo(number: u8) -> impl FnOnce(Reply<u8>) -> Message {
+    move |reply| Message::Work(Box::new(move |_| reply.send(number)))
+}
+
+/// The inbox has one slot, so the second question may have to wait for it.
+fn mesh_answers_after_a_cancelled_question() {
+    let (mesh, inbox) = mesh_to_one();
+    spawn(move || {
+        run(async {
+            for _ in 0..2 {
+                match across(inbox.recv_async()).await {
+                    Ok(Message::Work(work)) => work(&Rc::new(Shard)),
+                    _ => panic!("only work is sent"),
+                }
+            }
+        });
+    });
+    run(async {
+        cancel(mesh.ask(ShardId(0), echo(1))).await;
+        assert_eq!(mesh.ask(ShardId(0), echo(2)).await.unwrap(), 2);
+    });
+}
+
+/// The shard takes the question and ends without an answer.
+fn mesh_reports_a_shard_that_ends() {
+    let (mesh, inbox) = mesh_to_one();
+    spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
+    assert!(run(mesh.ask(ShardId(0), Message::Ping)).is_err());
+}
+
+/// Long enough to be lent instead of copied.
+static BYTES: [u8; 64 << 10] = [7; 64 << 10];
+
+/// Counts its drops. `home_bytes` panics if one happens on another thread.
+struct Page(Arc<AtomicUsize>);
+
+impl AsRef<[u8]> for Page {
+    fn as_ref(&self) -> &[u8] {
+        &BYTES
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, AcqRel);
+    }
+}
+
+/// Lends a page in two chunks, each to a thread that reads it. Returns the count of the page's drops.
+fn lend_to_two(lender: Lender) -> Arc<AtomicUsize> {
+    let drops = Arc::new(AtomicUsize::new(0));
+    let page = share(Page(Arc::clone(&drops)));
+    let chunks = vec![page.slice(..1), page.slice(1..)];
+    drop(page);
+    for chunk in lender.lend(chunks) {
+        let drops = Arc::clone(&drops);
+        spawn(move || {
+            // An update reads the latest value, which a load need not.
+            assert_eq!(
+                drops.fetch_add(0, AcqRel),
+                0,
+                "the page is dropped while lent"
+            );
+            assert_eq!(chunk[0], 7);
+        });
+    }
+    drops
+}
+
+fn lent_page_is_dropped_at_home_after_the_last_read() {
+    let (lender, returned) = Lender::new();
+    let drops = lend_to_two(lender);
+    run(returned.serve());
+    assert_eq!(drops.load(Relaxed), 1);
+}
+
+fn lent_page_is_never_dropped_abroad_when_its_shard_ends() {
+    let (lender, returned) = Lender::new();
+    lend_to_two(lender);
+    run(cancel(returned.serve()));
+}
