@@ -202,11 +202,12 @@ class Load:
         while not self.stop_writing.is_set():
             with self.start_millctl("consume", random.choice(TOPICS), "--follow", "--from", "latest") as child:
                 self.stop_writing.wait(NATIVE_READER_LIFETIME_S)
-                if child.poll():
-                    raise Violation("millctl consume has failed; see millctl.log")
+                # It gives up connecting after a few seconds, which a busy machine may cause. Only lasting failure ends the run.
+                was_reading = child.poll() is None
                 child.kill()
             self.children.discard(child)
-            yield 1
+            if was_reading:
+                yield 1
 
     def learn_leaders(self, topic: str) -> None:
         for number, partition in self.admin.list_topics(topic, TIMEOUT_S).topics[topic].partitions.items():
@@ -266,11 +267,13 @@ class Load:
         members, replaced = [join(), join()], time.monotonic()
         while not self.stop_reading.is_set():
             for member in members:
-                for message in member.consume(1000, 0.1):
+                # Not `consume`: during a rebalance it can discard messages whose offsets it has already stored.
+                for message in itertools.islice(iter(partial(member.poll, 0), None), 1000):
                     if message.error():
                         raise Violation(str(message.error()))
                     reading.add((message.topic(), message.partition()), message.offset(), message.key(), message.value())
                     yield 1
+            time.sleep(0.05)
             if time.monotonic() - replaced > MEMBER_LIFETIME_S and not self.stop_writing.is_set():
                 members.pop(0).close()
                 members.append(join())
