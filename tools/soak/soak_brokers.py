@@ -26,7 +26,8 @@ SETTINGS: dict[str, object] = {
     "shard.recycle.bytes": "4MiB",
     "log.segment.bytes": "1MiB",
     "log.roll.ms": "15s",
-    "log.retention.ms": "60s",
+    # Well above the session timeout of a group member, so that no record expires before it is read.
+    "log.retention.ms": "120s",
     "log.retention.check.interval.ms": "2s",
     "auto.create.topics.enable": False,
     "offsets.topic.num.partitions": 4,

@@ -274,7 +274,9 @@ class Load:
                     reading.add((message.topic(), message.partition()), message.offset(), message.key(), message.value())
                     yield 1
             time.sleep(0.05)
-            if time.monotonic() - replaced > MEMBER_LIFETIME_S and not self.stop_writing.is_set():
+            # A member that closes while it joins cannot leave, and keeps its partitions until its session times out.
+            is_due = time.monotonic() - replaced > MEMBER_LIFETIME_S and not self.stop_writing.is_set()
+            if is_due and all(member.assignment() for member in members):
                 members.pop(0).close()
                 members.append(join())
                 replaced = time.monotonic()
