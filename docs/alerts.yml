@@ -28,6 +28,11 @@ groups:
         for: 15m
         annotations:
           summary: "{{ $value }} partitions lack a replica."
+      - alert: MillraceDiskFault
+        expr: millrace_disk_fault > 0
+        for: 1m
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is {{ $labels.fault }}. The cluster continues without this broker."
       - alert: MillraceFenced
         expr: max(millrace_cluster_brokers{state="fenced"}) > 0
         for: 5m

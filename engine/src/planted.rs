@@ -19,4 +19,6 @@ millrace_model::planted_faults! {
     HastyMarker,
     /// A broker with outdated metadata keeps its clients.
     OutdatedBrokerServes,
+    /// Requests about transactions wait for a direct link.
+    NoRelay,
 }

@@ -105,6 +105,7 @@ fn broker() -> BrokerReport {
             under_min_in_sync: 3,
             reassigning: 1,
             led_here: 4,
+            disk_fault: Some(millrace_replication::cluster::DiskFault::Slow),
         }),
         metadata: Some(MetadataReport {
             leader: None,

@@ -47,7 +47,7 @@ fn a_cluster_keeps_what_was_promised_while_people_change_it() {
 fn one_sick_broker_does_not_stall_producers() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // Each kind of fault once.
-    match brokers::run_many(Load::Stalls, 0, 8, jobs, || {}) {
+    match brokers::run_many(Load::Stalls, 0, 9, jobs, || {}) {
         Ok(total) => assert_eq!(total.sum.faults.count(Fault::HungDisk), 1, "{total}"),
         Err(failure) => panic!("{failure}"),
     }

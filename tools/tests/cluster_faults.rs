@@ -308,7 +308,7 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
         cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
         let data = cluster.place().join(format!("broker-{broker}/data"));
         fs::remove_dir_all(data).unwrap();
-        returned.push(cluster.start(broker));
+        returned.push(cluster.start(u32::try_from(broker).unwrap()));
         cluster.until_healthy();
         until("it votes again", || !voters(&cluster).contains("learner"));
     }

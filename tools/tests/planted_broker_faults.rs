@@ -88,6 +88,7 @@ noticed! { Stalls:
     a_disconnected_follower_that_stays_in_sync: replicas DisconnectedStays from 5;
     an_isolated_broker_that_keeps_its_clients: engine OutdatedBrokerServes from 6;
     a_returning_replica_that_misses_tombstones: replicas MissedTombstones from 7;
+    transactions_that_wait_for_a_cut_link: engine NoRelay from 8;
 }
 
 noticed! { Transactions:

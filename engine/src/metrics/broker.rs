@@ -2,6 +2,8 @@
 //!
 //! Nobody counts any of this. It is looked up when somebody asks, so it costs an idle broker nothing.
 
+use millrace_replication::cluster::DiskFault;
+
 use super::exposition::{Kind, Page};
 use super::process::{self, ProcessReport};
 use super::{Counter, Gauge, ShardSnapshot, Unit};
@@ -45,6 +47,8 @@ pub struct ClusterReport {
     pub reassigning: u32,
     /// Those that this broker leads.
     pub led_here: u32,
+    /// What the cluster has recorded about the disk of this broker.
+    pub disk_fault: Option<DiskFault>,
 }
 
 /// Brokers of one state.
@@ -164,6 +168,12 @@ fn render_cluster(page: &mut Page, cluster: &ClusterReport) {
     let mut brokers = page.family("cluster_brokers", Kind::Gauge, Unit::Count, help);
     for BrokersInState { state, brokers: n } in &cluster.brokers {
         brokers.sample(format_args!("state=\"{state}\""), n);
+    }
+    let help = "Whether the disk of this broker has this fault (1) or not (0).";
+    let mut faults = page.family("disk_fault", Kind::Gauge, Unit::Count, help);
+    for fault in DiskFault::ALL {
+        let has_it = u8::from(cluster.disk_fault == Some(fault));
+        faults.sample(format_args!("fault=\"{fault}\""), has_it);
     }
     let rows = [
         (

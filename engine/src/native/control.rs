@@ -165,8 +165,9 @@ async fn answer(
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,
         // The connection has heard it.
         Request::Introduce { .. } => Ok(Response::Done),
-        // That of a broker does not come here.
-        Request::Peer(_) => Err(super::peers::no_broker()),
+        Request::Relay(relayed) if caller.broker().is_some() => shard.relay(*relayed).await,
+        // A `Peer` request of a broker does not come here.
+        Request::Peer(_) | Request::Relay(_) => Err(super::peers::no_broker()),
     }
 }
 

@@ -114,6 +114,7 @@ async fn cluster(shard: &Shard) -> ClusterReport {
         under_min_in_sync: counts.under_min_in_sync,
         reassigning: counts.reassigning,
         led_here,
+        disk_fault: cluster.disk_fault(shard.broker()),
     }
 }
 

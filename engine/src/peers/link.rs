@@ -123,6 +123,27 @@ impl Link {
         }
     }
 
+    /// See [`Peers::connects_within`].
+    pub(super) async fn connects_within(self: &Rc<Self>, peers: &Peers, wait: Duration) -> bool {
+        if self.live().is_some() {
+            return true;
+        }
+        let made = self.made.notified();
+        if !self.making.get() {
+            let (link, owned) = (Rc::clone(self), peers.clone());
+            peers.spawn(async move { drop(link.connection(&owned).await) });
+        }
+        if !wait.is_zero() {
+            or(made, sleep(wait)).await;
+        }
+        self.live().is_some()
+    }
+
+    /// Whether the last attempt failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.state.borrow().error.is_some()
+    }
+
     /// Closes what there is.
     pub(super) fn close(&self, reason: &str) {
         if let Some(live) = &self.state.borrow().live {

@@ -193,12 +193,28 @@ impl Peers {
         broker: BrokerId,
         shard: ShardId,
     ) -> Result<PeerConnection, PeerError> {
-        let link = {
-            let mut links = self.0.links.borrow_mut();
-            let link = links.entry((broker, shard));
-            Rc::clone(link.or_insert_with(|| Rc::new(Link::new(broker, shard))))
-        };
-        link.connection(self).await
+        self.link(broker, shard).connection(self).await
+    }
+
+    /// Whether there is a connection to a shard of a broker after at most `wait`. An attempt that takes longer goes on.
+    pub(crate) async fn connects_within(
+        &self,
+        broker: BrokerId,
+        shard: ShardId,
+        wait: Duration,
+    ) -> bool {
+        self.link(broker, shard).connects_within(self, wait).await
+    }
+
+    /// Whether the last attempt to reach a shard of a broker failed.
+    pub(crate) fn has_failed(&self, broker: BrokerId, shard: ShardId) -> bool {
+        self.link(broker, shard).has_failed()
+    }
+
+    fn link(&self, broker: BrokerId, shard: ShardId) -> Rc<Link> {
+        let mut links = self.0.links.borrow_mut();
+        let link = links.entry((broker, shard));
+        Rc::clone(link.or_insert_with(|| Rc::new(Link::new(broker, shard))))
     }
 
     /// Where brokers are by this image of the cluster. Connections to those that have left it are closed.

@@ -18,7 +18,7 @@ use futures_lite::future::or;
 use millrace_model::{BrokerId, LeaderEpoch, LogId, ShardCount};
 use millrace_replication::cluster::{Broker, BrokerState, Cluster, TRANSACTIONS};
 use millrace_runtime::sleep;
-use millrace_wire::{Request, Response, TransactionRequest, TransactionResponse};
+use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::Shard;
 use crate::join::Together;
@@ -128,20 +128,14 @@ async fn ask(shard: &Rc<Shard>, log: LogId, broker: BrokerId) -> Option<LeaderEp
         ShardCount::new(cluster.broker(broker)?.shards)?
     };
     let request = TransactionRequest::LeaderEpoch { log };
-    let request = Request::Transaction(Box::new(request));
-    let asked = async {
-        let peers = shard.peers()?;
-        peers.ask(broker, log.shard(shards), &request).await.ok()
-    };
+    let to = (broker, log.shard(shards));
+    let asked = async { shard.ask_about_transaction(to, request).await.ok() };
     let late = async {
         sleep(ANSWER_WAIT).await;
         None
     };
     match or(asked, late).await? {
-        Response::Transaction(told) => match *told {
-            TransactionResponse::LeaderEpoch(epoch) => Some(epoch),
-            _ => None,
-        },
+        TransactionResponse::LeaderEpoch(epoch) => Some(epoch),
         _ => None,
     }
 }

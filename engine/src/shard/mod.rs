@@ -26,6 +26,7 @@ mod partitions;
 pub(crate) mod presence;
 mod producer_ids;
 pub(crate) mod quotas;
+mod relay;
 mod replicated;
 mod rounds;
 pub(crate) mod services;

@@ -348,6 +348,11 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         NativeApi::Login => vec![request(Request::Introduce { client_id: t() })],
         NativeApi::BetweenBrokers => vec![
             request(Request::Peer(Vec::new())),
+            request(Request::Relay(Box::new(millrace_wire::Relayed {
+                broker: millrace_model::BrokerId(2),
+                shard: millrace_model::ShardId(0),
+                request: TransactionRequest::WriteMarkers(Vec::new()),
+            }))),
             transaction(TransactionRequest::WriteMarkers(Vec::new())),
             transaction(TransactionRequest::LeaderEpoch { log }),
             transaction(TransactionRequest::Join {

@@ -104,6 +104,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::AlterTopic { .. }
         | Request::Login(_)
         | Request::Introduce { .. }
+        | Request::Relay(_)
         | Request::Peer(_) => false,
         Request::Transaction(request) => match request.as_ref() {
             // Each has an epoch of its own, and the last one fences those before.

@@ -5,8 +5,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
     AccessAsk, AccessTold, ClusterAsk, ClusterTold, GroupRequest, GroupResponse, LoginAnswer,
-    LoginMessage, Metadata, OffsetSpec, PartitionState, TopicDescription, TransactionRequest,
-    TransactionResponse, WireError,
+    LoginMessage, Metadata, OffsetSpec, PartitionState, Relayed, TopicDescription,
+    TransactionRequest, TransactionResponse, WireError,
 };
 
 /// Asks the broker for something on a control stream.
@@ -101,6 +101,9 @@ pub enum Request {
         /// The last name of the previous page; empty for the first page.
         after: String,
     },
+    /// Has the broker forward a request to a third broker: [`Response::Transaction`]. Only on a connection of a broker of the same
+    /// cluster. A broker of an earlier version answers `INVALID_REQUEST`.
+    Relay(Box<Relayed>),
 }
 
 /// Answers a [`Request`].

@@ -4,7 +4,9 @@
 //! They travel behind one variant of [`crate::Request`] and of [`crate::Response`]. Any broker takes them and passes them on to the
 //! coordinator.
 
-use millrace_model::{CoordinatorEpoch, LeaderEpoch, LogId, ProducerEpoch, ProducerId, Timestamp};
+use millrace_model::{
+    BrokerId, CoordinatorEpoch, LeaderEpoch, LogId, ProducerEpoch, ProducerId, ShardId, Timestamp,
+};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::TopicPartitions;
@@ -16,6 +18,17 @@ pub struct ProducerIdentity {
     pub id: ProducerId,
     /// The epoch.
     pub epoch: ProducerEpoch,
+}
+
+/// A request for a broker that the sender cannot reach.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct Relayed {
+    /// The broker that is to answer.
+    pub broker: BrokerId,
+    /// Its shard.
+    pub shard: ShardId,
+    /// The request.
+    pub request: TransactionRequest,
 }
 
 /// Asks for something of a transaction.

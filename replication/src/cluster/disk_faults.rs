@@ -33,7 +33,8 @@ pub enum DiskFault {
 }
 
 impl DiskFault {
-    const ALL: [Self; 3] = [Self::Full, Self::Hung, Self::Slow];
+    /// Every fault.
+    pub const ALL: [Self; 3] = [Self::Full, Self::Hung, Self::Slow];
 
     /// Its name in the metadata, in logs and in health reports.
     #[must_use]

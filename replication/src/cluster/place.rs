@@ -9,7 +9,7 @@
 
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 
-use super::{BrokerState, Cluster, MAX_REPLICAS, refuse};
+use super::{Cluster, MAX_REPLICAS, refuse};
 use crate::metadata::Refusal;
 
 /// What a broker has by now.
@@ -63,13 +63,16 @@ impl Cluster {
 
     /// The brokers that can get replicas, with what each has.
     pub(super) fn loads(&self) -> Vec<Load> {
-        self.brokers()
-            .filter(|broker| !broker.cordoned)
+        let candidates = || self.brokers().filter(|broker| !broker.cordoned);
+        let is_well = |id| self.is_active(id) && self.disk_fault(id).is_none();
+        // A broker with a disk fault comes last, like one that is down, unless no broker is better off.
+        let any_is_well = candidates().any(|broker| is_well(broker.id));
+        candidates()
             .map(|broker| Load {
                 broker: broker.id,
                 rack: broker.rack.clone(),
                 shards: u64::from(broker.shards.max(1)),
-                is_active: broker.state == BrokerState::Active,
+                is_active: is_well(broker.id) || !any_is_well && self.is_active(broker.id),
                 own_leaders: 0,
                 own_replicas: 0,
                 leaders: self.tally.share(broker.id).leaders,

@@ -9,12 +9,11 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, TRANSACTIONS};
 use millrace_runtime::sleep;
 use millrace_transactions::{Input, ListFilter, ListedTransaction, Request, Response};
-use millrace_wire::{self as protocol, TransactionRequest, TransactionResponse};
+use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::{TransactionMachine, wire};
 use crate::coordinator::machine::Machine;
 use crate::coordinator::{all_here, code_of};
-use crate::peers::strange;
 use crate::shard::Shard;
 
 /// How long a coordinator on another broker may take. What waits for the end of a transaction waits there for a tenth of a second.
@@ -168,27 +167,22 @@ impl<'a> Transactions<'a> {
         log: LogId,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Refusal> {
-        let missing = || {
-            let message = format!("broker {broker} is not known");
-            Refusal::new(ErrorCode::BrokerNotAvailable, message)
-        };
         let shards = {
             let cluster = self.shard.metadata().cluster();
             cluster.broker(broker).map(|broker| broker.shards)
         };
         let to = shards.and_then(millrace_model::ShardCount::new);
         let to = to.map_or(ShardId(0), |shards| log.shard(shards));
-        let request = protocol::Request::Transaction(Box::new(request));
-        let peers = self.shard.peers().ok_or_else(missing)?;
         let late = async {
             sleep(ANSWER_TIMEOUT).await;
             let message = format!("broker {broker} did not answer in time");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
-        match or(peers.ask(broker, to, &request), late).await? {
-            protocol::Response::Transaction(response) => Ok(*response),
-            other => Err(strange(broker, &format!("it answered {other:?}"))),
-        }
+        or(
+            self.shard.ask_about_transaction((broker, to), request),
+            late,
+        )
+        .await
     }
 
     /// The log of the coordinator, where there are transactions.

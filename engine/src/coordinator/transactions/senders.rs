@@ -13,7 +13,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_transactions::{Input, Marker};
-use millrace_wire::{Request, Response, TransactionRequest, TransactionResponse};
+use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::marking::{Asker, write_markers};
 use super::{TransactionMachine, wire};
@@ -166,23 +166,18 @@ async fn write(
     if to == shard.broker() {
         return Ok(write_markers(shard, Asker::Coordinator, markers).await);
     }
-    let missing = || Refusal::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
-    let peers = shard.peers().ok_or_else(missing)?;
-    let request = Request::Transaction(Box::new(TransactionRequest::WriteMarkers(markers)));
-    let asked = peers.ask(to, ShardId(0), &request);
+    let request = TransactionRequest::WriteMarkers(markers);
+    let asked = shard.ask_about_transaction((to, ShardId(0)), request);
     let late = async {
         sleep(ANSWER_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     };
     match or(asked, late).await? {
-        Response::Transaction(told) => match *told {
-            TransactionResponse::Marked(codes) => Ok(codes
-                .into_iter()
-                .map(|codes| codes.into_iter().map(ErrorCode::from_i16).collect())
-                .collect()),
-            other => Err(strange(to, &format!("it answered {other:?}"))),
-        },
+        TransactionResponse::Marked(codes) => Ok(codes
+            .into_iter()
+            .map(|codes| codes.into_iter().map(ErrorCode::from_i16).collect())
+            .collect()),
         other => Err(strange(to, &format!("it answered {other:?}"))),
     }
 }

@@ -105,6 +105,14 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
             client_id: "reports".into(),
         },
     )])
+    .chain([(
+        "relay",
+        Request::Relay(Box::new(millrace_wire::Relayed {
+            broker: BrokerId(2),
+            shard: millrace_model::ShardId(1),
+            request: millrace_wire::TransactionRequest::LeaderEpoch { log: log() },
+        })),
+    )])
     .collect()
 }
 

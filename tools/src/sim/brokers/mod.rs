@@ -57,6 +57,7 @@ mod sending;
 mod setting;
 mod silence;
 mod stalls;
+mod steady_transactions;
 mod told;
 mod total;
 mod transactions;

@@ -20,6 +20,7 @@ use super::history::{History, LOOK};
 use super::machine::Machine;
 use super::passing::{PRODUCE, batch};
 use super::setting::Setting;
+use super::steady_transactions;
 use crate::sim::trace::{Violation, ensure};
 
 /// Before the fault, and after the cluster has recovered.
@@ -46,6 +47,9 @@ const SLOW_WRITE: Duration = Duration::from_millis(300);
 /// Large enough to use up the preallocated space of a log within seconds.
 const RECORD_LEN: usize = 8 << 10;
 
+/// Enough for several coordinators.
+const TRANSACTORS: u32 = 6;
+
 /// What a history tries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trial {
@@ -58,10 +62,12 @@ enum Trial {
     CutOff,
     /// See [`super::absence`].
     LongAbsence,
+    /// A cut link, with transactions that span all brokers.
+    Transactions,
 }
 
 impl Trial {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::QuietPeriod,
         Self::FullDisk,
         Self::HungDisk,
@@ -70,12 +76,13 @@ impl Trial {
         Self::CutLink,
         Self::CutOff,
         Self::LongAbsence,
+        Self::Transactions,
     ];
 
     /// The longest wait of a producer.
     fn bound(self) -> Duration {
         Duration::from_secs(match self {
-            Self::HungDisk => 5,
+            Self::HungDisk | Self::Transactions => 5,
             Self::CutOff => 10,
             _ => 3,
         })
@@ -126,6 +133,12 @@ impl History {
                 partition,
                 Rc::clone(&producers),
             ));
+        }
+        for producer in (0..TRANSACTORS).filter(|_| trial == Trial::Transactions) {
+            let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.setting.age));
+            let begins = move || producers.begin(age.get());
+            let setting = self.setting.clone();
+            self.client(steady_transactions::run(setting, producer, begins));
         }
         let mut sets = InSyncSets::default();
         self.watch(HEALTHY, &mut sets)?;
@@ -223,7 +236,7 @@ impl History {
                 slow_down_all(SLOW_WRITE);
                 Fault::SlowDisk
             }
-            Trial::CutLink => {
+            Trial::CutLink | Trial::Transactions => {
                 cut(other);
                 Fault::Cut
             }
@@ -267,6 +280,13 @@ impl History {
 }
 
 impl Producers {
+    /// Counts a wait from now, at this age of the world, until the result is called.
+    fn begin(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
+        let (sent, place, all) = (now(), self.waits.borrow().len(), Rc::clone(self));
+        self.waits.borrow_mut().push((age, None));
+        move || all.waits.borrow_mut()[place].1 = Some(elapsed(sent))
+    }
+
     /// The waits of the records that were first sent in this span, the shortest first. One that still waits counts until `now`.
     fn waits_in(&self, span: std::ops::Range<Duration>, now: Duration) -> Vec<Duration> {
         let all = self.waits.borrow();
@@ -285,13 +305,12 @@ async fn produce(setting: Setting, partition: i32, producers: Rc<Producers>) {
         if producers.are_paused.get() {
             continue;
         }
-        let (sent, place) = (now(), producers.waits.borrow().len());
-        producers.waits.borrow_mut().push((setting.age.get(), None));
+        let done = producers.begin(setting.age.get());
         while send(&setting, partition, &mut link).await.is_none() {
             producers.retries.set(producers.retries.get() + 1);
             pause().await;
         }
-        producers.waits.borrow_mut()[place].1 = Some(elapsed(sent));
+        done();
     }
 }
 

@@ -1,0 +1,101 @@
+//! Sends a request about a transaction to another broker, through a third one if the direct link is down.
+//!
+//! A transaction coordinator has to reach the leader of every partition in the transaction, and the leaders have to reach it. Without
+//! a relay, a link that is cut between two healthy brokers would stall their transactions for as long as the fault lasts.
+//!
+//! **Invariant:** a request is sent on one route only, and a relay holds it for at most [`CONNECT_WAIT`]. So a request whose outcome is
+//! unknown arrives hardly later than a direct one, which the coordinator relies on before it sends a marker again.
+
+use std::time::Duration;
+
+use millrace_model::{BrokerId, ErrorCode, ShardId};
+use millrace_replication::Refusal;
+use millrace_wire::{Relayed, Request, Response, TransactionRequest, TransactionResponse};
+
+use super::Shard;
+use crate::peers::{Peers, strange};
+use crate::planted::{Planted, is_planted};
+
+/// How long a request waits for a connection before it takes another route.
+const CONNECT_WAIT: Duration = Duration::from_millis(250);
+
+/// Brokers that are tried as the relay of one request.
+const RELAYS: usize = 2;
+
+impl Shard {
+    /// Asks a shard of another broker. The caller bounds the time that the response may take.
+    ///
+    /// # Errors
+    /// As [`Peers::ask`].
+    pub(crate) async fn ask_about_transaction(
+        &self,
+        (broker, shard): (BrokerId, ShardId),
+        request: TransactionRequest,
+    ) -> Result<TransactionResponse, Refusal> {
+        let peers = self.other_brokers()?;
+        if !is_reached(peers, broker, shard).await && !is_planted(Planted::NoRelay) {
+            for (relay, relay_shard) in self.relays(broker) {
+                if !is_reached(peers, relay, relay_shard).await {
+                    continue;
+                }
+                let relayed = Request::Relay(Box::new(Relayed {
+                    broker,
+                    shard,
+                    request: request.clone(),
+                }));
+                match peers.ask(relay, relay_shard, &relayed).await {
+                    // An earlier version does not relay.
+                    Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {}
+                    response => return about_transaction(relay, response?),
+                }
+            }
+        }
+        let request = Request::Transaction(Box::new(request));
+        about_transaction(broker, peers.ask(broker, shard, &request).await?)
+    }
+
+    /// Forwards the request of another broker.
+    ///
+    /// # Errors
+    /// As [`Peers::ask`].
+    pub(crate) async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
+        let (peers, broker, shard) = (self.other_brokers()?, relayed.broker, relayed.shard);
+        if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
+            let message = format!("broker {} cannot reach broker {broker}", self.broker());
+            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
+        }
+        let request = Request::Transaction(Box::new(relayed.request));
+        peers.ask(broker, shard, &request).await
+    }
+
+    fn other_brokers(&self) -> Result<&Peers, Refusal> {
+        let alone = || Refusal::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
+        self.peers().ok_or_else(alone)
+    }
+
+    /// The shards of this broker spread over those of a relay.
+    fn relays(&self, to: BrokerId) -> Vec<(BrokerId, ShardId)> {
+        let cluster = self.metadata.cluster();
+        let third = cluster.brokers();
+        let third = third.filter(|it| it.id != to && it.id != self.broker());
+        let active = third.filter(|it| cluster.is_active(it.id));
+        let shards = active.map(|it| (it.id, ShardId(self.id().0 % it.shards.max(1))));
+        shards.take(RELAYS).collect()
+    }
+}
+
+/// A link whose last attempt failed is tried again in the background, and nobody waits for it.
+async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
+    let wait = match peers.has_failed(broker, shard) {
+        true => Duration::ZERO,
+        false => CONNECT_WAIT,
+    };
+    peers.connects_within(broker, shard, wait).await
+}
+
+fn about_transaction(from: BrokerId, response: Response) -> Result<TransactionResponse, Refusal> {
+    match response {
+        Response::Transaction(response) => Ok(*response),
+        other => Err(strange(from, &format!("it answered {other:?}"))),
+    }
+}

@@ -1,0 +1,78 @@
+//! A producer that commits one transaction after the other, each with a record for every partition, and reports how long each took.
+
+use std::time::Duration;
+
+use millrace_kafka::{EndTxnRequest, InitProducerIdRequest, Response};
+use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
+use millrace_runtime::sleep;
+
+use super::calm::code_of;
+use super::client::{Coordinates, pause};
+use super::coordinator::Coordinator;
+use super::producer::request;
+use super::setting::Setting;
+use super::transactions::Name;
+
+const INIT_PRODUCER_ID: i16 = 4;
+
+/// Versions with which the partition leader asks the coordinator to add the partition.
+const PRODUCE: i16 = 12;
+const END: i16 = 5;
+
+/// Calls `begins` before each transaction, and what that returns after the commit.
+pub(super) async fn run<Done: FnOnce()>(
+    setting: Setting,
+    producer: u32,
+    begins: impl Fn() -> Done,
+) {
+    let id = format!("steady-{producer}");
+    let mut coordinator = Coordinator::new(&setting.client, Coordinates::Transactions, &id);
+    let init = InitProducerIdRequest {
+        transactional_id: Some(id.clone()),
+        transaction_timeout_ms: 60_000,
+        producer_id: -1,
+        producer_epoch: -1,
+    };
+    let mut identity = match coordinator.ask(INIT_PRODUCER_ID, init).await {
+        (Response::InitProducerId(it), ErrorCode::None) => (it.producer_id, it.producer_epoch),
+        (_, code) => panic!("{id} gets no producer id: {code:?}"),
+    };
+    for number in 0.. {
+        let done = begins();
+        let stamp = ProducerStamp {
+            id: ProducerId(identity.0),
+            epoch: ProducerEpoch(identity.1),
+            base_sequence: Sequence(0),
+        };
+        for partition in 0..setting.partitions {
+            let name = Name { producer, number };
+            while write(&setting, partition, (&id, stamp), name).await != Some(ErrorCode::None) {
+                pause().await;
+            }
+        }
+        let end = EndTxnRequest {
+            transactional_id: id.clone(),
+            producer_id: identity.0,
+            producer_epoch: identity.1,
+            committed: true,
+        };
+        identity = match coordinator.ask(END, end).await {
+            (Response::EndTxn(it), ErrorCode::None) => (it.producer_id, it.producer_epoch),
+            (_, code) => panic!("{id} cannot commit: {code:?}"),
+        };
+        done();
+        sleep(Duration::from_millis(300)).await;
+    }
+}
+
+async fn write(
+    setting: &Setting,
+    partition: i32,
+    (id, stamp): (&str, ProducerStamp),
+    name: Name,
+) -> Option<ErrorCode> {
+    let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
+    let records = std::iter::once(name.record(0));
+    let request = request(setting, partition, (Some(id), Some(stamp)), records);
+    Some(code_of(&link.ask(PRODUCE, request).await?))
+}
