@@ -8,8 +8,11 @@
 
 use std::time::Duration;
 
+use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::{BrokerState, DiskFault};
+use millrace_runtime::sleep;
 use millrace_wire::{Relayed, Request, Response, TransactionRequest, TransactionResponse};
 
 use super::Shard;
@@ -19,6 +22,9 @@ use crate::planted::{Planted, is_planted};
 /// How long a request waits for a connection before it takes another route.
 const CONNECT_WAIT: Duration = Duration::from_millis(250);
 
+/// How often a request that is not answered yet looks at the state of its broker.
+const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+
 /// Brokers that are tried as the relay of one request.
 const RELAYS: usize = 2;
 
@@ -26,8 +32,31 @@ impl Shard {
     /// Asks a shard of another broker. The caller bounds the time that the response may take.
     ///
     /// # Errors
-    /// As [`Peers::ask`].
+    /// As [`Peers::ask`]; `REQUEST_TIMED_OUT` also when the broker is fenced or its disk hangs meanwhile.
     pub(crate) async fn ask_about_transaction(
+        &self,
+        to: (BrokerId, ShardId),
+        request: TransactionRequest,
+    ) -> Result<TransactionResponse, Refusal> {
+        or(self.ask_on_any_route(to, request), self.dropped_out(to.0)).await
+    }
+
+    /// Such a broker may not know that its partitions have moved, and would keep the request waiting for a write that never commits.
+    async fn dropped_out(&self, broker: BrokerId) -> Result<TransactionResponse, Refusal> {
+        loop {
+            sleep(LOOK_INTERVAL).await;
+            let cluster = self.metadata.cluster();
+            let state = cluster.broker(broker).map(|it| it.state);
+            if state == Some(BrokerState::Fenced)
+                || cluster.disk_fault(broker) == Some(DiskFault::Hung)
+            {
+                let message = format!("broker {broker} is fenced, or its disk hangs");
+                return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+            }
+        }
+    }
+
+    async fn ask_on_any_route(
         &self,
         (broker, shard): (BrokerId, ShardId),
         request: TransactionRequest,

@@ -50,6 +50,9 @@ const RECORD_LEN: usize = 8 << 10;
 /// Enough for several coordinators.
 const TRANSACTORS: u32 = 6;
 
+/// A whole transaction may wait this much longer than a record: a marker whose fate is unknown is sent again after a pause.
+const TRANSACTION_EXTRA: Duration = Duration::from_secs(2);
+
 /// What a history tries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trial {
@@ -62,12 +65,10 @@ enum Trial {
     CutOff,
     /// See [`super::absence`].
     LongAbsence,
-    /// A cut link, with transactions that span all brokers.
-    Transactions,
 }
 
 impl Trial {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 8] = [
         Self::QuietPeriod,
         Self::FullDisk,
         Self::HungDisk,
@@ -76,13 +77,25 @@ impl Trial {
         Self::CutLink,
         Self::CutOff,
         Self::LongAbsence,
-        Self::Transactions,
     ];
+
+    /// These take turns after [`Self::ALL`], with transactions that span all brokers.
+    const IN_TRANSACTIONS: [Self; 4] =
+        [Self::CutLink, Self::HungDisk, Self::FullDisk, Self::CutOff];
+
+    /// The trial of a seed, and whether it has transactions.
+    fn of(seed: u64) -> (Self, bool) {
+        let round = Self::ALL.len() as u64 + 1;
+        match Self::ALL.get((seed % round) as usize) {
+            Some(trial) => (*trial, false),
+            None => (Self::IN_TRANSACTIONS[(seed / round % 4) as usize], true),
+        }
+    }
 
     /// The longest wait of a producer.
     fn bound(self) -> Duration {
         Duration::from_secs(match self {
-            Self::HungDisk | Self::Transactions => 5,
+            Self::HungDisk => 5,
             Self::CutOff => 10,
             _ => 3,
         })
@@ -118,7 +131,7 @@ impl History {
         seed: u64,
         random: &mut fastrand::Rng,
     ) -> Result<u64, Violation> {
-        let trial = Trial::ALL[(seed % Trial::ALL.len() as u64) as usize];
+        let (trial, has_transactions) = Trial::of(seed);
         let victim = random.usize(..self.machines.len());
         let (sick, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
         tracing::debug!(?trial, broker = %sick.id, "a history begins");
@@ -134,7 +147,7 @@ impl History {
                 Rc::clone(&producers),
             ));
         }
-        for producer in (0..TRANSACTORS).filter(|_| trial == Trial::Transactions) {
+        for producer in (0..TRANSACTORS).filter(|_| has_transactions) {
             let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.setting.age));
             let begins = move || producers.begin(age.get());
             let setting = self.setting.clone();
@@ -169,8 +182,9 @@ impl History {
             .waits_in(began..Duration::MAX, self.world.age())
             .pop();
         let longest = longest.unwrap_or_default();
+        let bound = trial.bound() + u32::from(has_transactions) * TRANSACTION_EXTRA;
         ensure!(
-            longest <= trial.bound(),
+            longest <= bound,
             "{trial:?} on broker {}: a producer waited {longest:?}",
             sick.id
         );
@@ -236,7 +250,7 @@ impl History {
                 slow_down_all(SLOW_WRITE);
                 Fault::SlowDisk
             }
-            Trial::CutLink | Trial::Transactions => {
+            Trial::CutLink => {
                 cut(other);
                 Fault::Cut
             }
