@@ -59,7 +59,15 @@ impl Broker {
         let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
         let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
         let names = threads.flatten().filter_map(name);
-        let numbers = names.filter_map(|name| name.trim().strip_prefix("shard-")?.parse().ok());
+        let number = |name: String| {
+            name.trim()
+                .strip_prefix("shard-")?
+                .split('-')
+                .next()?
+                .parse()
+                .ok()
+        };
+        let numbers = names.filter_map(number);
         numbers.max().map_or(0, |last: usize| last + 1)
     }
 
