@@ -156,7 +156,7 @@ impl TcpConnection {
         })
     }
 
-    /// Limits the kernel's memory for unread bytes, and for unsent ones, to about `len` bytes each.
+    /// Limits the kernel's memory for unread bytes, and for unsent ones, to about `len` bytes each. The receive buffer never shrinks.
     ///
     /// # Errors
     /// The connection is broken.

@@ -89,7 +89,8 @@ impl TcpSocket {
             Carrier::System(stream) => {
                 let socket = SockRef::from(stream);
                 // The kernel doubles the value to allow for its overhead.
-                socket.set_recv_buffer_size(len / 2)?;
+                // A smaller buffer than at the handshake would drop segments inside the advertised window.
+                socket.set_recv_buffer_size(len.max(socket.recv_buffer_size()?) / 2)?;
                 // Unlike a fixed send buffer, this does not limit the bytes in flight.
                 socket.set_tcp_notsent_lowat(u32::try_from(len / 2).unwrap_or(u32::MAX))
             }

@@ -257,6 +257,14 @@ impl Connection {
         let _ = taken.await;
     }
 
+    /// Under a memory limit all connections must be able to move at once, because each holds its request until the new shard has memory.
+    fn max_handoff_len(&self) -> usize {
+        let Some(budget) = self.shard.config().budgets.buffers else {
+            return MAX_HANDOFF_LEN;
+        };
+        MAX_HANDOFF_LEN.min(budget.as_usize() / self.shard.connections_limit().max(1))
+    }
+
     /// Whether all that was begun is answered, and every answer out.
     fn is_between_exchanges(&self) -> bool {
         self.in_flight.get() == 0 && self.answers.is_empty() && !self.is_writing.get()
@@ -307,7 +315,7 @@ impl Connection {
         }
         let len = bytes.len();
         let may_move = self.is_between_exchanges()
-            && bytes.len() <= MAX_HANDOFF_LEN
+            && bytes.len() <= self.max_handoff_len()
             && self.handoff.borrow().may_move();
         let whole_frame = may_move.then(|| bytes.clone());
         let (header, request) = match large::decode(bytes).await {
