@@ -1,5 +1,6 @@
 """The clients of a soak. Each load is a loop on a thread of its own."""
 
+import contextlib
 import itertools
 import random
 import subprocess
@@ -223,13 +224,15 @@ class Load:
             for (topic, partition), (leader, end) in self.ends.copy().items():
                 if leader == broker.id and random.random() < 0.5:
                     offsets.setdefault(topic, {})[partition] = max(0, end - backlog)
-            waiting.append(WaitingFetch(broker.ports["kafka"], offsets))
-            # The newest one may end at once, while the broker still handles its request.
-            if len(waiting) > 3:
-                waiting.pop(random.randrange(len(waiting))).end()
-                yield 1
+            # A broker that is out of touch with its cluster disconnects clients. Only lasting failure ends the run.
+            with contextlib.suppress(ConnectionError):
+                waiting.append(WaitingFetch(broker.ports["kafka"], offsets))
+                # The newest one may end at once, while the broker still handles its request.
+                if len(waiting) > 3:
+                    waiting.pop(random.randrange(len(waiting))).end()
+                    yield 1
         for fetch in waiting:
-            fetch.end()
+            fetch.connection.close()
 
     def churn_topics(self) -> Iterator[int]:
         """Deletes each topic while fetches wait on it and a producer writes to it."""
