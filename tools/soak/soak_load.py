@@ -263,18 +263,21 @@ class Load:
 
         def join() -> Any:
             settings = {"group.id": reading.group, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
-            member = Consumer(self.config | GROUPS[reading.group] | settings)
+            # Only offsets of records that were checked are committed, whatever the client discards when a member closes.
+            member = Consumer(self.config | GROUPS[reading.group] | settings | {"enable.auto.offset.store": False})
             member.subscribe(list(TOPICS))
             return member
 
         members, replaced = [join(), join()], time.monotonic()
         while not self.stop_reading.is_set():
             for member in members:
-                # Not `consume`: during a rebalance it can discard messages whose offsets it has already stored.
                 for message in itertools.islice(iter(partial(member.poll, 0), None), 1000):
                     if message.error():
                         raise Violation(str(message.error()))
                     reading.add((message.topic(), message.partition()), message.offset(), message.key(), message.value())
+                    # This fails if the partition has just been revoked.
+                    with contextlib.suppress(KafkaException):
+                        member.store_offsets(message)
                     yield 1
             time.sleep(0.05)
             # A member that closes while it joins cannot leave, and keeps its partitions until its session times out.
