@@ -291,7 +291,7 @@ fn a_voter_with_damaged_metadata_says_what_to_do_and_comes_back_by_that() {
 
 #[test]
 fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
-    let mut cluster = TestCluster::new();
+    let cluster = TestCluster::new();
     cluster
         .millctl(&["topic", "create", "orders"])
         .output()

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
@@ -92,7 +92,13 @@ pub enum DiskProbe {
 
 /// Counts the files of a broker that lack space. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct FullFiles(Arc<AtomicUsize>);
+pub struct FullFiles(Arc<FullCount>);
+
+#[derive(Debug, Default)]
+struct FullCount {
+    now: AtomicUsize,
+    has_risen: AtomicBool,
+}
 
 /// One of [`FullFiles`], until it is dropped.
 #[derive(Debug)]
@@ -102,18 +108,21 @@ impl FullFiles {
     /// Counts one more.
     #[must_use]
     pub fn add(&self) -> FullFile {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.now.fetch_add(1, Ordering::Relaxed);
+        self.0.has_risen.store(true, Ordering::Relaxed);
         FullFile(self.clone())
     }
 
+    /// Whether a file lacks space, or did since the last call. Where the free space is unknown or a quota is the limit, a log
+    /// reports that space is back right after each failed write.
     fn any(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
+        self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.now.load(Ordering::Relaxed) > 0
     }
 }
 
 impl Drop for FullFile {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.0.now.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

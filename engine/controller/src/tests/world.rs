@@ -235,6 +235,7 @@ impl World {
             _ => self.voters.clone(),
         });
         ControllerIdentity {
+            isolation_timeout_ms: Some(1_000),
             broker: id,
             cluster: CLUSTER,
             incarnation: IncarnationId(self.random.u128(..).to_le_bytes()),

@@ -110,7 +110,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         Request::Relay(Box::new(millrace_wire::Relayed {
             broker: BrokerId(2),
             shard: millrace_model::ShardId(1),
-            request: millrace_wire::TransactionRequest::LeaderEpoch { log: log() },
+            request: millrace_wire::TransactionRequest::LeaderEpoch { log },
         })),
     )])
     .collect()
