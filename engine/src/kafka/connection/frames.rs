@@ -249,7 +249,7 @@ impl<'a> Frames<'a> {
             return Ok((bytes, memory));
         }
         let kafka = self.shard.kafka();
-        let mut body = kafka.frame_memory(len.min(RESERVED));
+        let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
         let here = self.pending.len().min(len);
         body.extend_from_slice(&self.pending.split_to(here));
         self.watch.begin(millrace_runtime::now());
@@ -276,6 +276,17 @@ impl<'a> Frames<'a> {
         let bytes = body.freeze();
         kafka.reuse(&bytes);
         Ok((bytes, memory))
+    }
+
+    /// How much of a frame may be allocated before it is granted. The allocator hands out pages that are already resident, so under a
+    /// memory limit all such allocations together must stay below the budget.
+    fn reservable(&self) -> usize {
+        let budget = self.shard.budget();
+        let is_busy = budget.used() > budget.limit() / (RESERVED / FIRST_PIECE);
+        match is_busy && self.shard.config().budgets.buffers.is_some() {
+            true => 0,
+            false => RESERVED,
+        }
     }
 
     /// Memory for the start of a frame. Until it is there, nothing more is read.
