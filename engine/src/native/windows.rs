@@ -31,7 +31,7 @@ pub(crate) fn transport_limits(shard: &Shard) -> TransportLimits {
 
 /// Replication keeps its full window: there are few brokers, and the memory for them is set aside.
 pub(super) fn widen_for_peer(connection: &Connection) {
-    connection.set_send_window(TransportLimits::broker().send_window);
+    connection.set_send_window(TransportLimits::broker().send_window.into());
 }
 
 /// Memory for the window of a stream that may have to wait, if there is any left.

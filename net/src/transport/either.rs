@@ -189,9 +189,9 @@ impl Connection {
     }
 
     /// How many unacknowledged bytes this end may have.
-    pub fn set_send_window(&self, bytes: u32) {
+    pub fn set_send_window(&self, bytes: u64) {
         if let Self::Quic(quic) = self {
-            quic.set_send_window(bytes.into());
+            quic.set_send_window(bytes);
         }
     }
 
