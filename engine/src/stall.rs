@@ -76,7 +76,7 @@ pub(crate) struct Memory {
     pub(crate) budget: usize,
     /// Whether somebody waits for some of it.
     pub(crate) is_awaited: bool,
-    /// Bytes of the budget for responses, while somebody waits for some of that.
+    /// Bytes of the budget for responses, while another request waits for that budget.
     pub(crate) awaited_responses: Option<usize>,
 }
 

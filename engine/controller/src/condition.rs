@@ -126,7 +126,7 @@ impl Drop for FullFile {
     }
 }
 
-/// See the module's documentation.
+/// Tracks this broker's disk and its contact with the other brokers.
 #[derive(Debug)]
 pub(super) struct Monitor {
     disk: DiskHealth,
@@ -211,7 +211,7 @@ impl Core {
         }
         self.monitor.evaluate_at = later(now, EVALUATION_INTERVAL_MS);
         if self.broker_epoch().is_none() {
-            // It serves nobody yet.
+            // The broker serves no clients yet.
             return self.monitor.lease_renewed(now);
         }
         let is_full = self.is_full() || self.monitor.full_files.any();

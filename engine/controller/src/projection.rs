@@ -8,7 +8,7 @@
 use millrace_replication::cluster::{Cluster, Command};
 use millrace_replication::quorum::{Index, ProposalId};
 
-/// See the module's documentation.
+/// The leader's state including changes that are proposed and not yet committed.
 #[derive(Debug, Default)]
 pub(super) struct Projection {
     /// In the order in which they were proposed.

@@ -1,7 +1,7 @@
 //! Whether the broker takes work, and which of its partitions are in trouble.
 //!
 //! **A broker is not ready** before it has joined its cluster, while it is fenced, while its disk hangs or its metadata is
-//! outdated, and when it shuts down: then it serves nobody, and whoever sends clients to brokers should choose another. Everything else is only *told*. One
+//! outdated, and when it shuts down: then it serves no clients, and a load balancer should choose another. Everything else is only *told*. One
 //! damaged partition of a thousand is no reason to take the other 999 from their clients; nor is a full disk, from which
 //! everything can still be read, and which those who read may help to empty.
 

@@ -89,7 +89,7 @@ async fn spread(shard: &Rc<Shard>) {
             let sender = Rc::clone(shard);
             shard.spawn(async move {
                 let apply = async move |shard: Rc<Shard>| shard.set_condition(condition);
-                // A shard that has ended serves nobody.
+                // A shard that has ended serves no clients.
                 let _ = sender.on(other, apply).await;
             });
         }

@@ -20,7 +20,7 @@ const LEAST_LISTED: usize = 64;
 /// Looking for one directory costs about as much as listing this many.
 const ENTRIES_PER_LOOKUP: usize = 100;
 
-/// See the module's documentation.
+/// Deleted logs whose directories have to be removed.
 #[derive(Default)]
 pub(super) struct DeletedLogs {
     waiting: RefCell<Vec<LogId>>,
@@ -30,7 +30,7 @@ pub(super) struct DeletedLogs {
 }
 
 impl Shard {
-    /// Removes the directories of these partitions in the background. Nobody may use or open them.
+    /// Removes the directories of these partitions in the background. Their logs must not be open or opening.
     pub(super) fn remove_unopened(self: &Rc<Self>, logs: Vec<LogId>) {
         self.deleted_logs.waiting.borrow_mut().extend(logs);
         if !self.deleted_logs.has_task.replace(true) {

@@ -63,7 +63,7 @@ fn reporter(cluster: &Cluster, partition: &Partition) -> Option<BrokerId> {
     partition.leader.or_else(first_active)
 }
 
-/// Who is in sync in `one` and not in `other`.
+/// The replicas that are in sync in `one` and not in `other`.
 fn lacking(one: &Partition, other: &Partition) -> Vec<BrokerId> {
     let members = one.in_sync.iter().copied();
     members.filter(|id| !other.in_sync.contains(id)).collect()

@@ -184,7 +184,7 @@ impl Shard {
             let removing = remove(Rc::clone(self), partition);
             tasks::background(named(doing, removing));
         }
-        // Whoever uses or opens a log removes it afterwards.
+        // The task that uses or opens a log removes it afterwards.
         logs.retain(|log| !self.partitions.is_in_use(*log));
         self.remove_unopened(logs);
     }

@@ -1,6 +1,6 @@
 //! Bounds the logs that a shard recovers at a time, so that the memory of a restart does not grow with the number of partitions.
 //!
-//! Replicas that nobody has asked for yet wait in a queue of ids. At most half of the turns go to them, so a log that a client or a
+//! Replicas that no request needs yet wait in a queue of ids. At most half of the turns go to them, so a log that a client or a
 //! follower waits for does not wait behind all of them.
 
 use std::cell::{Cell, RefCell};
@@ -20,7 +20,7 @@ const BYTES_PER_OPENING: usize = 4 << 20;
 const LEAST_TURNS: usize = 2;
 const MOST_TURNS: usize = 32;
 
-/// See the module's documentation.
+/// Limits how many logs a shard recovers at a time.
 pub(super) struct Openings {
     turns: MemoryBudget,
     queue: RefCell<VecDeque<LogId>>,

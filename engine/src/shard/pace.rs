@@ -141,7 +141,7 @@ pub(crate) async fn beside<T: Send + 'static>(
         }
     };
     let outcome = or(on_thread, on_shard).await;
-    outcome.expect("whoever claims the work returns its outcome")
+    outcome.expect("the thread that claims the work returns its outcome")
 }
 
 /// Frees `value`, which has about `items` allocations, on another thread unless they are few.

@@ -113,7 +113,7 @@ impl Shard {
     }
 }
 
-/// A link whose last attempt failed is tried again in the background, and nobody waits for it.
+/// A link whose last attempt failed is tried again in the background, and the request does not wait for it.
 async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
     let wait = match peers.has_failed(broker, shard) {
         true => Duration::ZERO,

@@ -186,7 +186,7 @@ impl Crash {
     /// Runs in the signal handler.
     fn record(&self, fault_address: Option<usize>) {
         self.fault_address.store(fault_address.unwrap_or(0), SeqCst);
-        // SAFETY: the kernel writes at most 16 bytes, and nobody reads them before `is_recorded` is set.
+        // SAFETY: the kernel writes at most 16 bytes, and no thread reads them before `is_recorded` is set.
         unsafe { libc::prctl(libc::PR_GET_NAME, self.thread_name.as_ptr()) };
         let record_frame = |frame: &backtrace::Frame| {
             if fault_address.is_some_and(|it| it.abs_diff(frame.sp().addr()) < GUARD_DISTANCE) {

@@ -53,7 +53,7 @@ pub struct DiskReport {
     pub latency_ms: u64,
 }
 
-/// See the module's documentation.
+/// Decides whether this broker's disk has a fault.
 #[derive(Debug)]
 pub struct DiskHealth {
     samples: VecDeque<u64>,

@@ -16,7 +16,7 @@ use crate::metadata::Override;
 /// The setting that names the replicas which a follower's replication throttle applies to.
 const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
 
-/// See the module's documentation.
+/// Counts and indexes of the cluster that each command keeps up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     shares: SharedMap<BrokerId, Share>,

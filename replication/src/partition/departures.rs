@@ -6,7 +6,7 @@
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
 //! | is on a broker with a disk fault | at once | that many have a session and a healthy disk |
 //!
-//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so overload ejects nobody early.
+//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so overload ejects no follower early.
 //!
 //! **Invariant:** only the first rule takes the set below `min.insync.replicas`.
 

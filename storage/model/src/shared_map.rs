@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Entries or children of one node. A change copies this many keys on each level.
 const NODE_LEN: usize = 32;
 
-/// See the module's documentation.
+/// A copy-on-write map whose clones share unchanged parts.
 #[derive(Clone)]
 pub struct SharedMap<K, V> {
     root: Arc<Node<K, V>>,
