@@ -1,10 +1,10 @@
-//! Changes on their way.
+//! Pending metadata changes.
 //!
-//! A change waits until a leader of the quorum is known. If that is this node, and its state is
-//! as late as it must be, the change is judged on it and proposed; else the leader is asked. What
-//! comes back and was not done waits again, for [`ASK_TIMEOUT_MS`] in all. A change whose fate is
-//! unknown, because its leader was lost, is asked for again and marked so: the leader then knows
-//! that what it finds done may be what is asked for.
+//! A change waits until the quorum leader is known. If this node is the leader and its state is up
+//! to date, it validates and proposes the change; otherwise it forwards the change to the leader. A
+//! change that was not carried out is retried, for [`ASK_TIMEOUT_MS`] in total. If the leader was
+//! lost and the outcome is unknown, the change is resent and marked as a retry, so that the new
+//! leader can treat "already done" as success.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -26,27 +26,27 @@ use super::inquiries::reported;
 use super::lifecycle::OwnProposal;
 use super::projection::Projection;
 
-/// How long a change looks for a leader that does it. An election takes one second at worst.
+/// Total timeout for a change, including retries. An election takes at most one second.
 const ASK_TIMEOUT_MS: u64 = 10_000;
 
-/// How long another controller may take to answer. A change takes it a few durable writes.
+/// Timeout for a change forwarded to another controller, which needs a few durable writes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Before a change is asked for again that was turned away.
+/// Backoff before a rejected change is retried.
 const RETRY_MS: u64 = 50;
 
-/// Changes on their way at a time; each is a request of a client's session, which waits for it.
+/// Maximum number of pending changes. Each is a request that a client session waits for.
 const MAX_ASKS: usize = 8_192;
 
-/// Bytes of a change that is passed on to the leader. The command for a longer one would be refused.
+/// Maximum size in bytes of a forwarded change. The command for a larger one would be rejected.
 const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
 
-/// Who asks.
+/// The origin of a change.
 #[derive(Debug)]
 pub(super) enum Asker {
     /// A shard of this broker.
     Client(Reply),
-    /// Another broker, because this one leads.
+    /// Another broker, which forwards to this one as the leader.
     Peer(PeerReply),
     /// The controller itself.
     Own(OwnProposal),
@@ -58,12 +58,12 @@ pub(super) struct Pending {
     from: Asker,
     deadline: Timestamp,
     not_before: Timestamp,
-    /// It is not judged while this proposal or an earlier one is pending.
+    /// The change is not validated while this proposal or an earlier one is pending.
     after: ProposalId,
     again: bool,
 }
 
-/// An outcome that waits until the shards have seen what it is about.
+/// An outcome that is withheld until the shards have applied the change.
 #[derive(Debug)]
 struct Told {
     at: Index,
@@ -72,7 +72,7 @@ struct Told {
     deadline: Timestamp,
 }
 
-/// Changes, by where they are.
+/// Pending changes, grouped by stage.
 #[derive(Debug, Default)]
 pub(super) struct Asks {
     waiting: VecDeque<Pending>,
@@ -88,7 +88,7 @@ pub(super) struct Asks {
 }
 
 impl Asks {
-    /// When one of them has waited for long enough.
+    /// Returns the earliest retry time or timeout of any pending change.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         let waiting = self.waiting.iter().map(|it| match it.not_before {
             NOW => it.deadline,
@@ -108,11 +108,11 @@ impl Asks {
     }
 }
 
-/// The time of what need not wait.
+/// The `not_before` value of a change that has no backoff.
 const NOW: Timestamp = Timestamp(i64::MIN);
 
 impl Core {
-    /// Takes a change on its way. It is tended to by [`Self::tend_asks`].
+    /// Queues a change for [`Self::tend_asks`].
     pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: Asker, again: bool) {
         let pending = Pending {
             ask,
@@ -135,12 +135,12 @@ impl Core {
         }
     }
 
-    /// As [`Self::ask`], by the controller itself, as a leader. Lost when it no longer leads.
+    /// Queues a change of the quorum leader itself. It is dropped if this node loses leadership.
     pub(super) fn ask_myself(&mut self, now: Timestamp, ask: Ask) {
         self.ask(now, ask, Asker::Own(OwnProposal::Lead), false);
     }
 
-    /// What another controller asks.
+    /// Handles a request from another controller.
     pub(super) fn serve(
         &mut self,
         now: Timestamp,
@@ -177,7 +177,7 @@ impl Core {
             Ok(PeerRequest::Ask { ask, again }) => match check_peer(from, &ask) {
                 Ok(()) => {
                     self.welcome(from, &ask);
-                    // The next tick tends to it, together with the others that have arrived.
+                    // The next tick handles it in one batch with the other new changes.
                     return self.ask(now, ask, Asker::Peer(reply), again);
                 }
                 Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
@@ -193,7 +193,7 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// Another controller has answered, or has not.
+    /// Handles the response to a call to another controller, or its failure.
     pub(super) fn called(&mut self, now: Timestamp, id: u64, result: Result<Bytes, Refusal>) {
         let result = result.and_then(|bytes| {
             let code = ErrorCode::UnknownServerError;
@@ -229,7 +229,7 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// Moves on what can move, and gives up what has waited for too long. Outside of all effects.
+    /// Advances the waiting changes and expires overdue ones. Must not be called from an effect.
     pub(super) fn tend_asks(&mut self, now: Timestamp) {
         self.expire_asks(now);
         let mut waiting = std::mem::take(&mut self.asks.waiting);
@@ -259,7 +259,7 @@ impl Core {
         }
     }
 
-    /// Judges a change here, for this node leads.
+    /// Validates and proposes a change as the leader.
     fn judge(&mut self, now: Timestamp, pending: Pending) {
         if !self.is_ready_leader() {
             self.asks.waiting.push_back(pending);
@@ -300,7 +300,8 @@ impl Core {
         }
     }
 
-    /// The command for a request, or its refusal. `None` if that depends on proposals that are pending.
+    /// Returns the command for a request, or the reason to reject it. Returns `None` if the result
+    /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
         let committed = self.cluster().clone();
         let Asks {
@@ -326,12 +327,13 @@ impl Core {
         if !self.has_proposals() {
             return Some(Err(refusal));
         }
-        // A client is refused only because of what is committed.
+        // Only committed state may cause a client's request to be rejected.
         let committed = raised(&committed).unwrap_or(committed);
         committed.plan(request.clone()).err().map(Err)
     }
 
-    /// A member of the quorum applies its log even if it has never registered, and so never said which feature levels it supports.
+    /// Returns whether all quorum members are registered. An unregistered member applies the log
+    /// too, but has never reported which feature levels it supports.
     fn are_members_registered(&self) -> bool {
         let membership = self.quorum().status().membership;
         let mut members = membership.members();
@@ -358,7 +360,7 @@ impl Core {
         id
     }
 
-    /// Proposes other members, for who waits for that.
+    /// Proposes a membership change on behalf of a waiting caller.
     pub(super) fn propose_change(&mut self, pending: Pending, change: MembershipChange) {
         let id = self.unwatched();
         self.asks.proposed.insert(id, pending);
@@ -366,7 +368,8 @@ impl Core {
         self.queue(Input::ChangeMembership { id, change });
     }
 
-    /// As [`Self::ask_myself`], without waiting until this leader is ready: the command fits any state.
+    /// Like [`Self::ask_myself`], but does not wait until the leader is ready. The command must be
+    /// valid in any state.
     pub(super) fn propose_unseen(&mut self, command: &Command) {
         let pending = Pending {
             ask: Ask::Command(command.clone()),
@@ -380,12 +383,12 @@ impl Core {
         self.queue_batch();
     }
 
-    /// Whether something that was proposed here is not yet resolved.
+    /// Returns whether any proposal of this node is unresolved.
     pub(super) fn has_proposals(&self) -> bool {
         !self.asks.proposed.is_empty()
     }
 
-    /// Whether something that this node proposed as the leader, for itself, is not yet resolved.
+    /// Returns whether any proposal that this node initiated as the leader is unresolved.
     pub(super) fn has_own_proposals(&self) -> bool {
         let mut proposed = self.asks.proposed.values();
         proposed.any(|it| matches!(it.from, Asker::Own(OwnProposal::Lead)))
@@ -420,20 +423,20 @@ impl Core {
         self.asks.called.insert(id, (to, pending));
     }
 
-    /// The number of a proposal that nobody waits for.
+    /// Allocates a proposal ID without registering a waiter.
     pub(super) fn unwatched(&mut self) -> ProposalId {
         self.asks.last_proposal.0 += 1;
         self.asks.last_proposal
     }
 
-    /// The proposal is committed and applied.
+    /// Completes a proposal that has been committed and applied.
     pub(super) fn ask_done(&mut self, now: Timestamp, id: ProposalId, at: Index, outcome: Outcome) {
         if let Some(pending) = self.asks.proposed.remove(&id) {
             self.answer(now, pending, at, outcome);
         }
     }
 
-    /// The proposal is not, or nobody here will know.
+    /// Handles a proposal that was rejected or whose outcome is unknown.
     pub(super) fn ask_refused(&mut self, now: Timestamp, id: ProposalId, why: Refused) {
         let Some(pending) = self.asks.proposed.remove(&id) else {
             return;
@@ -464,7 +467,7 @@ impl Core {
         });
     }
 
-    /// Another leads, or nobody: what was asked of a former leader is asked for again.
+    /// Requeues the changes that were forwarded to a former leader.
     pub(super) fn recall_asks(&mut self, leader: Option<BrokerId>) {
         let called = std::mem::take(&mut self.asks.called);
         for (id, (to, pending)) in called {
@@ -527,7 +530,7 @@ impl Core {
         }
     }
 
-    /// Every shard has the state as of this entry.
+    /// Sends the withheld outcomes once every shard has applied the entry `at`.
     pub(super) fn published(&mut self, at: Index) {
         if self.failure().is_some() {
             return self.tell(|_| true);
@@ -537,12 +540,12 @@ impl Core {
 
     fn tell(&mut self, is_known: impl Fn(&Told) -> bool) {
         for told in self.asks.told.extract_if(.., |told| is_known(told)) {
-            // A client that no longer waits does not concern the change.
+            // The client may have stopped waiting.
             let _ = told.reply.try_send(told.outcome);
         }
     }
 
-    /// Refuses everything that is on its way: this node has failed.
+    /// Rejects all pending changes after this node has failed.
     pub(super) fn refuse_all(&mut self) {
         let Some(refusal) = self.refuses_all() else {
             return;
@@ -571,7 +574,8 @@ impl Core {
     }
 }
 
-/// A change that was perhaps done the first time: what it finds done is its own work, and what is refused now may be done yet.
+/// Adjusts the outcome of a retried change whose first attempt may have succeeded. "Already done"
+/// becomes success, and a rejection that the first attempt could still overturn becomes a timeout.
 fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcome) -> Outcome {
     let refusal = match outcome {
         Ok(Answer::Partitions(outcomes)) => {
@@ -616,7 +620,8 @@ fn recognize(cluster: &Cluster, members: &Membership, ask: &Ask, outcome: Outcom
     }
 }
 
-/// A leader drops a proposal that was refused, unless it was sent before: that may still arrive, and find its members eligible.
+/// Turns `IneligibleReplica` into a timeout. A partition leader drops a rejected proposal, but an
+/// earlier attempt may still arrive when its replicas are eligible.
 fn undecided(outcome: PartitionOutcome) -> PartitionOutcome {
     let code = match outcome.code {
         ErrorCode::IneligibleReplica => ErrorCode::RequestTimedOut,
@@ -625,7 +630,8 @@ fn undecided(outcome: PartitionOutcome) -> PartitionOutcome {
     PartitionOutcome { code, ..outcome }
 }
 
-/// Whether another broker may ask for this: changes that clients ask for, and what concerns itself.
+/// Checks that a peer may request this change. A peer may forward client changes and request
+/// changes that concern itself.
 fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
     let Ask::Command(command) = ask else {
         return Ok(());
@@ -636,7 +642,7 @@ fn check_peer(from: BrokerId, ask: &Ask) -> Result<(), Refusal> {
         | Command::AlterPartitions { broker, .. }
         | Command::ResignLeaders { broker, .. }
         | Command::AllocateProducerIds { broker, .. } => *broker == from,
-        // The leader alone judges who is alive, and founds.
+        // Only the quorum leader founds the cluster and decides which brokers are alive.
         Command::Found { .. }
         | Command::Adopt { .. }
         | Command::Unfence { .. }
@@ -676,7 +682,7 @@ fn extract(from: &mut VecDeque<Pending>, is_due: impl Fn(&Pending) -> bool) -> V
     due
 }
 
-/// `now`, `ms` later.
+/// Returns `now` plus `ms` milliseconds, saturating.
 pub(super) fn later(now: Timestamp, ms: u64) -> Timestamp {
     Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }

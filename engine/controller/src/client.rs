@@ -1,4 +1,4 @@
-//! How a shard asks the controller.
+//! The handle through which shards send requests to the controller.
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode};
@@ -14,14 +14,14 @@ use super::foundings::CopiesReply;
 use super::inquiries::ReportReply;
 use super::{ControllerSettings, ControllerStatus};
 
-/// Requests that wait for the controller at a time. A change takes a durable write, and many share
-/// one; who comes later than a few hundred others waits in its own task.
+/// Capacity of the controller's request queue. Many changes share one durable write; further
+/// callers wait in their own tasks.
 const MAX_WAITING_SUBMISSIONS: usize = 256;
 
-/// Messages of the quorum that wait to be handled. The sender says again what is dropped.
+/// Capacity of the queue of quorum messages. Senders retransmit dropped messages.
 const MAX_WAITING_MESSAGES: usize = 128;
 
-/// Asks for changes of the cluster, from any shard.
+/// Requests metadata changes from any shard.
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
     submissions: flume::Sender<Submission>,
@@ -30,27 +30,27 @@ pub struct ControllerClient {
     full_files: FullFiles,
 }
 
-/// A request on its way to the controller.
+/// A request to the controller.
 pub(super) enum Submission {
-    /// A change.
+    /// A metadata change.
     Ask(Ask, Reply),
-    /// What another broker's controller asks.
+    /// A request from another broker's controller.
     Peer(BrokerId, Bytes, PeerReply),
-    /// How it stands.
+    /// A request for this node's status.
     Status(flume::Sender<ControllerStatus>),
-    /// How the quorum stands, as its leader sees it.
+    /// A request for the leader's view of the quorum.
     Inquire(ReportReply),
-    /// How the metadata of all brokers is.
+    /// A request for the metadata summaries of all brokers.
     Survey(CopiesReply),
-    /// It has other settings from now on.
+    /// New settings.
     Configure(ControllerSettings),
-    /// A probe of the disk has begun or ended.
+    /// A disk probe has started or finished.
     Probed(DiskProbe),
-    /// This broker wants to stop.
+    /// This broker is about to shut down.
     PrepareToStop(flume::Sender<()>),
 }
 
-/// A message of the quorum, from a broker that has proved who it is.
+/// A quorum message from an authenticated broker.
 pub(super) struct Arrived {
     pub(super) from: BrokerId,
     pub(super) claim: Option<FoundingClaim>,
@@ -61,11 +61,11 @@ pub(super) type Outcome = Result<Answer, Refusal>;
 pub(super) type Reply = flume::Sender<Outcome>;
 pub(super) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
 
-/// The controller's ends.
+/// The controller's ends of the channels.
 pub(super) struct Inbox {
     pub(super) submissions: flume::Receiver<Submission>,
     pub(super) messages: flume::Receiver<Arrived>,
-    /// Holds one; a later one is sent when that is taken.
+    /// Has capacity one: the next condition is sent after the previous one is received.
     pub(super) conditions: flume::Sender<Condition>,
 }
 
@@ -88,28 +88,29 @@ impl ControllerClient {
         (client, inbox)
     }
 
-    /// Asks for a change that the leader judges on its own state. When it returns, a majority of the
-    /// voters has it, and every shard of this broker has applied it.
+    /// Requests a change that the leader validates against its own state. On success, a majority of
+    /// the voters has stored the change and every shard of this broker has applied it.
     ///
     /// # Errors
-    /// Why it is refused. `REQUEST_TIMED_OUT` when no leader of the quorum was found in time, or the
-    /// broker is stopping: whether it was done is unknown then.
+    /// The reason for the rejection, or `REQUEST_TIMED_OUT` if no quorum leader was found in time
+    /// or the broker is stopping. After a timeout the outcome is unknown.
     pub async fn request(&self, request: ClusterRequest) -> Result<Answer, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Request(request), reply))
             .await?
     }
 
-    /// Asks for exactly this command. As [`Self::request`] otherwise.
+    /// Proposes exactly this command, with the guarantees of [`Self::request`].
     ///
     /// # Errors
-    /// As [`Self::request`].
+    /// The same as for [`Self::request`].
     pub async fn propose(&self, command: Command) -> Result<Answer, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Command(command), reply))
             .await?
     }
 
-    /// A message of the quorum has arrived from a broker that has proved who it is, and claims to be of this
-    /// founding; `None` if its version knows of none. It is dropped when too many wait: the protocol says it again.
+    /// Delivers a quorum message from an authenticated broker. `claim` is the sender's founding ID,
+    /// or `None` if its version predates founding IDs. The message is dropped if the queue is full,
+    /// because the protocol retransmits.
     pub fn deliver(&self, from: BrokerId, claim: Option<FoundingClaim>, message: Bytes) {
         let _ = self.messages.try_send(Arrived {
             from,
@@ -118,55 +119,54 @@ impl ControllerClient {
         });
     }
 
-    /// Answers what the controller of another broker asks, which has proved who it is.
+    /// Serves a request from the controller of an authenticated broker.
     ///
     /// # Errors
-    /// The bytes are no request, or the broker is stopping. A request that is refused is an answer.
+    /// The request is malformed or the broker is stopping. A rejected change is a normal response.
     pub async fn serve(&self, from: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
         self.submit(|reply| Submission::Peer(from, request, reply))
             .await?
     }
 
-    /// Makes a broker a voter of the quorum, or a voter no longer one. When it returns, a majority
-    /// of the voters has it.
+    /// Adds or removes a voter. On success, a majority of the voters has stored the change.
     ///
     /// # Errors
-    /// As [`Self::request`]; why not.
+    /// The same as for [`Self::request`].
     pub async fn change_voters(&self, change: VoterChange) -> Result<Answer, Refusal> {
         self.submit(|reply| Submission::Ask(Ask::Voters(change), reply))
             .await?
     }
 
-    /// How the quorum stands, as this node sees it.
+    /// Returns this node's view of the quorum.
     ///
     /// # Errors
-    /// `REQUEST_TIMED_OUT` when the broker is stopping.
+    /// `REQUEST_TIMED_OUT` if the broker is stopping.
     pub async fn status(&self) -> Result<ControllerStatus, Refusal> {
         self.submit(Submission::Status).await
     }
 
-    /// How the quorum stands, as its leader sees it.
+    /// Returns the leader's view of the quorum.
     ///
     /// # Errors
-    /// The leader is not known, or does not answer: try again.
+    /// The leader is unknown or does not respond. The caller can retry.
     pub async fn quorum_report(&self) -> Result<QuorumReport, Refusal> {
         self.submit(Submission::Inquire).await?
     }
 
-    /// How the metadata of each broker is that this one knows, its own first; `None` for who does not answer, or cannot
-    /// because of its version.
+    /// Returns the metadata summary of each known broker, starting with this one. The summary is
+    /// `None` if the broker does not respond or its version does not support the request.
     ///
     /// # Errors
-    /// `REQUEST_TIMED_OUT` when the broker is stopping, or too many ask.
+    /// `REQUEST_TIMED_OUT` if the broker is stopping or too many comparisons are pending.
     pub async fn compare_metadata(
         &self,
     ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Refusal> {
         self.submit(Submission::Survey).await?
     }
 
-    /// These settings hold from now on.
+    /// Applies new settings.
     pub async fn configure(&self, settings: ControllerSettings) {
-        // A controller that has ended needs none.
+        // The send fails only if the controller has stopped.
         let _ = self
             .submissions
             .send_async(Submission::Configure(settings))
@@ -175,26 +175,26 @@ impl ControllerClient {
 
     /// Reports the progress of a probe write.
     pub async fn probed(&self, probe: DiskProbe) {
-        // A controller that has ended judges nothing.
+        // The send fails only if the controller has stopped.
         let _ = self.submissions.send_async(Submission::Probed(probe)).await;
     }
 
-    /// Where files that lack space are counted.
+    /// Returns the counter of files that are out of disk space.
     #[must_use]
     pub fn full_files(&self) -> &FullFiles {
         &self.full_files
     }
 
-    /// The broker's condition when it has changed; `None` when the controller has ended. For one caller, on the controller's shard.
+    /// Waits for the broker's condition to change. Returns `None` once the controller has stopped.
+    /// Intended for a single caller on the controller's shard.
     pub async fn next_condition(&self) -> Option<Condition> {
         self.conditions.recv_async().await.ok()
     }
 
-    /// Gives up what others can lead: partitions, and the quorum. Returns when nothing depends on
-    /// this broker any more that another could take over, or when waiting for that is not worth
-    /// it. The broker must still serve meanwhile.
+    /// Hands over the leadership of partitions and of the quorum. Returns when nothing is left that
+    /// another broker could take over, or after a timeout. The broker must keep serving until then.
     pub async fn prepare_to_stop(&self) {
-        // A controller that has ended leads nothing.
+        // A stopped controller has nothing to hand over.
         let _ = self.submit(Submission::PrepareToStop).await;
     }
 

@@ -1,10 +1,11 @@
-//! Whether this broker is fit to serve: the state of its disk, and whether its copy of the metadata is current.
+//! Monitors this broker's health: the state of its disk, and whether its metadata is current.
 //!
-//! A broker asks the others for their [`PeerCondition`] only while it doubts its disk or its lease, so a healthy cluster sends
-//! nothing for this.
+//! A broker requests the [`PeerCondition`] of the others only while its disk or its lease is in
+//! doubt, so a healthy cluster sends no such requests.
 //!
-//! A broker with outdated metadata may consider itself the leader of partitions that others lead by now. Its clients would wait for
-//! it, and it would name itself again when they ask. So it is [`Outdated`], and the shards disconnect them.
+//! A broker with outdated metadata may consider itself the leader of partitions that have moved.
+//! Its clients would wait for it, and its metadata responses would keep pointing them back to it.
+//! It is therefore marked [`Outdated`], and the shards disconnect its clients.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,16 +24,16 @@ use super::asks::{Asker, later};
 use super::core::Core;
 use super::lifecycle::OwnProposal;
 
-/// Between two evaluations.
+/// Interval between evaluations of the condition.
 const EVALUATION_INTERVAL_MS: u64 = 100;
 
-/// Between two rounds of questions to the other brokers.
+/// Interval between rounds of requests to the other brokers.
 const ASK_INTERVAL_MS: u64 = 250;
 
-/// The answer comes from memory.
+/// Timeout for a condition request, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A report of the disk that is not acknowledged within this time is sent again.
+/// A disk report that is not acknowledged within this time is resent.
 const REPORT_TIMEOUT_MS: u64 = 500;
 
 /// How long a broker with a disk fault may take to store a committed entry.
@@ -41,28 +42,28 @@ const STORE_TIMEOUT_MS: u64 = 500;
 /// A probe that is pending for this long is reported as a hung disk, whatever the other brokers report.
 const UNRESPONSIVE_MS: u64 = 5_000;
 
-/// What the shards and operators need to know of this broker's health.
+/// This broker's health, as reported to the shards and to operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// What is wrong with its disk.
+    /// The disk fault, if any.
     pub disk: Option<DiskFault>,
-    /// Why it must not serve clients.
+    /// The reason why the broker must not serve clients, if any.
     pub outdated: Option<Outdated>,
 }
 
 /// Why a broker's copy of the metadata is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outdated {
-    /// Its disk does not store the changes.
+    /// The disk does not store metadata changes.
     Unstored,
-    /// Another broker reports that it is fenced, and it does not reach the controller.
+    /// The broker cannot reach the controller, and a peer reports that it is fenced.
     Fenced,
-    /// It does not reach a majority of the voters, which may have elected other leaders.
+    /// The broker cannot reach a majority of the voters, which may have elected other leaders.
     Isolated,
 }
 
 impl Outdated {
-    /// The reason, for operators and clients.
+    /// Returns the reason as a message for operators and clients.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -84,13 +85,13 @@ impl fmt::Display for Outdated {
 /// Progress of a probe write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskProbe {
-    /// It has begun.
+    /// The write has started.
     Began,
-    /// It has ended after this time.
+    /// The write has finished after this duration.
     Ended(Duration),
 }
 
-/// Counts the files of a broker that lack space. Clones share the count.
+/// Counts the broker's files that are out of disk space. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub struct FullFiles(Arc<FullCount>);
 
@@ -100,12 +101,12 @@ struct FullCount {
     has_risen: AtomicBool,
 }
 
-/// One of [`FullFiles`], until it is dropped.
+/// A guard that counts one file in [`FullFiles`] until it is dropped.
 #[derive(Debug)]
 pub struct FullFile(FullFiles);
 
 impl FullFiles {
-    /// Counts one more.
+    /// Counts one more file until the returned guard is dropped.
     #[must_use]
     pub fn add(&self) -> FullFile {
         self.0.now.fetch_add(1, Ordering::Relaxed);
@@ -113,8 +114,9 @@ impl FullFiles {
         FullFile(self.clone())
     }
 
-    /// Whether a file lacks space, or did since the last call. Where the free space is unknown or a quota is the limit, a log
-    /// reports that space is back right after each failed write.
+    /// Returns whether any file is out of space, or has been since the last call. The latter
+    /// matters if the free space is unknown or limited by a quota: a log then reports space as
+    /// available right after each failed write.
     fn any(&self) -> bool {
         self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.now.load(Ordering::Relaxed) > 0
     }
@@ -135,16 +137,17 @@ pub(super) struct Monitor {
     evaluate_at: Timestamp,
     ask_at: Timestamp,
     calls: BTreeMap<u64, BrokerId>,
-    /// The last fault that the controller acknowledged, and where in the log. A hung broker does not apply that entry.
+    /// The last fault that the controller acknowledged, and its log index. A hung broker does not
+    /// apply that entry.
     reported: (Option<DiskFault>, Index),
     report_at: Timestamp,
-    /// A commit index that is not applied yet, and since when it is known.
+    /// A commit index that is not applied yet, and the time at which it was first seen.
     unapplied: Option<(Index, Timestamp)>,
     renewed_at: Timestamp,
     lapse: Option<Lapse>,
 }
 
-/// What is known while no heartbeat renews the lease.
+/// State collected while heartbeats fail to renew the lease.
 #[derive(Debug)]
 struct Lapse {
     since: Timestamp,
@@ -191,12 +194,12 @@ impl Monitor {
         }
     }
 
-    /// The controller has accepted a heartbeat.
+    /// Records that the controller has accepted a heartbeat.
     pub(super) fn lease_renewed(&mut self, now: Timestamp) {
         (self.renewed_at, self.lapse) = (now, None);
     }
 
-    /// The controller has recorded this fault at this entry.
+    /// Records that the controller has committed `fault` at index `at`.
     pub(super) fn disk_reported(&mut self, fault: Option<DiskFault>, at: Index) {
         if at >= self.reported.1 {
             self.reported = (fault, at);
@@ -234,7 +237,7 @@ impl Core {
         };
     }
 
-    /// What another broker is told that asks.
+    /// Returns this broker's condition for a requesting peer.
     pub(super) fn peer_condition(&self, asker: BrokerId) -> PeerCondition {
         let known = self.cluster().broker(asker);
         PeerCondition {
@@ -244,7 +247,8 @@ impl Core {
         }
     }
 
-    /// Whether this was the answer to a [`PeerRequest::Condition`].
+    /// Handles the response to a [`PeerRequest::Condition`]. Returns `false` if `id` is another
+    /// call.
     pub(super) fn condition_answered(
         &mut self,
         now: Timestamp,
@@ -261,7 +265,7 @@ impl Core {
                 monitor.disk.peer_reported(now, peer, condition.disk);
                 condition.is_asker_fenced && condition.applied >= applied
             }
-            // An earlier version does not know the question, but it is reachable.
+            // An older version does not support the request, but the broker is reachable.
             Err(refusal) if refusal.code == ErrorCode::InvalidRequest => false,
             Ok(_) | Err(_) => return true,
         };
@@ -278,7 +282,7 @@ impl Core {
         unfenced.map(|broker| broker.id)
     }
 
-    /// Makes the metadata state this fault.
+    /// Proposes to record `fault` in the metadata, unless it is recorded already.
     fn report_disk(&mut self, now: Timestamp, fault: Option<DiskFault>) {
         let (broker, (acknowledged, at)) = (self.identity().broker, self.monitor.reported);
         let recorded = match self.applied() >= at {
@@ -329,7 +333,7 @@ impl Core {
         }
     }
 
-    /// Whether a committed entry has waited for the disk for too long.
+    /// Returns whether a committed entry has waited too long for the disk.
     fn is_behind(&mut self, now: Timestamp) -> bool {
         let (commit, applied) = (self.quorum().status().commit, self.applied());
         let waiting = self.monitor.unapplied.filter(|(index, _)| *index > applied);
@@ -337,8 +341,9 @@ impl Core {
         waiting.is_some_and(|(_, since)| now >= later(since, STORE_TIMEOUT_MS))
     }
 
-    /// Whether the cluster has gone on without this broker, or may have. Voters that answer, and those whose process is known to
-    /// have ended, cannot have: so a broker keeps serving through an election, and when the other brokers were stopped.
+    /// Returns the reason, if the cluster has or may have moved on without this broker. Voters that
+    /// respond or are known to have exited cannot have done so. A broker therefore keeps serving
+    /// during an election and after the other brokers were stopped.
     fn lost_contact(&self, now: Timestamp) -> Option<Outdated> {
         let lapse = self.monitor.lapse.as_ref()?;
         if lapse.is_fenced {

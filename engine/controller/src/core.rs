@@ -1,7 +1,7 @@
-//! Feeds the machines and sorts what they want into what the task does. Nothing here awaits.
+//! Drives the state machines and sorts their effects for the controller task. Nothing here awaits.
 //!
 //! **Invariant:** the effects of one input are carried out before the next input.
-//! **Invariant:** the cluster is what the quorum's log makes of it up to `applied`.
+//! **Invariant:** the cluster state is the result of applying the quorum log up to `applied`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,33 +29,33 @@ use super::port_probes::PortProbes;
 use super::snapshots::{self, Backlog};
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
-/// A call of another controller, to be answered with its number.
+/// A request to another controller. The response is matched by `id`.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) id: u64,
     pub(super) to: BrokerId,
     pub(super) request: Bytes,
-    /// How long the answer may take.
+    /// Timeout for the response.
     pub(super) timeout: Duration,
 }
 
-/// What the task shall do on the network.
+/// Network operations for the controller task to perform.
 #[derive(Debug, Default)]
 pub(super) struct NetworkEffects {
-    /// Send.
+    /// Quorum messages to send.
     pub(super) messages: Vec<Message>,
-    /// Ask; then [`Core::called`].
+    /// Requests to send. Results go to [`Core::called`].
     pub(super) calls: Vec<Call>,
-    /// Ask the network whether these are gone; then [`Core::port_probed`].
+    /// Brokers whose ports to probe. Results go to [`Core::port_probed`].
     pub(super) port_probes: Vec<BrokerId>,
-    /// Where brokers are to be found, by the word of another.
+    /// Broker addresses to pass to the transport.
     pub(super) acquaintances: Vec<Acquaintance>,
 }
 
-/// The machines and what belongs to them.
+/// The controller's state machines and their associated state.
 ///
-/// Quorum and cluster change in this file only; the others read them. A field that is open belongs to the module of its type,
-/// which keeps what is in it to itself.
+/// Only this file modifies the quorum and the cluster; other modules read them. Each `pub(super)`
+/// field belongs to the module that defines its type, which keeps the contents private.
 pub(super) struct Core {
     identity: ControllerIdentity,
     quorum: Quorum,
@@ -72,17 +72,17 @@ pub(super) struct Core {
     pub(super) leader_discovery: LeaderDiscovery,
     pub(super) foundings: Foundings,
     network: NetworkEffects,
-    /// What is to be made durable, in order.
+    /// Writes to make durable, in order.
     writes: Vec<Write>,
-    /// What was changed and is not yet published.
+    /// Changes that are not published yet.
     changes: Vec<Changed>,
     backlog: Backlog,
-    /// A large state that the task is to encode as a snapshot, with the last entry in it.
+    /// A large state for the task to encode as a snapshot, with the index of its last entry.
     to_encode: Option<(Index, Cluster)>,
     inputs: VecDeque<Input>,
     next_call: u64,
     failure: Option<String>,
-    /// The disk takes no writes for now.
+    /// Whether the disk is currently full.
     full: bool,
 }
 
@@ -136,12 +136,12 @@ impl Core {
         &self.cluster
     }
 
-    /// The last entry of any kind that is applied.
+    /// Returns the index of the last applied entry of any kind.
     pub(super) fn applied(&self) -> Index {
         self.applied
     }
 
-    /// Takes what is to be sent, asked and probed.
+    /// Takes the pending network operations.
     pub(super) fn take_network_effects(&mut self) -> NetworkEffects {
         std::mem::take(&mut self.network)
     }
@@ -150,41 +150,41 @@ impl Core {
         !self.writes.is_empty()
     }
 
-    /// Takes what is to be made durable, in order; then [`Self::persisted`].
+    /// Takes the pending writes, in order. The caller reports completion with [`Self::persisted`].
     pub(super) fn take_writes(&mut self) -> Vec<Write> {
         std::mem::take(&mut self.writes)
     }
 
-    /// Has the network asked whether a broker is gone; then [`Self::port_probed`].
+    /// Schedules a port probe. The result goes to [`Self::port_probed`].
     pub(super) fn probe_port(&mut self, broker: BrokerId) {
         self.network.port_probes.push(broker);
     }
 
-    /// Has the network told where these brokers are to be found.
+    /// Schedules passing these broker addresses to the transport.
     pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = Acquaintance>) {
         self.network.acquaintances.extend(brokers);
     }
 
-    /// Takes the settings that may change while the broker runs.
+    /// Applies the settings that can change at run time.
     pub(super) fn apply_settings(&mut self, settings: ControllerSettings) {
         self.voters.configure(settings.voter_settings);
         self.identity = self.identity.clone().with(settings);
     }
 
-    /// Puts an input into the leases, and returns what follows.
+    /// Feeds an input to the lease state machine and returns its effects.
     pub(super) fn feed_leases(&mut self, now: Timestamp, input: LeaseInput) -> Vec<LeaseEffect> {
         let mut effects = Vec::new();
         self.leases.handle(now, &self.cluster, input, &mut effects);
         effects
     }
 
-    /// What the leader is to do next about who votes, if anything.
+    /// Returns the leader's next automatic change to the voters, if any.
     pub(super) fn next_voter_step(&mut self, now: Timestamp) -> Option<VoterStep> {
         let status = self.quorum.status();
         self.voters.next_step(now, &self.cluster, &status)
     }
 
-    /// What the leader is to do for a change of the voters that a person asks for.
+    /// Returns the leader's next step for a voter change that an operator requested.
     pub(super) fn voter_step_for(
         &mut self,
         now: Timestamp,
@@ -194,7 +194,7 @@ impl Core {
         self.voters.judge(now, &self.cluster, &status, change)
     }
 
-    /// This broker's uptime, once this run of it is registered.
+    /// Returns the broker epoch, once this incarnation is registered.
     pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
         let known = self.cluster.broker(self.identity.broker)?;
         (known.incarnation == self.identity.incarnation).then_some(known.epoch)
@@ -212,12 +212,12 @@ impl Core {
         }
     }
 
-    /// Whether nobody else can be reached, now or later: then time means nothing.
+    /// Returns whether this is a standalone broker, which never has peers and needs no timers.
     pub(super) fn is_alone(&self) -> bool {
         !self.identity.has_peers
     }
 
-    /// Time has passed.
+    /// Runs the work that is due at `now`.
     pub(super) fn tick(&mut self, now: Timestamp) {
         if self.failure.is_some() {
             return;
@@ -234,7 +234,7 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// When [`Self::tick`] has something to do.
+    /// Returns the next time at which [`Self::tick`] has work to do.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         if self.failure.is_some() {
             return None;
@@ -257,7 +257,7 @@ impl Core {
         others.into_iter().flatten().min()
     }
 
-    /// A message of the quorum has arrived from this broker, which claims to be of this founding.
+    /// Handles a quorum message from broker `from`, which claims the founding ID `claim`.
     pub(super) fn arrived(
         &mut self,
         now: Timestamp,
@@ -282,7 +282,7 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// These writes and all before are durable.
+    /// Records that `write` and all earlier writes are durable.
     pub(super) fn persisted(&mut self, now: Timestamp, write: WriteId) {
         self.full = false;
         self.feed(now, Input::Persisted(write));
@@ -290,7 +290,7 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// The disk is full for now. A leader that cannot write hands over to one that can.
+    /// Records that the disk is full. A leader that cannot write hands over to another voter.
     pub(super) fn disk_is_full(&mut self) {
         self.full = true;
         if self.leading.is_some() && !self.is_alone() {
@@ -302,7 +302,7 @@ impl Core {
         self.full
     }
 
-    /// This node no longer knows what it holds, or cannot carry out what was decided.
+    /// Marks this node as failed: its durable state is unknown, or it cannot apply committed state.
     pub(super) fn fail(&mut self, cause: String) {
         if self.failure.is_none() {
             tracing::error!(%cause, "the metadata quorum goes on without this broker until it is restarted");
@@ -311,7 +311,7 @@ impl Core {
         }
     }
 
-    /// What changed since this was last asked, if anything did.
+    /// Returns the changes since the last call, if there are any.
     pub(super) fn publish(&mut self) -> Option<Published> {
         if self.changes.is_empty() {
             return None;
@@ -344,12 +344,12 @@ impl Core {
         }
     }
 
-    /// Queues an input, to be fed by whoever is outside of all effects.
+    /// Queues an input, to be fed after the current effects have been carried out.
     pub(super) fn queue(&mut self, input: Input) {
         self.inputs.push_back(input);
     }
 
-    /// Asks another controller.
+    /// Schedules a request to another controller and returns the call ID.
     pub(super) fn call(&mut self, to: BrokerId, request: &PeerRequest, timeout: Duration) -> u64 {
         self.next_call += 1;
         let id = self.next_call;
@@ -447,7 +447,7 @@ impl Core {
         self.to_encode = Some((self.applied, self.cluster.clone()));
     }
 
-    /// Takes the state that is to be encoded; then [`Input::SnapshotTaken`].
+    /// Takes the state to encode. The caller returns the result as [`Input::SnapshotTaken`].
     pub(super) fn take_state_to_encode(&mut self) -> Option<(Index, Cluster)> {
         self.to_encode.take()
     }

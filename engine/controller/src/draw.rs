@@ -1,30 +1,30 @@
-//! Identities drawn at random.
+//! Random identifiers.
 
 use std::io;
 
 use millrace_model::{ClusterId, IncarnationId, TopicId};
 use millrace_runtime::random_bits;
 
-/// A new topic id.
+/// Generates a topic ID.
 ///
 /// # Errors
-/// The system gives no random bits.
+/// The system's random number generator fails.
 pub fn random_topic_id() -> io::Result<TopicId> {
     random_bits().map(TopicId)
 }
 
-/// A new cluster id.
+/// Generates a cluster ID.
 ///
 /// # Errors
-/// The system gives no random bits.
+/// The system's random number generator fails.
 pub fn random_cluster_id() -> io::Result<ClusterId> {
     random_bits().map(ClusterId)
 }
 
-/// The identity of this run of the process. Each call draws another.
+/// Generates an incarnation ID, which identifies one run of the process.
 ///
 /// # Errors
-/// The system gives no random bits.
+/// The system's random number generator fails.
 pub fn random_incarnation() -> io::Result<IncarnationId> {
     random_bits().map(IncarnationId)
 }

@@ -1,16 +1,19 @@
-//! Which brokers are of this cluster, and which only carry its id.
+//! Distinguishes the brokers of this cluster from brokers that only share its cluster ID.
 //!
-//! Two groups of brokers may have founded a cluster each under one id: the data directory of the first was lost,
-//! or a broker that is to grow into a cluster was named among the first voters of another. Each of the
-//! two goes on by itself. Messages of the other's quorum are passed over, its brokers are not registered, and
-//! both sides say what happened and what a person can do ([`millrace_replication::cluster::Founding`] has the rules).
+//! Two groups of brokers can each found a cluster under the same ID: for example, if the first
+//! broker's data directory was lost, or if a broker that is meant to grow into a cluster was listed
+//! among the initial voters of another. The two clusters have different founding IDs and continue
+//! independently. Each ignores the other's quorum messages, refuses to register its brokers, and
+//! logs what happened and how an operator can fix it. [`millrace_replication::cluster::Founding`]
+//! defines the rules.
 //!
-//! Each broker compares its metadata with that of every other that it knows: when it starts, before it joins, and
-//! from time to time. Founders compare before they vote for anybody, so that who finds a cluster joins it instead
-//! of founding another beside it.
+//! Each broker compares its metadata with every known broker at startup, before it joins, and
+//! periodically. Initial voters compare before they vote, so that a broker that finds an existing
+//! cluster joins it instead of founding a second one.
 //!
-//! Brokers of a version that knows no founding neither claim one nor answer; they are heard as they always were. A
-//! cluster that they founded gets its founding when all its active brokers know what that is.
+//! Brokers whose version predates founding IDs neither claim one nor answer comparisons; their
+//! messages are accepted as before. A cluster that they founded gets a founding ID once all its
+//! active brokers support it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,39 +29,39 @@ use millrace_replication::quorum::{Body, Entry, Index, LogTail, Message, Payload
 use super::asks::later;
 use super::core::Core;
 
-/// How long an answer may take; it comes from memory.
+/// Timeout for a comparison, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long founders look for a cluster that is there already, at most.
+/// Maximum time for which initial voters look for an existing cluster.
 const FOUNDERS_WAIT_MS: u64 = 1_000;
 
-/// Before a broker that did not answer is asked again.
+/// Interval between comparisons with a broker that did not respond.
 const ABSENT_MS: u64 = 3_000;
 
 /// The same while this broker is about to found a cluster with it.
 const FOUNDER_ABSENT_MS: u64 = 100;
 
-/// Before one that answered is.
+/// Interval between comparisons with a broker that responded.
 const KNOWN_MS: u64 = 30_000;
 
-/// Between two looks at who is to be asked.
+/// Interval between checks for due comparisons.
 const LOOK_MS: u64 = 1_000;
 
-/// Comparisons that clients wait for at a time.
+/// Maximum number of pending client requests for a comparison.
 const MAX_SURVEYS: usize = 64;
 
-/// What a client is told: this broker's copy of the metadata first, then what the others say of theirs.
+/// The metadata summaries returned to a client, starting with this broker's.
 pub(super) type Copies = Vec<(BrokerId, Option<MetadataSummary>)>;
 pub(super) type CopiesReply = flume::Sender<Result<Copies, Refusal>>;
 
-/// What is known of another broker's metadata.
+/// This broker's knowledge of another broker's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
-    /// Nothing: it has not answered.
+    /// The broker has not responded.
     Absent,
-    /// Its version compares nothing.
+    /// The broker's version does not support comparisons.
     Earlier,
-    /// This.
+    /// The summary that the broker reported.
     Copy(MetadataSummary),
 }
 
@@ -66,40 +69,41 @@ enum Known {
 struct Other {
     known: Known,
     ask_at: Timestamp,
-    /// Whether it was said that it is of another cluster.
+    /// Whether it has been logged that the broker belongs to another cluster.
     said: bool,
 }
 
-/// A client's question.
+/// A client's pending request to compare the metadata of all brokers.
 #[derive(Debug)]
 struct Survey {
-    /// Calls that are not answered yet.
+    /// IDs of the outstanding calls.
     open: BTreeSet<u64>,
     copies: Copies,
     reply: CopiesReply,
 }
 
-/// See the module's documentation.
+/// Tracks the founding ID of this broker and those of its peers.
 #[derive(Debug)]
 pub(super) struct Foundings {
-    /// What names the founding in this node's log, and where; committed or not.
+    /// The founding ID in this node's log and its index, whether committed or not.
     logged: Option<(Index, Founding)>,
-    /// The founding that is applied.
+    /// The applied founding ID.
     committed: Option<Founding>,
-    /// Whether a snapshot has it. What is only in the log is not known to be committed after a start, and until then
-    /// this node would hear the others' quorum.
+    /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
+    /// log is not known to be committed, and until it is, this node would accept messages from a
+    /// foreign quorum.
     is_kept: bool,
     others: BTreeMap<BrokerId, Other>,
     calls: BTreeMap<u64, BrokerId>,
     surveys: Vec<Survey>,
-    /// When it is next looked who is to be asked.
+    /// Time of the next check for due comparisons.
     look_at: Timestamp,
-    /// When founders stop to look for others.
+    /// Time at which initial voters stop looking for an existing cluster.
     found_at: Timestamp,
 }
 
 impl Foundings {
-    /// That of a node which has this state and, behind it, these entries.
+    /// Creates the state from the recovered snapshot `cluster` and the log entries after it.
     pub(super) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
         let committed = cluster.founding();
         let mut new = Self {
@@ -116,7 +120,7 @@ impl Foundings {
         new
     }
 
-    /// The log gets these entries, in place of all from the first one's index on.
+    /// Records that `entries` replace the log from the index of the first one.
     fn log(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
             return;
@@ -133,7 +137,7 @@ impl Foundings {
         }
     }
 
-    /// What this broker says of itself.
+    /// Returns the founding ID that this broker claims.
     pub(super) fn claim(&self) -> FoundingClaim {
         FoundingClaim {
             founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
@@ -158,17 +162,17 @@ impl Foundings {
 }
 
 impl Core {
-    /// Something is written to the log.
+    /// Tracks the founding ID through a write to the log.
     pub(super) fn log_founding(&mut self, write: &Write) {
         let snapshot = write.snapshot.as_ref();
         if snapshot.is_some_and(|it| it.tail == LogTail::Discard) {
-            // What is in the snapshot is known when it is applied.
+            // The snapshot's founding ID becomes known when the snapshot is applied.
             self.foundings.logged = None;
         }
         self.foundings.log(&write.entries);
     }
 
-    /// The state is another.
+    /// Updates the committed founding ID from the applied state.
     pub(super) fn commit_founding(&mut self) {
         let founding = self.cluster().founding();
         if founding != self.foundings.committed {
@@ -178,8 +182,8 @@ impl Core {
         }
     }
 
-    /// Puts the founding into a snapshot, once others have a part in the quorum. A node that is alone knows all that is
-    /// committed before it hears anybody.
+    /// Takes a snapshot that contains the founding ID once the quorum has a second member. A sole
+    /// member needs none, because it learns its commit index before it receives any message.
     pub(super) fn keep_founding(&mut self) {
         if self.foundings.is_kept || self.foundings.committed.is_none() {
             return;
@@ -190,7 +194,7 @@ impl Core {
         }
     }
 
-    /// Whether a message of the quorum is heard. A sender of an earlier version claims nothing.
+    /// Returns whether to accept a quorum message. Older versions send no claim.
     pub(super) fn admits(
         &mut self,
         now: Timestamp,
@@ -202,23 +206,25 @@ impl Core {
         };
         let own = self.foundings.claim();
         if own.contradicts(&claim) {
-            // It is to be told, and to say more, if it was another when it was last asked.
+            // If the sender's claim has changed since the last comparison, compare again now, so
+            // that both sides learn the details.
             let other = self.foundings.other(message.from, now);
             if matches!(other.known, Known::Copy(copy) if copy.claim != claim) {
                 other.ask_at = other.ask_at.min(now);
                 self.foundings.look_at = now;
             }
         }
-        // A broker that finds its cluster running may have lost its directory. With an empty log it would vote for a candidate that
-        // lacks what it once confirmed.
+        // A broker that finds its cluster already running may have lost its data directory. With an
+        // empty log it would vote for a candidate that lacks entries it once acknowledged.
         let is_ballot = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
         own.admits(&claim, &message.body)
             && !(is_ballot && self.is_unfounded() && claim.is_committed)
             && (!self.is_invited() || self.is_host(&claim) && !is_ballot)
     }
 
-    /// Whether the claim is that of a cluster which is known to be there. Who has its founding in the log, and not yet
-    /// applied, may be the one who leads it now.
+    /// Returns whether the claim belongs to a cluster that is known to exist. An uncommitted claim
+    /// can qualify, because the current leader may have the founding ID in its log without having
+    /// applied it.
     fn is_host(&self, claim: &FoundingClaim) -> bool {
         let mut others = self.foundings.others.values();
         let is_named = |other: &Other| {
@@ -228,7 +234,7 @@ impl Core {
         claim.is_committed || others.any(is_named)
     }
 
-    /// Whether this broker was to found a cluster, and has found one that is there already.
+    /// Returns whether this broker was about to found a cluster but has discovered an existing one.
     pub(super) fn is_invited(&self) -> bool {
         let is_there =
             |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_committed);
@@ -239,7 +245,7 @@ impl Core {
         self.cluster().id().is_none() && self.foundings.claim().founding.is_none()
     }
 
-    /// Until when this node asks for no votes, if it must not now.
+    /// Returns the time until which this node must not start an election, if any.
     pub(super) fn holds_back(&self, now: Timestamp) -> Option<Timestamp> {
         if self.is_alone() || !self.is_unfounded() || self.quorum().leader().is_some() {
             return None;
@@ -256,7 +262,7 @@ impl Core {
         (!is_late).then_some(foundings.found_at)
     }
 
-    /// Asks who was not asked for a while.
+    /// Starts the comparisons that are due.
     pub(super) fn tend_foundings(&mut self, now: Timestamp) {
         if self.is_alone() || now < self.foundings.look_at {
             return;
@@ -279,7 +285,7 @@ impl Core {
         self.foundings.look_at
     }
 
-    /// Asks another broker how its metadata is, and tells it how this one's is.
+    /// Exchanges metadata summaries with another broker. Returns the call ID.
     fn compare_with(&mut self, broker: BrokerId) -> u64 {
         let request = PeerRequest::Compare(self.summary());
         let id = self.call(broker, &request, ANSWER_TIMEOUT);
@@ -287,7 +293,7 @@ impl Core {
         id
     }
 
-    /// The same before this broker joins the other's cluster.
+    /// Exchanges metadata summaries with a broker before joining its cluster.
     pub(super) fn compare_before_joining(&mut self, broker: BrokerId) -> u64 {
         self.compare_with(broker)
     }
@@ -297,7 +303,7 @@ impl Core {
             .summary(self.foundings.claim(), self.quorum().leader())
     }
 
-    /// Another broker compares its metadata with this one's.
+    /// Handles another broker's comparison request.
     pub(super) fn compare(
         &mut self,
         now: Timestamp,
@@ -308,7 +314,7 @@ impl Core {
         PeerAnswer::Compared(self.summary())
     }
 
-    /// Whether this was the answer to a comparison.
+    /// Handles the response to a comparison. Returns `false` if `id` is another call.
     pub(super) fn compared(
         &mut self,
         now: Timestamp,
@@ -351,12 +357,12 @@ impl Core {
         let wait = match known {
             Known::Absent if is_unfounded => FOUNDER_ABSENT_MS,
             Known::Absent => ABSENT_MS,
-            // One of the two does not know yet how its own metadata is.
+            // One of the two brokers has no leader yet, so its summary is not final.
             Known::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
             Known::Earlier | Known::Copy(_) => KNOWN_MS,
         };
         other.ask_at = later(now, wait);
-        // Who is away for a while stays what it was.
+        // Keep the last known state of an unreachable broker.
         if known == Known::Absent {
             return;
         }
@@ -376,13 +382,13 @@ impl Core {
         }
     }
 
-    /// Whether a broker is of another cluster that carries the same id.
+    /// Returns whether a broker belongs to another cluster with the same cluster ID.
     pub(super) fn is_stranger(&self, broker: BrokerId) -> bool {
         let copy = self.foundings.copy_of(broker);
         copy.is_some_and(|copy| self.foundings.claim().is_foreign_to(&copy.claim))
     }
 
-    /// What a broker of another cluster is told that asks for something.
+    /// Rejects a request if `broker` belongs to another cluster.
     pub(super) fn refuse_stranger(&self, broker: BrokerId) -> Result<(), Refusal> {
         let copy = self.foundings.copy_of(broker);
         match copy.filter(|_| self.is_stranger(broker)) {
@@ -397,7 +403,7 @@ impl Core {
     fn estrangement(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
         let (me, id) = (self.identity().broker, self.identity().cluster);
         let own = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
-        // Without a leader a broker does not know yet what its log has made.
+        // Without a leader, a broker does not know how much of its log is committed.
         let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
         let advice = match (own, copy.topics) {
             _ if !is_sure => "Decide which one stays. Then stop the brokers of the other, move their data directories away, and keep \
@@ -436,7 +442,8 @@ impl Core {
             true => BTreeSet::new(),
             false => self.known_brokers(),
         };
-        // Those of another cluster may know where this one is, and not the other way round. They say again what they are.
+        // A foreign broker may know this broker's address although the reverse is not true. Such
+        // brokers repeat their comparisons, so report their last summary.
         let said = self.foundings.others.iter().filter(|(id, other)| {
             !others.contains(id) && now < later(other.ask_at, KNOWN_MS) && self.is_stranger(**id)
         });
@@ -453,7 +460,7 @@ impl Core {
         });
     }
 
-    /// Gives a cluster its founding that has none, as its leader.
+    /// As the leader, proposes a founding ID for a cluster that has none.
     pub(super) fn name_founding(&mut self, now: Timestamp) {
         let is_named = self.foundings.claim().founding.is_some();
         if self.cluster().id().is_none() || is_named || is_earlier(self.identity().broker) {
@@ -469,14 +476,15 @@ impl Core {
         }
     }
 
-    /// The founding that a broker gives which founds alone, unless its log has one.
+    /// Returns the command that sets the founding ID of a sole founder, unless its log has one.
     pub(super) fn first_founding(&self) -> Option<Command> {
         let founding = Founding::by(self.identity().incarnation);
         let is_named = self.foundings.claim().founding.is_some();
         (!is_named).then(|| Command::name_founding(founding))
     }
 
-    /// Refuses to change the founding: nobody may but a leader whose log has none.
+    /// Rejects a command that sets the founding ID, unless it comes from this leader and its log
+    /// has none.
     pub(super) fn check_founding(&self, command: &Command, is_own: bool) -> Result<(), Refusal> {
         let may = is_own && self.foundings.claim().founding.is_none();
         match command.named_founding() {
@@ -489,7 +497,7 @@ impl Core {
     }
 }
 
-/// Whether a broker plays one of a version that knows no founding: in tests only.
+/// Returns whether a broker emulates a version without founding IDs. Only tests do this.
 #[cfg(not(test))]
 const fn is_earlier(_: BrokerId) -> bool {
     false

@@ -1,4 +1,5 @@
-//! Questions about the quorum, which its leader alone can answer: it knows how far the others are.
+//! Quorum status requests. Only the leader can serve them, because it tracks each member's
+//! progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,19 +11,19 @@ use millrace_replication::quorum::QuorumReport;
 
 use super::core::Core;
 
-/// How long the leader may take to answer. It does so from memory.
+/// Timeout for the leader's response, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Questions that wait for the leader at a time; each is a request of a client's session.
+/// Maximum number of requests waiting for the leader. Each comes from a client session.
 const MAX_INQUIRIES: usize = 256;
 
 pub(super) type ReportReply = flume::Sender<Result<QuorumReport, Refusal>>;
 
-/// Who waits for the answer to a call.
+/// Reply channels by call ID.
 pub(super) type Inquiries = BTreeMap<u64, ReportReply>;
 
 impl Core {
-    /// Answers how the quorum stands: from this node if it leads, else from its leader.
+    /// Replies with the quorum status, forwarding the request if this node is not the leader.
     pub(super) fn inquire(&mut self, now: Timestamp, reply: ReportReply) {
         if let Some(report) = self.report(now) {
             let _ = reply.try_send(Ok(report));
@@ -46,19 +47,19 @@ impl Core {
         }
     }
 
-    /// How the quorum stands, if this node leads.
+    /// Returns the quorum status if this node is the leader.
     pub(super) fn report(&self, now: Timestamp) -> Option<QuorumReport> {
         self.quorum().status().report(self.identity().broker, now)
     }
 
-    /// What one is told who takes this node for the leader.
+    /// Returns the error for a request that only the leader can serve.
     pub(super) fn leads_not(&self) -> Refusal {
         let message = format!("broker {} does not lead the quorum", self.identity().broker);
         Refusal::new(ErrorCode::NotController, message)
     }
 }
 
-/// The report in what another controller has answered.
+/// Extracts the report from another controller's response.
 pub(super) fn reported(result: Result<PeerAnswer, Refusal>) -> Result<QuorumReport, Refusal> {
     match result? {
         PeerAnswer::Status(report) => Ok(report),

@@ -1,5 +1,5 @@
-//! What falls to the broker that leads the quorum: it founds the cluster, hears heartbeats, gives
-//! brokers up, and moves leaders back to where they belong.
+//! Duties of the quorum leader: founding the cluster, handling heartbeats, fencing brokers, and
+//! balancing leaders and replicas.
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::cluster::{
@@ -13,46 +13,50 @@ use super::asks::later;
 use super::core::Core;
 use super::voters::VOTERS_INTERVAL_MS;
 
-/// Between two looks at the balance of leaders. The first comes one such time after an election, so that
-/// what an election has moved settles first.
+/// Interval between leader balance checks. The first check runs one interval after an election, so
+/// that the cluster can settle.
 const BALANCE_INTERVAL_MS: u64 = 5_000;
 
-/// Between two looks while replicas move: the next of them follow when there is room.
+/// Interval between checks while replicas are moving. Further moves start as others finish.
 const MOVING_INTERVAL_MS: u64 = 500;
 
-/// Leaders moved at a time: each costs its partition's clients a refresh.
+/// Maximum number of leaders moved at once. Each move costs the partition's clients a metadata
+/// refresh.
 const MOVES_AT_A_TIME: usize = 50;
 
-/// Partitions that get other replicas at a time: each is copied as a whole.
+/// Maximum number of concurrent reassignments. Each copies a whole partition.
 const COPIES_AT_A_TIME: usize = 4;
 
-/// Between two searches for leaderships on brokers with a disk fault. Each reads all partitions.
+/// Interval between searches for leaders on brokers with a disk fault. Each search scans all
+/// partitions.
 const HANDOVER_INTERVAL_MS: u64 = 200;
 
-/// Between two looks at leases.
+/// Interval between lease checks.
 const LOOK_MS: u64 = 50;
 
-/// A look that comes later than this was held up on this broker, not at those that it judges.
+/// A longer gap between lease checks means that this broker stalled, so missing heartbeats are not
+/// held against the others.
 const STALL_MS: u64 = 300;
 
-/// A term of this node.
+/// The leader's state for one term.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leading {
     term: Term,
-    /// Everything from before the term is applied.
+    /// Whether all entries of earlier terms are applied.
     ready: bool,
     balance_at: Timestamp,
-    /// When it is next looked where replicas should be.
+    /// Time of the next replica balance check.
     move_at: Timestamp,
-    /// When it is next looked at who votes.
+    /// Time of the next check of the voters.
     voters_at: Timestamp,
-    /// When leases were last looked at.
+    /// Time of the last lease check.
     looked_at: Timestamp,
-    /// The earliest next search for handovers, and the state in which the last one found none.
+    /// Earliest time of the next search for handovers. `handed_over` is the applied index at which
+    /// the last search found none.
     handover_at: Timestamp,
     handed_over: Index,
     founding: bool,
-    /// Whether its defaults of topics are proposed as those of the cluster.
+    /// Whether this broker's topic defaults have been proposed as the cluster's defaults.
     defaults_told: bool,
 }
 
@@ -74,13 +78,14 @@ impl Leading {
 }
 
 impl Core {
-    /// Whether this node leads, and its state is as late as any answer that was ever given.
+    /// Returns whether this node is the leader and has applied everything that was ever
+    /// acknowledged.
     pub(super) fn is_ready_leader(&self) -> bool {
         self.leading.is_some_and(|leading| leading.ready)
     }
 
-    /// An entry of this term is applied: if it is the term in which this node leads, so is all that
-    /// came before.
+    /// Marks the leader as ready once an entry of its own term is applied, which implies that all
+    /// earlier entries are.
     pub(super) fn confirm_leadership(&mut self, now: Timestamp, term: Term) {
         let Some(leading) = self.leading.as_mut() else {
             return;
@@ -94,11 +99,12 @@ impl Core {
         leading.voters_at = later(now, VOTERS_INTERVAL_MS);
         leading.looked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
-        // The leader before this one is mostly gone.
+        // The previous leader has usually died.
         self.probe_ports_at_once(now);
     }
 
-    /// Takes up other settings. Where this node leads, what they say of topics becomes true for all brokers.
+    /// Applies new settings. If this node is the leader, its topic defaults take effect on all
+    /// brokers.
     pub(super) fn configure(&mut self, settings: ControllerSettings) {
         let are_others = self.identity().topic_defaults != settings.topic_defaults;
         if let Some(leading) = self.leading.as_mut().filter(|_| are_others) {
@@ -148,8 +154,8 @@ impl Core {
         }
     }
 
-    /// Makes this broker's defaults of topics those of the cluster. Who may lead after whom depends on
-    /// `min.insync.replicas`, so leaders and metadata must know the same.
+    /// Proposes this broker's topic defaults as the cluster's defaults. Leader eligibility depends
+    /// on `min.insync.replicas`, so partition leaders and the metadata must agree on it.
     fn tell_defaults(&mut self, now: Timestamp) {
         if let Some(leading) = self.leading.as_mut() {
             leading.defaults_told = true;
@@ -185,7 +191,7 @@ impl Core {
                 leading.handed_over = applied;
             }
         }
-        // While earlier ones are uncommitted, they would only be repeated.
+        // While earlier proposals are uncommitted, these would only duplicate them.
         if self.has_own_proposals() {
             return;
         }
@@ -194,10 +200,10 @@ impl Core {
         }
     }
 
-    /// Gives up who is silent.
+    /// Fences brokers whose lease has expired.
     fn look_at_leases(&mut self, now: Timestamp, last: Timestamp) {
         if now >= later(last, STALL_MS) {
-            // Heartbeats may wait in a queue behind this look: nobody is given up for that.
+            // Heartbeats may still be queued after a local stall, so restart all leases.
             tracing::debug!("looks at leases late, and waits for every broker anew");
             self.handle_lease(now, LeaseInput::Lead);
         }
@@ -215,7 +221,7 @@ impl Core {
         Some(look.min(balance).min(leading.voters_at))
     }
 
-    /// A heartbeat of another broker.
+    /// Handles another broker's heartbeat.
     pub(super) fn heard(&mut self, now: Timestamp, from: BrokerId, beat: Heartbeat) -> PeerAnswer {
         let refused = |code| PeerAnswer::Heartbeat {
             code,
@@ -232,7 +238,7 @@ impl Core {
         answer.unwrap_or_else(|| refused(ErrorCode::NotController))
     }
 
-    /// Puts an input to the leases, and proposes what they want.
+    /// Feeds an input to the lease state machine and proposes the resulting commands.
     pub(super) fn handle_lease(&mut self, now: Timestamp, input: LeaseInput) -> Option<PeerAnswer> {
         let effects = self.feed_leases(now, input);
         let mut answer = None;
@@ -259,9 +265,10 @@ impl Core {
         answer
     }
 
-    /// Makes a registered broker a member of the quorum that is none: it registers again and again
-    /// because it does not hear the quorum's log. So does a voter that has lost its directory: it becomes a learner, which may
-    /// forget entries, and votes again once it has caught up.
+    /// Repairs the quorum membership of a broker that keeps registering because it does not receive
+    /// the quorum log. A non-member is added as a learner. A voter that has lost its data directory
+    /// is demoted to a learner, which is allowed to lose entries, and votes again once it has
+    /// caught up.
     pub(super) fn welcome(&mut self, from: BrokerId, ask: &Ask) {
         let Ask::Command(Command::Register(registration)) = ask else {
             return;
@@ -307,8 +314,8 @@ impl Core {
         }
     }
 
-    /// Moves a few replicas off cordoned brokers; or gives the brokers' own topics a few more, or brokers that have joined their
-    /// share.
+    /// Starts a few reassignments. In order of priority, they drain cordoned brokers, add replicas
+    /// to internal topics, or move replicas to underloaded brokers.
     fn balance_replicas(&mut self, now: Timestamp) {
         let mut moves = self.cluster().drains(COPIES_AT_A_TIME);
         if moves.is_empty() {

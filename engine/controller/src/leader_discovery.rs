@@ -1,19 +1,20 @@
-//! How a broker finds the quorum's leader when it does not hear of one: it asks the brokers that it
-//! knows who there is, one after the other.
+//! Finds the quorum leader by querying the known brokers in turn when no leader is in contact.
 //!
-//! It is a broker that joins, which nobody in the quorum knows yet, or one that has been
-//! struck off or given another place while it was away, and whose own log says otherwise. Of those
-//! that it knows, by its configuration, its log and what others have told it, one that is
-//! alive and of the cluster is enough: it names the leader and where everybody is.
+//! This is needed by a joining broker, which the quorum does not know yet, and by a broker whose
+//! log is outdated because it was unregistered or its membership changed while it was down.
+//! Candidates come from the configuration, the log and earlier responses. One live broker of the
+//! cluster is enough: it returns the leader and all broker addresses.
 //!
-//! Before it asks, it compares its metadata with that of the other: one of another cluster that carries the same id is not
-//! joined ([`super::foundings`]).
+//! The broker first compares metadata with the candidate, so that it does not join another cluster
+//! with the same ID ([`super::foundings`]).
 //!
-//! A member waits first: it hears of the next leader by the quorum itself. It asks too when it hears a leader and cannot reach it:
-//! the leader may have joined or moved while this broker was away, and then only others know its address.
+//! A quorum member waits before it queries, because the quorum normally announces the next leader.
+//! It also queries if it receives messages from a leader that it cannot reach: the leader may have
+//! joined or moved while this broker was down, and then only other brokers know its address.
 //!
-//! Who hears again and again that it leads itself, and does not, has the number of another process: that
-//! one leads, and so cannot be asked to refuse the registration.
+//! If other brokers keep naming this broker as the leader although it is not, another process is
+//! using the same broker ID. That process is the leader, so it cannot be asked to reject the
+//! duplicate registration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,44 +29,44 @@ use super::asks::later;
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
 
-/// How long a member of the quorum waits for a leader before it asks: several elections.
+/// Time for which a quorum member waits for a leader before it queries. Covers several elections.
 const LOST_MS: u64 = 2_000;
 
-/// Between two questions.
+/// Interval between queries.
 const ASK_AGAIN_MS: u64 = 100;
 
-/// How long this broker is said to lead before it believes that another process does in its name. After a
-/// restart others may think so for an election.
+/// Time for which peers must name this broker as the leader before it assumes a duplicate broker
+/// ID. After a restart, peers may do so until the next election.
 const MISTAKEN_MS: u64 = 1_000;
 
-/// How long an answer may take. A broker that is away must not hold up the next one for long.
+/// Timeout for a query. An unreachable broker must not delay the next query for long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is asked of another broker, by the number of the call.
+/// An outstanding query and its call ID.
 #[derive(Clone, Copy, Debug)]
 enum Question {
-    /// Of which founding it is.
+    /// A query for the broker's founding ID.
     Founding { id: u64, of: BrokerId },
-    /// Who there is.
+    /// A query for the leader and the broker addresses.
     Brokers { id: u64 },
 }
 
-/// See the module's documentation.
+/// State of the search for the quorum leader.
 #[derive(Debug)]
 pub(super) struct LeaderDiscovery {
-    /// Since when no leader is heard of.
+    /// The time since which no leader has been known.
     leaderless: Option<Timestamp>,
-    /// A leader that is heard, and since when it answers no call.
+    /// A known leader that does not respond to calls, and the time of the first failure.
     unreached: Option<(BrokerId, Timestamp)>,
-    /// Who leads by the word of another broker.
+    /// The leader according to another broker.
     told: Option<BrokerId>,
-    /// Who else there is by such words.
+    /// Brokers that other brokers have reported.
     acquaintances: BTreeSet<BrokerId>,
-    /// The question on its way.
+    /// The outstanding query.
     asking: Option<Question>,
     not_before: Timestamp,
     turn: usize,
-    /// Since when others say that this broker leads.
+    /// The time since which peers have named this broker as the leader.
     mistaken: Option<Timestamp>,
 }
 
@@ -85,12 +86,12 @@ impl LeaderDiscovery {
 }
 
 impl Core {
-    /// Who leads: by the quorum, else by the word of another broker.
+    /// Returns the leader known to the quorum, or else the one that another broker reported.
     pub(super) fn leader_to_ask(&self) -> Option<BrokerId> {
         self.quorum().leader().or(self.leader_discovery.told)
     }
 
-    /// Who was asked does not lead, or is not reached.
+    /// Records that the presumed leader is not the leader or is unreachable.
     pub(super) fn misdirected(&mut self, now: Timestamp, to: Option<BrokerId>) {
         if let Some(leader) = self.quorum().leader()
             && to.is_none_or(|to| to == leader)
@@ -105,7 +106,7 @@ impl Core {
         }
     }
 
-    /// The leader has answered a heartbeat.
+    /// Records that the leader has responded to a heartbeat.
     pub(super) fn leader_reached(&mut self) {
         self.leader_discovery.unreached = None;
     }
@@ -136,7 +137,7 @@ impl Core {
         self.leader_discovery.asking = Some(Question::Founding { id, of: to });
     }
 
-    /// When somebody is to be asked, if nothing else comes first.
+    /// Returns the time of the next query, if one is needed.
     pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
         let unreached = leader_discovery.unreached.map(|(_, since)| since);
@@ -153,7 +154,7 @@ impl Core {
         Some(patient.max(leader_discovery.not_before))
     }
 
-    /// Whether this was the answer to a question of who there is.
+    /// Handles the response to a discovery query. Returns `false` if `id` is another call.
     pub(super) fn met(
         &mut self,
         now: Timestamp,
@@ -165,7 +166,7 @@ impl Core {
                 self.compared(now, id, result);
                 self.leader_discovery.asking = None;
                 self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
-                // An earlier version does not know the question.
+                // An older version does not support the request.
                 let has_answered = match result {
                     Ok(_) => true,
                     Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
@@ -199,7 +200,7 @@ impl Core {
         true
     }
 
-    /// Another broker says who leads, and this one does not.
+    /// Reports a duplicate broker ID if peers keep naming this broker as the leader.
     fn said_to_lead(&mut self, now: Timestamp, is_said: bool) {
         if !is_said {
             self.leader_discovery.mistaken = None;
@@ -215,7 +216,7 @@ impl Core {
         }
     }
 
-    /// Who there is, for one who asks.
+    /// Returns the leader and the broker addresses for a querying peer.
     pub(super) fn introduction(&self) -> Introduction {
         Introduction {
             leader: self.quorum().leader(),
@@ -223,7 +224,7 @@ impl Core {
         }
     }
 
-    /// Whom to ask next: everybody in turn whom the configuration, the log or others have named.
+    /// Returns the next known broker to query, round-robin.
     fn next_to_meet(&mut self) -> Option<BrokerId> {
         let known = self.known_brokers();
         let turn = self.leader_discovery.turn.checked_rem(known.len())?;
@@ -231,7 +232,7 @@ impl Core {
         known.into_iter().nth(turn)
     }
 
-    /// Every other broker that the configuration, the log or others have named.
+    /// Returns all other brokers known from the configuration, the log or peers.
     pub(super) fn known_brokers(&self) -> BTreeSet<BrokerId> {
         let me = self.identity().broker;
         let membership = self.quorum().status().membership;

@@ -1,37 +1,38 @@
-//! The metadata of the cluster on this broker: the quorum's node and the replicated state machine,
-//! made durable on shard 0.
+//! The cluster metadata on this broker: the quorum node and the replicated state machine, persisted
+//! on shard 0.
 //!
-//! One task, [`Controller::run`], owns the machines of `millrace-replication`: the quorum, the
-//! cluster that its log makes, and the leases of brokers while this node leads. Every shard holds
-//! a [`ControllerClient`] to ask with, and an image of the cluster that it publishes.
+//! One task, [`Controller::run`], owns the state machines of `millrace-replication`: the quorum,
+//! the cluster state built from its log and, while this node is the leader, the broker leases.
+//! Every shard holds a [`ControllerClient`] for requests and an image of the cluster that the
+//! controller publishes.
 //!
-//! | file | what it does |
+//! | module | purpose |
 //! | --- | --- |
-//! | `core` | feeds the machines and sorts what they want; awaits nothing |
-//! | `asks` | changes on their way: proposed here, asked of the leader, or waiting for one |
-//! | `projection` | the state on which the leader plans a request: with the changes that are not committed yet |
-//! | `snapshots` | when a snapshot is due |
-//! | `inquiries` | how the quorum stands, as its leader knows it |
-//! | `lifecycle` | this broker's registration, heartbeats and stop |
-//! | `leader` | what falls to the leader: founding, heartbeats of others, balance |
+//! | `core` | drives the state machines and sorts their effects; never awaits |
+//! | `asks` | pending changes: proposed here, forwarded, or waiting for a leader |
+//! | `projection` | the state on which the leader plans requests, including uncommitted changes |
+//! | `snapshots` | decides when a snapshot is due |
+//! | `inquiries` | quorum status requests |
+//! | `lifecycle` | this broker's registration, heartbeats and shutdown |
+//! | `leader` | the leader's duties: founding, leases, balancing |
 //! | `condition` | this broker's disk faults, and whether its metadata is outdated |
-//! | `port_probes` | brokers whose process has ended, before their silence tells |
-//! | `foundings` | which brokers are of this cluster, and which only carry its id |
-//! | `leader_discovery` | finds the leader where none is heard of |
-//! | `voters` | who votes in the quorum: by the leader's judgement, and as it is told |
-//! | `start` | opens: a broker that is alone serves at once, one of several joins |
-//! | `run` | the task: the disk, the peers, the shards, time |
+//! | `port_probes` | detects exited brokers before their lease expires |
+//! | `foundings` | detects brokers of another cluster with the same ID |
+//! | `leader_discovery` | finds the leader when none is in contact |
+//! | `voters` | automatic and requested changes to the voters |
+//! | `start` | startup: a standalone broker serves at once, any other joins its cluster |
+//! | `run` | the task, which handles the disk, peers, shards and timers |
 //! | `journal` | the quorum's log and snapshot on disk |
 //!
-//! **Invariant:** a change is on the disks of a majority before anybody sees its effect.
-//! **Invariant:** images are published in order, and before the change is answered: who created a
-//! topic finds it on every shard of the broker that was asked.
-//! **Invariant:** a client that goes away does not stop a change half-way.
+//! **Invariant:** a change is durable on a majority of the voters before its effect is visible.
+//! **Invariant:** images are published in order and before the change is acknowledged, so a client
+//! that created a topic finds it on every shard of the broker that it used.
+//! **Invariant:** a client that disconnects does not abort a change halfway.
 //!
-//! When the disk is full, changes are refused and may be tried again. When the journal fails
-//! otherwise, this node no longer knows what it holds: it takes no part in the quorum until the
-//! broker restarts, and every change is refused with `KAFKA_STORAGE_ERROR`; what exists goes on
-//! being served, for as long as the others let it.
+//! While the disk is full, changes are rejected and can be retried. After any other journal
+//! failure, the node's durable state is unknown: it stops taking part in the quorum until the
+//! broker restarts and rejects every change with `KAFKA_STORAGE_ERROR`. Existing partitions are
+//! served until the other brokers take them over.
 
 mod asks;
 mod client;
@@ -70,26 +71,26 @@ pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 use client::Inbox;
 use core::Core;
 
-/// `broker.heartbeat.interval.ms`: three fit into a session.
+/// Default of `broker.heartbeat.interval.ms`. Three heartbeats fit in one session.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 250;
 
-/// What a shard is told: the state after some commands, and what is different in it.
+/// An update for the shards: the new cluster state and the changes that led to it.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The state. Its parts are shared with every other copy.
+    /// The cluster state, structurally shared with all other copies.
     pub cluster: Cluster,
-    /// What changed since the one before, in order.
+    /// The changes since the previous update, in order.
     pub changes: Vec<Changed>,
-    /// This broker's uptime, once it is registered in it. Before that it serves no partition.
+    /// The broker epoch, once this broker is registered. Until then it serves no partitions.
     pub broker_epoch: Option<BrokerEpoch>,
 }
 
-/// What moves without being told to.
+/// Selects what the controller rebalances automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rebalance {
-    /// Leaderships, back to the preferred replicas.
+    /// Whether to move leadership back to the preferred replicas.
     pub leaders: bool,
-    /// Replicas, to brokers that hold much less than their share.
+    /// Whether to move replicas to brokers that hold much less than their share.
     pub replicas: bool,
 }
 
@@ -102,42 +103,42 @@ impl Default for Rebalance {
     }
 }
 
-/// Who this broker is.
+/// This broker's identity and controller configuration.
 #[derive(Clone, Debug)]
 pub struct ControllerIdentity {
-    /// Its number.
+    /// The broker ID.
     pub broker: BrokerId,
-    /// The cluster it belongs to; alone, the identity of the data directory.
+    /// The cluster ID. A standalone broker uses the ID of its data directory.
     pub cluster: ClusterId,
-    /// This run of the process.
+    /// The ID of this run of the process.
     pub incarnation: IncarnationId,
-    /// Its epoch before the last stop, if that was a clean one.
+    /// The previous broker epoch, if the last shutdown was clean.
     pub clean_from: Option<BrokerEpoch>,
-    /// The voters that a new quorum has; empty, or this broker only, when it founds alone. Of a quorum
-    /// that is there, who may be asked for the others.
+    /// The initial voters of a new quorum; empty or only this broker if it is the sole founder. For
+    /// an existing quorum, these are only contacts for discovery.
     pub voters: Vec<BrokerId>,
-    /// Whether there are other brokers, or may be.
+    /// Whether the cluster has, or can have, other brokers.
     pub has_peers: bool,
-    /// How many voters its quorum shall have.
+    /// Settings for the automatic management of voters.
     pub voter_settings: VoterSettings,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Where it is reached.
+    /// The broker's advertised endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// Its cores.
+    /// The number of shards.
     pub shards: u8,
-    /// Defaults of topics on which the metadata itself acts. Those of the broker that leads the quorum are
-    /// in force on every broker.
+    /// Topic defaults that affect the metadata state machine. The quorum leader's values apply to
+    /// all brokers.
     pub topic_defaults: Vec<Override>,
-    /// Replicas that the brokers' own topics shall have, as soon as there are brokers to hold them.
+    /// Target replication factor of internal topics, reached once there are enough brokers.
     pub own_replicas: usize,
-    /// What it moves by itself while it leads the quorum.
+    /// The automatic rebalancing that this broker performs as the quorum leader.
     pub rebalance: Rebalance,
-    /// How the quorum behaves.
+    /// Settings of the quorum protocol.
     pub quorum: QuorumSettings,
-    /// How patient its leader is with brokers.
+    /// Settings of broker leases, used while this broker is the quorum leader.
     pub leases: LeaseSettings,
-    /// How often this broker says that it is alive.
+    /// Interval between this broker's heartbeats.
     pub heartbeat_interval_ms: u64,
     /// `broker.isolation.timeout.ms`; `None` if an isolated broker keeps serving.
     pub isolation_timeout_ms: Option<u64>,
@@ -159,7 +160,7 @@ pub struct ControllerSettings {
 }
 
 impl ControllerIdentity {
-    /// That of a broker that is alone.
+    /// Returns the identity of a standalone broker.
     #[must_use]
     pub fn alone(broker: BrokerId, cluster: ClusterId, incarnation: IncarnationId) -> Self {
         Self {
@@ -183,7 +184,7 @@ impl ControllerIdentity {
         }
     }
 
-    /// The same broker with these settings.
+    /// Returns this identity with `settings` applied.
     #[must_use]
     pub fn with(self, settings: ControllerSettings) -> Self {
         Self {
@@ -196,40 +197,40 @@ impl ControllerIdentity {
         }
     }
 
-    /// Whether a new quorum is of this broker only.
+    /// Returns whether this broker would be the only voter of a new quorum.
     #[must_use]
     pub fn founds_alone(&self) -> bool {
         self.voters.iter().all(|voter| *voter == self.broker)
     }
 }
 
-/// How a node stands.
+/// The status of a controller node.
 #[derive(Clone, Debug)]
 pub struct ControllerStatus {
-    /// The quorum, as this node sees it.
+    /// This node's view of the quorum.
     pub quorum: QuorumStatus,
-    /// This broker's uptime, once it is registered.
+    /// The broker epoch, once the broker is registered.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// Why this node takes no part until the broker restarts, if so.
+    /// The failure that keeps this node out of the quorum until the broker restarts, if any.
     pub failure: Option<String>,
 }
 
-/// Why the controller cannot be opened.
+/// An error from opening the controller.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
     /// The journal cannot be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// What it holds contradicts itself.
+    /// The recovered state is inconsistent.
     #[error("the metadata directory is damaged: {0}; {advice}", advice = journal::REPAIR)]
     Recovery(#[from] RecoveryError),
-    /// The snapshot in it cannot be read.
+    /// The snapshot cannot be decoded.
     #[error(transparent)]
     Snapshot(#[from] ClusterSnapshotError),
-    /// A committed command cannot be carried out.
+    /// A committed command cannot be applied.
     #[error("{0}")]
     Command(String),
-    /// A broker that was alone is to be one of several founders.
+    /// A formerly standalone broker is configured as one of several initial voters.
     #[error(
         "the data directory is of broker {broker} alone, but controller.quorum.voters names \
          {configured:?}: a cluster grows out of a broker when that broker, and each that joins it, \
@@ -238,33 +239,33 @@ pub enum ControllerError {
     Founders {
         /// This broker.
         broker: BrokerId,
-        /// Who votes according to the configuration.
+        /// The configured voters.
         configured: Vec<u32>,
     },
-    /// A broker of several is configured to be alone.
+    /// A member of a larger cluster is configured as a standalone broker.
     #[error(
         "the data directory is of one broker of several: {others:?} are others; start it with \
          controller.quorum.voters, cluster.id and its certificates"
     )]
     Others {
-        /// Who else there is.
+        /// The other brokers in the stored metadata.
         others: Vec<u32>,
     },
-    /// The data directory is of another cluster.
+    /// The data directory belongs to another cluster.
     #[error("the metadata belongs to cluster {found}, but this broker to {configured}")]
     Cluster {
-        /// Of which it is.
+        /// The stored cluster ID.
         found: ClusterId,
-        /// Of which it should be.
+        /// The configured cluster ID.
         configured: ClusterId,
     },
-    /// The metadata is in a format that no release has stored.
+    /// The metadata is in a format that predates the first release.
     #[error(
         "the data directory was written by a build from before the first release; start the first \
          release (commit feb7924) on it once, which converts it, or name another directory"
     )]
     Unreleased,
-    /// The state refuses this broker.
+    /// The cluster state rejects this broker's registration.
     #[error("this broker cannot start on its metadata: {0}")]
     Refused(Refusal),
 }
@@ -279,13 +280,13 @@ pub struct Controller<J, T> {
 }
 
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// A handle to ask with, for every shard.
+    /// Returns a client handle, which any shard can use.
     #[must_use]
     pub fn client(&self) -> ControllerClient {
         self.client.clone()
     }
 
-    /// The state by now, for the shards to start from.
+    /// Returns the current state, from which the shards start.
     #[must_use]
     pub fn published(&self) -> Published {
         Published {

@@ -1,4 +1,4 @@
-//! This broker's own life in the cluster: it registers, says that it is alive, and goes.
+//! This broker's lifecycle in the cluster: registration, heartbeats and controlled shutdown.
 
 use std::time::Duration;
 
@@ -14,55 +14,59 @@ use super::asks::{Asker, later};
 use super::client::Outcome;
 use super::core::Core;
 
-/// Between two attempts to register. While a former life holds a lease, it takes a few.
+/// Interval between registration attempts. Several are needed while the previous incarnation still
+/// holds a lease.
 const REGISTER_AGAIN_MS: u64 = 200;
 
-/// So many refusals are usual at a start: nobody has founded the cluster yet, or a former life still holds a lease.
+/// Number of rejected registrations that is normal at startup, when the cluster is not founded yet
+/// or the previous incarnation still holds a lease.
 const USUAL_REFUSALS: u32 = 10;
 
-/// A broker that was registered so often without hearing of it will not soon.
+/// After this many successful registrations that never appear in its own metadata, the broker logs
+/// an error and backs off.
 const SOON_HEARD: u32 = 15;
 
-/// Before a leader that founds the cluster looks whether it is founded.
+/// Interval at which a founding leader checks whether the cluster has been founded.
 const FOUNDING_MS: u64 = 10;
 
-/// Between two heartbeats of a broker that wants to stop: its leaders move within a few.
+/// Heartbeat interval during shutdown. The broker's leaderships move within a few heartbeats.
 const STOPPING_INTERVAL_MS: u64 = 20;
 
-/// How long a broker that wants to stop waits for that.
+/// Timeout for handing over leaderships at shutdown.
 const STOP_TIMEOUT_MS: u64 = 10_000;
 
-/// How long it waits while the quorum has no leader. An election takes a fraction of it; when the whole
-/// cluster stops, the last brokers have nobody to give anything to.
+/// Shutdown timeout while the quorum has no leader. An election takes a fraction of this; when the
+/// whole cluster stops, the last brokers have no successor.
 const STOP_WITHOUT_LEADER_MS: u64 = 2_000;
 
-/// What the controller asks for itself.
+/// A change that the controller requests on its own behalf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OwnProposal {
-    /// To be registered.
+    /// This broker's registration.
     Register,
-    /// What a leader wants. It asks again when it still does.
+    /// A decision of the quorum leader, which proposes it again if it is still needed.
     Lead,
-    /// To record the state of its disk.
+    /// A report of this broker's disk state.
     ReportDisk(Option<DiskFault>),
 }
 
-/// Where this broker is in its life.
+/// State of this broker's registration, heartbeats and shutdown.
 #[derive(Debug)]
 pub(super) struct Lifecycle {
     register_at: Timestamp,
     registering: bool,
     beat_at: Timestamp,
-    /// The call of the heartbeat on its way.
+    /// Call ID of the outstanding heartbeat.
     beating: Option<u64>,
     stop: Option<Stop>,
-    /// The uptime that the leader does not know. Who is struck off is no member of the quorum, so its own metadata may never say so.
+    /// A broker epoch that the leader reported as unregistered. An unregistered broker is no longer
+    /// a quorum member, so its own metadata may never show this.
     struck_off: Option<BrokerEpoch>,
-    /// How often it was registered without hearing of it.
+    /// Number of successful registrations that have not appeared in this broker's metadata.
     unheard: u32,
-    /// What was last said about registering, so that it is said once.
+    /// The last registration error that was logged, to avoid repeating it.
     complaint: Option<ErrorCode>,
-    /// Refusals to register, in a row.
+    /// Number of consecutive rejected registrations.
     refusals: u32,
 }
 
@@ -71,12 +75,12 @@ struct Stop {
     until: Timestamp,
     waiting: Vec<flume::Sender<()>>,
     may: bool,
-    /// Since when nobody leads the quorum.
+    /// The time since which the quorum has had no leader.
     leaderless: Option<Timestamp>,
 }
 
 impl Stop {
-    /// When waiting is over, whatever comes.
+    /// Returns the time at which the shutdown proceeds unconditionally.
     fn deadline(&self) -> Timestamp {
         match self.leaderless {
             Some(since) => self.until.min(later(since, STOP_WITHOUT_LEADER_MS)),
@@ -102,7 +106,7 @@ impl Lifecycle {
 }
 
 impl Core {
-    /// How this broker announces itself.
+    /// Returns this broker's registration.
     pub(super) fn registration(&self, clean_from: Option<BrokerEpoch>) -> Registration {
         let identity = self.identity();
         Registration {
@@ -157,7 +161,7 @@ impl Core {
             return;
         }
         if self.cluster().id().is_none() && self.is_ready_leader() {
-            // It is about to found the cluster.
+            // This node is about to found the cluster.
             self.lifecycle.register_at = later(now, FOUNDING_MS);
             return;
         }
@@ -172,7 +176,7 @@ impl Core {
         );
     }
 
-    /// What the controller asked for itself has come to an end.
+    /// Handles the outcome of one of the controller's own proposals.
     pub(super) fn own_proposal_done(
         &mut self,
         now: Timestamp,
@@ -191,14 +195,14 @@ impl Core {
 
     fn registration_done(&mut self, now: Timestamp, outcome: &Outcome) {
         self.lifecycle.registering = false;
-        // Each time is an entry of the metadata's log.
+        // Back off, because each attempt adds an entry to the metadata log.
         let backoff = 1 << self.lifecycle.unheard.saturating_sub(SOON_HEARD).min(5);
         self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
         match outcome {
             Ok(answer) => {
                 self.lifecycle.complaint = None;
                 self.lifecycle.refusals = 0;
-                // The same uptime again: it was registered all along.
+                // The same epoch as before means that the broker was never unregistered.
                 self.lifecycle
                     .struck_off
                     .take_if(|epoch| *answer == Answer::Registered(*epoch));
@@ -247,7 +251,7 @@ impl Core {
         }
     }
 
-    /// This broker leads the quorum, and is alive, for it says so.
+    /// Handles the quorum leader's own heartbeat locally.
     pub(super) fn beat_myself(&mut self, now: Timestamp) {
         let Some(epoch) = self.broker_epoch() else {
             return;
@@ -291,13 +295,13 @@ impl Core {
                 self.leader_reached();
                 match code {
                     ErrorCode::None => self.monitor.lease_renewed(now),
-                    // The leader that was asked has been replaced, or is about to find out.
+                    // The contacted broker is no longer the leader, or is about to step down.
                     ErrorCode::NotController => {
                         self.misdirected(now, None);
                         self.lifecycle.beat_at = later(now, 50);
                     }
                     code => {
-                        // One that stops is meant to be gone.
+                        // A broker that is shutting down does not register again.
                         if code == ErrorCode::BrokerIdNotRegistered && self.lifecycle.stop.is_none()
                         {
                             self.lifecycle.struck_off = self.broker_epoch();
@@ -315,13 +319,13 @@ impl Core {
         self.tend_lifecycle(now);
     }
 
-    /// The leader is another: a heartbeat to the former one is not waited for.
+    /// Abandons the heartbeat to the former leader and schedules a new one immediately.
     pub(super) fn recall_beat(&mut self, now: Timestamp) {
         self.lifecycle.beating = None;
         self.lifecycle.beat_at = now;
     }
 
-    /// This broker is going to stop.
+    /// Starts a controlled shutdown. `reply` is signalled when the broker may stop.
     pub(super) fn prepare_to_stop(&mut self, now: Timestamp, reply: flume::Sender<()>) {
         let until = later(now, STOP_TIMEOUT_MS);
         let stop = self.lifecycle.stop.get_or_insert(Stop {
@@ -363,7 +367,7 @@ impl Core {
         }
     }
 
-    /// Gives the lead of the quorum to the voter that has come furthest, among those with a healthy disk.
+    /// Transfers quorum leadership to the most up-to-date voter that has a healthy disk.
     pub(super) fn hand_over(&mut self) {
         let status = self.quorum().status();
         let is_voter = |peer: &&PeerStatus| status.membership.voters.contains(&peer.id);

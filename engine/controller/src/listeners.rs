@@ -1,4 +1,4 @@
-//! What brokers call the listeners among their endpoints.
+//! Listener names used in broker endpoints.
 
 /// The listener of the native protocol.
 pub const QUIC_LISTENER: &str = "QUIC";

@@ -1,4 +1,4 @@
-//! What the controller needs of its surroundings: time, and other brokers.
+//! The controller's interfaces to its environment: time and other brokers.
 
 use std::time::{Duration, Instant};
 
@@ -7,16 +7,16 @@ use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Acquaintance, FoundingClaim};
 
-/// A clock that only goes forward, and ways to wait.
+/// A monotonic clock with timers.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub trait Time: Clone + 'static {
-    /// Now, in milliseconds since anything that stays the same.
+    /// Returns the current time in milliseconds since an arbitrary fixed point.
     fn now(&self) -> Timestamp;
 
-    /// Returns when this much time has passed.
+    /// Waits for `duration`.
     async fn sleep(&self, duration: Duration);
 
     /// Returns the result of a long computation. On a shard, other tasks run meanwhile.
@@ -25,36 +25,37 @@ pub trait Time: Clone + 'static {
     }
 }
 
-/// What carries bytes to other brokers' controllers.
+/// The transport to the controllers of other brokers.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub trait PeerTransport: 'static {
-    /// Sends a message of the quorum, for [`super::ControllerClient::deliver`] there. It may be
-    /// lost, come late or twice.
+    /// Sends a quorum message to the peer's [`super::ControllerClient::deliver`]. The message may
+    /// be lost, delayed or duplicated.
     fn send(&self, to: BrokerId, message: Bytes);
 
-    /// From now on this broker claims to be of this founding, in front of all that it sends to the quorum. Messages
-    /// that wait already may go under it, too.
+    /// Sets the founding claim that precedes this broker's quorum messages. It may also apply to
+    /// messages that are already queued.
     fn claim(&self, claim: FoundingClaim) {
         let _ = claim;
     }
 
-    /// Asks another controller, by [`super::ControllerClient::serve`] there.
+    /// Sends a request to the peer's [`super::ControllerClient::serve`].
     ///
     /// # Errors
-    /// The broker was not reached, or did not answer. Whether it did something is unknown.
+    /// The broker was unreachable or did not respond. The request may still have taken effect.
     async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal>;
 
-    /// Whether the network says that nobody is where the broker is reached: its process has
-    /// ended. `false` where nothing is known, after a second at most.
+    /// Returns whether the broker's host reports its port as closed, which means that the process
+    /// has exited. Returns `false` within a second if that is unknown.
     async fn is_gone(&self, broker: BrokerId) -> bool {
         let _ = broker;
         false
     }
 
-    /// Another broker has said where these are. Who finds them otherwise need not care.
+    /// Supplies broker addresses learned from a peer. A transport that resolves addresses by other
+    /// means can ignore them.
     fn meet(&self, brokers: &[Acquaintance]) {
         let _ = brokers;
     }
@@ -67,7 +68,7 @@ pub struct ShardTime {
 }
 
 impl ShardTime {
-    /// Counts from now on.
+    /// Creates a clock that starts at zero.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -98,7 +99,7 @@ impl Time for ShardTime {
     }
 }
 
-/// Nobody else: what a broker that is alone runs with.
+/// The transport of a standalone broker, which reaches no peers.
 #[derive(Clone, Copy, Debug)]
 pub struct NoPeers;
 

@@ -1,8 +1,9 @@
-//! Brokers whose process has ended, noticed before their silence tells.
+//! Detects brokers whose process has exited, before a timeout would.
 //!
-//! A host answers a datagram to a port that nobody has with a report of its own. So a broker that was
-//! killed is told from one that is slow or cut off, and everybody watches for that. What follows is what follows silence, only
-//! sooner: the leader of the quorum fences a broker, a follower of it asks for votes. Neither can do harm if the report is wrong.
+//! A host answers a datagram sent to a closed port with an error. This distinguishes a killed
+//! broker from a slow or partitioned one, and every broker watches for it. The reaction is the same
+//! as after a timeout, only sooner: the quorum leader fences the broker, and a follower whose
+//! leader has exited starts an election. Both are safe if the report is wrong.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +14,17 @@ use millrace_replication::quorum::Input;
 use super::asks::later;
 use super::core::Core;
 
-/// Between two probes of one broker, of which each takes a moment itself or, where its end shows by itself,
-/// a second.
+/// Interval between probes of one broker. A probe itself is brief, or lasts a second if the
+/// transport would notice the exit on its own.
 const PROBE_INTERVAL_MS: u64 = 100;
 
-/// Whose ports are being probed, and who was found gone.
+/// The probes in progress and their last results.
 #[derive(Debug)]
 pub(super) struct PortProbes {
     at: Timestamp,
-    /// At most one at each broker.
+    /// The brokers being probed, with at most one probe each.
     under_way: BTreeSet<BrokerId>,
-    /// Those that were gone the last time, so that it is said once.
+    /// The brokers whose last probe found them gone, so that each exit is logged once.
     gone: BTreeSet<BrokerId>,
 }
 
@@ -36,7 +37,7 @@ impl PortProbes {
         }
     }
 
-    /// Whether the broker's process had ended when its port was last probed.
+    /// Returns whether the last probe found that the broker's process had exited.
     pub(super) fn is_gone(&self, broker: BrokerId) -> bool {
         self.gone.contains(&broker)
     }
@@ -55,7 +56,7 @@ impl Core {
         }
     }
 
-    /// Probes wherever that is not under way, without waiting for the next time.
+    /// Makes the next round of probes due immediately.
     pub(super) fn probe_ports_at_once(&mut self, now: Timestamp) {
         self.port_probes.at = now;
     }
@@ -64,7 +65,7 @@ impl Core {
         (!self.is_alone()).then_some(self.port_probes.at)
     }
 
-    /// What the network says of a broker.
+    /// Handles the result of a probe.
     pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_gone: bool) {
         self.port_probes.under_way.remove(&broker);
         if !is_gone {
@@ -85,8 +86,8 @@ impl Core {
         self.tend_asks(now);
     }
 
-    /// Those whose end would matter: to the leader of the quorum all that serve, to the others their leader,
-    /// and to the clients of any broker those that lead partitions.
+    /// Returns the brokers to probe: the quorum leader and all unfenced brokers. The quorum leader
+    /// must fence them, and the clients of any broker depend on the partitions that they lead.
     fn missed(&self) -> BTreeSet<BrokerId> {
         let brokers = self.cluster().brokers();
         let serving = brokers.filter(|broker| broker.state != BrokerState::Fenced);

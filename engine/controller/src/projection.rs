@@ -11,16 +11,16 @@ use millrace_replication::quorum::{Index, ProposalId};
 /// The leader's state including changes that are proposed and not yet committed.
 #[derive(Debug, Default)]
 pub(super) struct Projection {
-    /// In the order in which they were proposed.
+    /// The proposed commands, in order.
     commands: Vec<(ProposalId, Command)>,
     cached: Option<Cached>,
 }
 
 #[derive(Debug)]
 struct Cached {
-    /// The last command of the committed state on which it is built.
+    /// Index of the last command in the committed state that this is built on.
     base: Index,
-    /// How many of the proposed commands are applied to it.
+    /// Number of proposed commands applied on top of it.
     applied: usize,
     cluster: Cluster,
 }
@@ -36,7 +36,7 @@ impl Projection {
         }
     }
 
-    /// The committed state with the commands that are still pending.
+    /// Returns the committed state with the pending commands applied.
     pub(super) fn cluster(
         &mut self,
         committed: &Cluster,
@@ -57,7 +57,7 @@ impl Projection {
             cluster: committed.clone(),
         });
         for (_, command) in &self.commands[cached.applied..] {
-            // A command that is refused here will be refused when it is committed.
+            // A command that fails here will also fail when it is committed.
             let _ = cached
                 .cluster
                 .apply(cached.cluster.applied().next(), command);

@@ -1,8 +1,8 @@
-//! The task: carries out what the machines want, and tells them what happens.
+//! The controller task, which performs the state machines' effects and feeds events back to them.
 //!
-//! At most one write is on its way; what is wanted meanwhile goes into the next one together. So a
-//! slow disk delays neither the leader's heartbeats nor the reading of messages. Likewise at most one
-//! image is on its way to the shards, and the next holds all that has changed since.
+//! At most one write is in flight; writes requested meanwhile are batched into the next one. A slow
+//! disk therefore delays neither the leader's heartbeats nor the handling of messages. Likewise, at
+//! most one image is being published to the shards, and the next one includes all changes since.
 
 use std::future::{Future, pending, poll_fn};
 use std::pin::Pin;
@@ -24,15 +24,15 @@ use super::journal::{JournalError, QuorumJournal};
 use super::outside::{PeerTransport, Time};
 use super::{Condition, Controller, Published};
 
-/// Before a full disk is tried again.
+/// Retry interval while the disk is full.
 const FULL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What is taken of each kind before anything is carried out: so many changes share a write.
+/// Maximum number of items taken from each queue per iteration. These changes share one write.
 const BURST: usize = 256;
 
 type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// What happened.
+/// An event for the controller task.
 enum Event {
     Arrived(Arrived),
     Submitted(Submission),
@@ -44,13 +44,13 @@ enum Event {
     Called(u64, Result<Bytes, Refusal>),
     Probed(BrokerId, bool),
     TimePassed,
-    /// Every client is gone.
+    /// All clients have been dropped.
     Gone,
 }
 
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Runs until every [`super::ControllerClient`] is gone. `publish` returns when every shard has
-    /// taken over the image.
+    /// Runs until every [`super::ControllerClient`] is dropped. `publish` must return only after
+    /// every shard has installed the image.
     pub async fn run(self, out: impl PeerTransport, publish: impl AsyncFn(Published)) {
         let Self {
             mut core,
@@ -118,7 +118,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
     }
 }
 
-/// What is under way.
+/// The operations in flight.
 struct Work<'a, J> {
     disk: Disk<J>,
     publishing: Option<Local<'a, Index>>,
@@ -128,7 +128,7 @@ struct Work<'a, J> {
 }
 
 impl<J: QuorumJournal> Work<'_, J> {
-    /// The next thing that is done.
+    /// Polls for the next completed operation.
     fn poll(&mut self, cx: &mut Context<'_>, time: &impl Time) -> Poll<Event> {
         if let Poll::Ready(event) = self.disk.poll(cx, time) {
             return Poll::Ready(event);
@@ -155,7 +155,7 @@ impl<J: QuorumJournal> Work<'_, J> {
     }
 }
 
-/// What one of these came to, which is then no more among them.
+/// Removes the first completed future from `all` and returns its output.
 fn first_done<T>(all: &mut Vec<Local<'static, T>>, cx: &mut Context<'_>) -> Option<T> {
     for at in 0..all.len() {
         if let Poll::Ready(done) = all[at].as_mut().poll(cx) {
@@ -166,19 +166,19 @@ fn first_done<T>(all: &mut Vec<Local<'static, T>>, cx: &mut Context<'_>) -> Opti
     None
 }
 
-/// What comes back of a write: the journal, and what was to be written.
+/// The result of a write, with the journal and the writes handed back.
 type Written<J> = (J, Vec<Write>, Result<(), JournalError>);
 
-/// The journal, at rest or at work.
+/// The journal, either idle or writing.
 enum Disk<J> {
     Idle(J),
     Busy(Local<'static, Written<J>>),
-    /// Nobody knows what it holds.
+    /// A write has failed, and the journal's contents are unknown.
     Failed,
 }
 
 impl<J: QuorumJournal> Disk<J> {
-    /// Begins to write what is wanted, if the journal is at rest.
+    /// Starts the pending writes if the journal is idle.
     fn write(&mut self, core: &mut Core) {
         if !core.has_writes() {
             return;
@@ -223,7 +223,7 @@ async fn persist<J: QuorumJournal>(mut journal: J, writes: Vec<Write>) -> Writte
     (journal, writes, result)
 }
 
-/// Asks another controller, but not for ever.
+/// Sends a request to another controller, with a timeout.
 async fn carry<T: Time>(
     out: Rc<impl PeerTransport>,
     time: T,
@@ -243,7 +243,7 @@ async fn carry<T: Time>(
     (id, or(out.call(to, request), late).await)
 }
 
-/// Begins to publish what has changed; where nothing has, whoever waits for it need not.
+/// Starts publishing the changes. If there are none, releases the waiting responses at once.
 fn tell<'a>(core: &mut Core, publish: &'a impl AsyncFn(Published)) -> Option<Local<'a, Index>> {
     let at = core.applied();
     let Some(published) = core.publish() else {
@@ -275,12 +275,12 @@ async fn wait_until(time: &impl Time, deadline: Option<Timestamp>) -> Event {
         return pending().await;
     };
     let wait = u64::try_from(deadline.0.saturating_sub(time.now().0)).unwrap_or(0);
-    // Never at once: whatever is due already was tended to, and others are to have a turn.
+    // Sleep at least 1 ms: due work has already been handled, and other tasks need a turn.
     time.sleep(Duration::from_millis(wait.max(1))).await;
     Event::TimePassed
 }
 
-/// Takes what has come meanwhile, so that all of it goes into the same write.
+/// Handles the messages and requests that are already queued, so that they share one write.
 fn take_burst(core: &mut Core, time: &impl Time, inbox: &Inbox) {
     for arrived in inbox.messages.try_iter().take(BURST) {
         take(core, time.now(), Event::Arrived(arrived));

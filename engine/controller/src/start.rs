@@ -1,7 +1,8 @@
 //! Opens the controller.
 //!
-//! A broker that is alone elects itself, begins its life and serves: two durable writes, three the
-//! first time. One of several reads what it has, and joins when it runs.
+//! A standalone broker elects itself, registers and is ready to serve after two durable writes, or
+//! three on its first start. A member of a larger cluster only recovers its state, and joins once
+//! the controller runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,16 +22,16 @@ use super::listeners::QUIC_LISTENER;
 use super::outside::Time;
 use super::{Controller, ControllerError, ControllerIdentity, JournalError};
 
-/// Rounds in which a broker that is alone begins its life. One is enough, unless another process
-/// with its number was here.
+/// Maximum number of registration attempts of a standalone broker. One is enough unless another
+/// process has used its broker ID.
 const ROUNDS: usize = 3;
 
 impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
-    /// Opens what is in `metadata`, the directory of that name in the data directory: the journal
-    /// of the quorum. `epoch` is that of this life on the data directory.
+    /// Opens the quorum journal in `metadata`, a subdirectory of the data directory. `epoch`
+    /// identifies this run of the broker on the data directory.
     ///
     /// # Errors
-    /// As [`Controller::open`].
+    /// The same as for [`Controller::open`].
     pub async fn open_on_disk(
         disk: D,
         metadata: &Path,
@@ -49,11 +50,11 @@ impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
 }
 
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Opens the controller. Alone, it founds the cluster if need be, leads it, registers and unfences
-    /// this broker: when it returns, the image is ready to serve.
+    /// Opens the controller. A standalone broker also founds the cluster if necessary, becomes the
+    /// leader, registers and unfences itself, so that the image is ready to serve on return.
     ///
     /// # Errors
-    /// The journal fails or is damaged, or belongs to another quorum or cluster.
+    /// The journal fails, is damaged, or belongs to another quorum or cluster.
     pub async fn open(
         mut journal: J,
         recovered: RecoveredJournal,
@@ -101,7 +102,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
     }
 }
 
-/// What a node starts from whose journal is empty.
+/// Returns the initial state of a node whose journal is empty, persisting it for an initial voter.
 async fn found<J: QuorumJournal>(
     journal: &mut J,
     identity: &ControllerIdentity,
@@ -111,7 +112,7 @@ async fn found<J: QuorumJournal>(
     } else if identity.voters.contains(&identity.broker) {
         Recovered::bootstrap(identity.voters.iter().copied())
     } else {
-        // It learns when the quorum's leader has made it a member.
+        // A joining broker starts empty and receives the log once the leader adds it as a member.
         return Ok(Recovered::default());
     };
     let first = Write {
@@ -124,7 +125,8 @@ async fn found<J: QuorumJournal>(
     Ok(recovered)
 }
 
-/// Builds before the first release kept the metadata in `metadata/logs`. Starting beside it with none would lose every topic.
+/// Rejects metadata in `metadata/logs`, where builds before the first release kept it. Starting
+/// with empty metadata beside it would lose every topic.
 async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), ControllerError> {
     match disk.list(&metadata.join("logs")).await {
         Ok(_) => Err(ControllerError::Unreleased),
@@ -133,8 +135,8 @@ async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), Con
     }
 }
 
-/// The epoch of this broker's former life, as far as it can be told without the log's being applied.
-/// A guess that is wrong costs a round.
+/// Returns this broker's previous epoch, as far as it can be determined without applying the log. A
+/// wrong guess costs one more registration attempt.
 fn former_epoch(
     identity: &ControllerIdentity,
     cluster: &Cluster,
@@ -155,8 +157,9 @@ fn former_epoch(
     entries.iter().rev().find_map(registered).or_else(snapshot)
 }
 
-/// Where the other brokers were when they last registered. What of the log is committed is known only when a leader is, and
-/// brokers that all start at once, and are configured with the address of one, elect none unless they find each other.
+/// Returns the last registered addresses of the other brokers, including uncommitted ones. The
+/// commit index is unknown until a leader is elected, and brokers that start together with only one
+/// configured address need these to elect one.
 fn places(
     identity: &ControllerIdentity,
     cluster: &Cluster,
@@ -186,7 +189,7 @@ fn places(
     known.into_values().collect()
 }
 
-/// The other brokers that are registered, or were before the end of the log.
+/// Returns the other brokers that are registered as of the end of the log.
 fn other_brokers(
     identity: &ControllerIdentity,
     cluster: &Cluster,
@@ -202,7 +205,8 @@ fn other_brokers(
             Ok(Command::Register(registration)) => {
                 known.insert(registration.id);
             }
-            // Perhaps it was refused: who is still registered says so with its next heartbeat.
+            // The command may have been rejected. In that case the broker's next heartbeat shows
+            // that it is still registered.
             Ok(Command::Unregister { broker }) => {
                 known.remove(&broker);
             }
@@ -213,7 +217,7 @@ fn other_brokers(
     known
 }
 
-/// Elects this node, which is the only one, and begins this broker's life.
+/// Elects this node as the only voter and registers this broker.
 async fn begin_alone<J: QuorumJournal, T: Time>(
     core: &mut Core,
     journal: &mut J,
@@ -246,19 +250,19 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
         let refusal = Refusal::new(ErrorCode::InvalidRequest, "it refuses to be registered");
         return Err(ControllerError::Refused(refusal));
     }
-    // The shards start from the state as it is.
+    // Discard the change list, because the shards start from the current state.
     core.publish();
     Ok(())
 }
 
 impl Core {
-    /// Whether this run of the broker may serve.
+    /// Returns whether this incarnation is registered and active.
     fn serves(&self) -> bool {
         self.broker_epoch().is_some() && self.cluster().is_active(self.identity().broker)
     }
 
-    /// Ends a former life, registers, and unfences, in one write: nobody else could come between, so the
-    /// epoch that the registration gives is known before it has a place.
+    /// Fences the previous incarnation, registers and unfences in one write. No other entry can
+    /// come in between, so the new broker epoch is known before the registration is appended.
     fn begin_life(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
         let broker = self.identity().broker;
         if let Some(epoch) = self.broker_epoch() {
@@ -272,8 +276,8 @@ impl Core {
                 level: FOUNDING_LEVEL,
             }),
         }
-        // What it acknowledged is on its own disk, and nobody else has it: however the former
-        // life ended, there is nothing better to wait for.
+        // Treat the last shutdown as clean: all acknowledged records are on this broker's disk, and
+        // there is no better replica to wait for.
         let registration = self.registration(former);
         let epoch = BrokerEpoch(self.quorum().status().last.0 + 2);
         self.propose_unseen(&Command::Register(registration));
@@ -285,8 +289,8 @@ impl Core {
     }
 }
 
-/// Checks the configuration against who votes according to the data directory, if that knows. Of a quorum of
-/// several the voters in the configuration are only who may be asked for the others.
+/// Checks the configuration against the stored voters, if there are any. For a quorum with several
+/// members, the configured voters are only contacts for discovery.
 fn check_voters(
     identity: &ControllerIdentity,
     stored: &BTreeSet<BrokerId>,
@@ -325,7 +329,7 @@ fn check_cluster(core: &Core) -> Result<(), ControllerError> {
     }
 }
 
-/// Spreads the election timeouts of the nodes.
+/// Derives a per-node seed that spreads the election timeouts.
 fn seed(identity: &ControllerIdentity) -> u64 {
     let (low, high) = identity.incarnation.0.split_at(8);
     let number = |bytes: &[u8]| {

@@ -1,5 +1,5 @@
-//! Who keeps the metadata: what the leader does by itself ([`millrace_replication::cluster::Voters`] judges),
-//! and what it is told.
+//! Changes to the quorum's voters, either automatic (decided by
+//! [`millrace_replication::cluster::Voters`]) or requested by an operator.
 
 use millrace_model::Timestamp;
 use millrace_replication::cluster::{VoterChange, VoterStep};
@@ -8,11 +8,11 @@ use millrace_replication::quorum::{Input, MembershipChange};
 use super::asks::Pending;
 use super::core::Core;
 
-/// Between two looks at who votes. A replacement takes a few steps, and none is urgent.
+/// Interval between checks of the voters. A replacement takes a few steps, and none is urgent.
 pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
 
 impl Core {
-    /// As the leader, does what is to be done next, if anything.
+    /// As the leader, takes the next automatic step, if any.
     pub(super) fn look_at_voters(&mut self, now: Timestamp) {
         match self.next_voter_step(now) {
             None => {}
@@ -27,13 +27,13 @@ impl Core {
         }
     }
 
-    /// Proposes a change of the members that nobody waits for. What is refused is looked at again.
+    /// Proposes a membership change without a waiter. A rejected change is reconsidered later.
     pub(super) fn change_membership(&mut self, change: MembershipChange) {
         let id = self.unwatched();
         self.queue(Input::ChangeMembership { id, change });
     }
 
-    /// As the leader, judges what a person asks for.
+    /// As the leader, validates and starts a voter change that an operator requested.
     pub(super) fn judge_voters(&mut self, now: Timestamp, pending: Pending, change: VoterChange) {
         match self.voter_step_for(now, change) {
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
@@ -47,7 +47,7 @@ impl Core {
             Ok(VoterStep::HandOver(to)) => {
                 tracing::info!(%to, "gives up the lead of the metadata quorum, as asked");
                 self.queue(Input::TransferLeadership { to });
-                // Whoever leads then is asked again.
+                // The retry goes to the new leader.
                 self.try_again(now, pending);
             }
         }

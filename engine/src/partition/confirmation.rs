@@ -1,5 +1,5 @@
-//! Who leads a partition cannot know at once whether somebody else does by now. It can ask who that would be; and all who want to
-//! know at the same time share the question.
+//! Confirms that a partition leader has not been replaced. The leader cannot know this locally, so
+//! it queries its possible successors. Concurrent callers share one query.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -9,16 +9,17 @@ use millrace_runtime::{Class, spawn};
 
 use crate::notice::Signal;
 
-/// Questions whether a partition's leader leads still.
+/// Batches the leadership checks of one partition.
 #[derive(Default)]
 pub(super) struct Confirmation {
-    /// Who came since the last question left. They wait for the next: the answer to that one may be older than what they know.
+    /// Signals the callers that arrived after the current query was sent. They wait for the next
+    /// query, because the current one may predate what they know.
     next: RefCell<Option<Rc<Signal<bool>>>>,
     runs: Cell<bool>,
 }
 
 impl Confirmation {
-    /// The answer to a question that is asked after this call.
+    /// Returns the result of a query that starts after this call.
     pub(super) async fn answer<F: Future<Output = bool> + 'static>(
         self: &Rc<Self>,
         ask: impl Fn() -> F + 'static,
@@ -32,7 +33,7 @@ impl Confirmation {
                 }
                 confirmation.runs.set(false);
             };
-            // Who asked first may go away, and others wait.
+            // Run in a separate task, because the first caller may be cancelled while others wait.
             spawn(Class::Foreground, asking).detach();
         }
         signal.wait().await

@@ -1,13 +1,15 @@
-//! What is done about damage in a partition's log.
+//! Handles damage in a partition's log.
 //!
-//! Where another replica in sync has the records, this one gives up its part: a leader resigns, and whoever leads then
-//! takes it out of the in-sync set. Only after that is the log cut before the damage, and copied from there on, so that
-//! nobody ever counts on what is missing here. Where nobody else surely has them, they are lost: they are skipped, and what
-//! lies before and behind is served.
+//! If another in-sync replica has the records, this replica gives up its role: a leader resigns,
+//! and the new leader removes it from the in-sync set. Only then is the log truncated before the
+//! damage and copied again, so that nothing relies on the missing records. If no other replica is
+//! known to have the records, they are lost: they are skipped, and the records before and after
+//! them are served.
 //!
-//! An eligible replica that is away has all that was acknowledged too. The last replica in sync goes on leading without skipping
-//! anything, until that one is in sync again or shows that it lacks the same records (`other_copies.rs`). This cannot be done where recovery has found the
-//! damage, for such a log cannot be led as it is.
+//! An eligible replica that is offline also has all acknowledged records. The last in-sync replica
+//! therefore keeps leading without skipping anything until that replica is in sync again or turns
+//! out to lack the same records (`other_copies.rs`). This is not possible if recovery found the
+//! damage, because such a log cannot be led until it is repaired.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -23,22 +25,22 @@ use millrace_storage::ReadError;
 
 use super::{Partition, PartitionLog};
 
-/// Consumers that are remembered as told, at most. One that is forgotten is told again.
+/// Maximum number of remembered loss notifications. A forgotten consumer is notified again.
 const TOLD: usize = 4096;
 
-/// What to do about records that are damaged here.
+/// The way to handle damaged records in this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
-    /// Nobody else has them for sure: skip them.
+    /// Skip the records, because no other replica is known to have them.
     Skip,
-    /// This replica is not in sync: copy them from the leader.
+    /// Copy the records from the leader. This replica is not in sync.
     Copy,
-    /// Others have them, and somebody counts on this replica: it has to be neither in sync nor eligible first.
+    /// Other replicas have the records, but this replica must first stop being in sync or eligible.
     Leave,
 }
 
 impl Remedy {
-    /// For the replica of `broker`.
+    /// Returns the remedy for the replica on `broker`.
     pub(crate) fn of(broker: BrokerId, in_sync: &BTreeSet<BrokerId>, is_alone: bool) -> Self {
         let others = in_sync.iter().any(|other| *other != broker);
         match in_sync.contains(&broker) {
@@ -50,7 +52,7 @@ impl Remedy {
     }
 }
 
-/// Skips what is damaged in a log, and says what is lost.
+/// Skips the damaged parts of a log and logs the lost offsets.
 pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
     match log.skip_damage(&[]).await {
         Ok(lost) => {
@@ -73,7 +75,7 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
 }
 
 impl Partition {
-    /// Notes what follows for damage from who is in sync, and who is eligible to lead.
+    /// Updates the remedy from the in-sync and eligible replicas.
     pub(super) fn note_in_sync(&self, assignment: &Assignment, state: &cluster::Partition) {
         let (me, eligible) = (self.context.broker, &state.eligible);
         self.other_copies
@@ -81,8 +83,9 @@ impl Partition {
             .assign(me, &state.replicas, eligible);
         let is_alone = assignment.replicas.len() == 1;
         let remedy = Remedy::of(self.context.broker, &assignment.in_sync, is_alone);
-        // Cut, and elected before it has copied all again, it would take from the others what they have. Only where the in-sync set
-        // cannot become large enough without it, which ends its eligibility, is there no other way.
+        // An eligible replica must not truncate: if elected before it has caught up, it would make
+        // the others truncate too. The exception is an in-sync set that cannot reach its minimum
+        // size, which ends the eligibility, without this replica.
         let least = self.log.settings().min_insync_replicas as usize;
         let can_wait = assignment.leader.is_none() || assignment.replicas.len() > least;
         let is_counted_on = eligible.contains(&me) && can_wait;
@@ -92,12 +95,13 @@ impl Partition {
         });
     }
 
-    /// Whether damage keeps this replica from its part. One that skips what was found while it leads goes on leading.
+    /// Returns whether damage forces this replica to give up its role. A leader that can skip
+    /// damage found at run time keeps leading.
     pub(super) fn has_to_leave(&self) -> bool {
         self.log.has_damage() && (self.remedy.get() != Remedy::Skip || self.is_damaged())
     }
 
-    /// Mends the log if it is damaged and that can be done now.
+    /// Repairs the log if it is damaged and a repair is possible now.
     pub(crate) fn see_to_damage(&self) {
         if self.ended.raised().is_some() {
             return;
@@ -106,10 +110,10 @@ impl Partition {
             return self.come_back();
         }
         self.note_trouble();
-        // First of all the machine gives up its part, if it has to.
+        // First let the state machine give up its role, if necessary.
         self.settle();
         if self.remedy.get() == Remedy::Leave {
-            // The metadata will tell when others know of it.
+            // Wait for the metadata to show that this replica has left.
             return;
         }
         if self.awaits_other_copy() {
@@ -130,7 +134,7 @@ impl Partition {
         spawn(Class::CatchUp, mending).detach();
     }
 
-    /// A replica that has given up for damage which a truncation has taken away since has nothing to mend.
+    /// Resumes a failed replica whose damage has since been removed by a truncation.
     fn come_back(&self) {
         let is_busy = self.mends.get() || self.role.is_cutting.get();
         if self.role.failed.get() && !is_busy && !self.log.is_latched() {
@@ -140,7 +144,7 @@ impl Partition {
         }
     }
 
-    /// Whether what is damaged is not skipped yet, because a replica that is out of sync may have it.
+    /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
     fn awaits_other_copy(&self) -> bool {
         self.remedy.get() == Remedy::Skip
             && !self.is_damaged()
@@ -150,7 +154,8 @@ impl Partition {
                 .is_awaited(millrace_runtime::now())
     }
 
-    /// A follower has asked for records that are damaged here, so it has no copy of them.
+    /// Records that a follower requested the damaged records, which shows that it has no copy of
+    /// them.
     pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
         self.other_copies
             .borrow_mut()
@@ -183,7 +188,7 @@ impl Partition {
         self.write();
     }
 
-    /// The machine begins anew if it had given up.
+    /// Restarts the state machine if it had failed.
     fn repaired(&self) {
         if self.role.failed.replace(false) {
             let ends = self.ends();
@@ -194,7 +199,7 @@ impl Partition {
         }
     }
 
-    /// A read failed. Returns the code for whoever wanted it.
+    /// Handles a read error and returns the error code for the reader.
     pub(crate) fn read_failed(&self, error: &ReadError) -> ErrorCode {
         if matches!(error, ReadError::Damaged { .. }) {
             self.see_to_damage();
@@ -202,13 +207,13 @@ impl Partition {
         error.code()
     }
 
-    /// Whether records that are lost begin or go on here.
+    /// Returns whether `offset` is in a range of lost records.
     pub(crate) fn is_lost_at(&self, offset: Offset) -> bool {
         self.log.lost_at(offset).is_some()
     }
 
-    /// Whether a consumer that reads here is still to be told that records are lost. Each `reader` is, once: when it asks again, it
-    /// is taken over them.
+    /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
+    /// notified once; its next request skips them.
     pub(crate) fn tells_loss(&self, offset: Offset, reader: u64) -> bool {
         let Some(lost) = self.log.lost_at(offset) else {
             return false;
@@ -220,20 +225,21 @@ impl Partition {
         told.insert((lost.from, reader))
     }
 
-    /// `topic-partition`.
+    /// Returns the name in the form `topic-partition`.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 }
 
-/// Tells one client from others, also after it has started again: it would be told of the same loss for ever.
+/// Returns an ID for a client that is stable across its restarts. Otherwise a restarting client
+/// would be notified of the same loss forever.
 pub(crate) fn reader_id(address: IpAddr, client_id: Option<&str>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (address, client_id).hash(&mut hasher);
     hasher.finish()
 }
 
-/// How a partition is called in the log: by its topic's name.
+/// Returns the `topic-partition` name used in log messages.
 pub(crate) fn partition_name(topic: &str, log: LogId) -> Rc<str> {
     format!("{topic}-{}", log.partition).into()
 }

@@ -1,4 +1,4 @@
-//! DeleteRecords, in both protocols, by Kafka's rules.
+//! DeleteRecords with Kafka's semantics, for both protocols.
 
 use std::rc::Rc;
 
@@ -8,12 +8,12 @@ use millrace_replication::Refusal;
 use super::Partition;
 
 impl Partition {
-    /// Deletes the records before `before`, or all that may be read. Returns where the log starts
-    /// then.
+    /// Deletes the records before `before`, which defaults to the high watermark. Returns the new
+    /// log start offset.
     ///
     /// # Errors
-    /// This broker does not lead, the topic is only compacted, the offset is above the high watermark, the log is
-    /// read-only, or the disk failed.
+    /// This broker is not the leader, the topic is compact-only, the offset is above the high
+    /// watermark, the log is read-only, or the disk failed.
     pub(crate) async fn delete_before(
         self: &Rc<Self>,
         before: Option<Offset>,
@@ -35,7 +35,7 @@ impl Partition {
         }
         let from = self.log.log_start();
         let log_start = self.log.set_log_start(to).await;
-        // It may have had the device while frames were appended.
+        // Frames may have been appended while the deletion occupied the device.
         self.settle();
         self.write();
         let log_start = log_start.map_err(|error| self.refusal(error.code(), error))?;

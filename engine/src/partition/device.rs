@@ -1,6 +1,7 @@
-//! How long a shard stays awake for a write that somebody waits for.
+//! Decides how long a shard spins for a write that has a waiter.
 //!
-//! It is learnt from all writes of the shard, so a slow device, or a load of large writes, is slept through.
+//! The estimate comes from all writes of the shard, so the shard sleeps instead if the device is
+//! slow or the writes are large.
 
 use std::cell::Cell;
 use std::time::Instant;
@@ -8,17 +9,17 @@ use std::time::Instant;
 use millrace_model::Offset;
 use millrace_net::{Spinner, WaitEstimate};
 
-/// See the module's documentation.
+/// Estimates write latency and keeps the shard awake for writes that should finish soon.
 #[derive(Debug)]
 pub(crate) struct DeviceWatch {
     spinner: Spinner,
     wait_estimate: WaitEstimate,
 }
 
-/// The writes of a log, one after the other, as they are looked at.
+/// Measures the consecutive writes of one log.
 pub(super) struct Writes<'a> {
     device: &'a DeviceWatch,
-    /// How far the log was written when it was last looked at, and since when.
+    /// The last observed written offset, and the time at which it was first seen.
     written: Cell<(Offset, Instant)>,
 }
 
@@ -31,7 +32,7 @@ impl DeviceWatch {
         }
     }
 
-    /// A log that has written up to `end` begins to write.
+    /// Starts measuring a log that has written up to `end`.
     pub(super) fn begin(&self, end: Offset) -> Writes<'_> {
         Writes {
             device: self,
@@ -41,7 +42,7 @@ impl DeviceWatch {
 }
 
 impl Writes<'_> {
-    /// The log has written up to `end`. Whether that is more than before.
+    /// Records that the log has written up to `end`. Returns whether the offset has changed.
     pub(super) fn reached(&self, end: Offset) -> bool {
         let (before, since) = self.written.get();
         if before != end {
@@ -52,7 +53,7 @@ impl Writes<'_> {
         before != end
     }
 
-    /// Somebody waits for what is being written, `len` bytes.
+    /// Keeps the shard awake, if worthwhile, for an awaited write of `len` bytes.
     pub(super) fn are_awaited(&self, len: usize) {
         if Spinner::is_worth_it(len)
             && let Some(time) = self.device.wait_estimate.next()

@@ -1,17 +1,18 @@
-//! Where a node of the quorum keeps what it must not forget.
+//! Durable storage for a quorum node.
 //!
-//! [`LogJournal`] keeps the hard state and the entries as records of a [`Log`] of its own, in the
-//! order in which they were written, and beside it the last snapshot. Nothing is ever cut from the
-//! end of the log: an entry whose place is taken already stands for itself and for the loss of
-//! everything from there on. So each write is one append, and recovery reads the records in order.
-//! What holds at every crash point:
+//! [`LogJournal`] stores the hard state and the entries as records of a dedicated [`Log`], in write
+//! order, and keeps the latest snapshot beside it. The log is never truncated at its end: an entry
+//! whose index is already in use replaces all entries from that index on. Each write is therefore
+//! one append, and recovery replays the records in order.
 //!
-//! - a record is there as a whole or not at all, and with it all before it: a write leaves its
-//!   first parts;
-//! - a snapshot is written to a new file, synced, renamed over the old one, and the directory
-//!   synced, so it is always a whole one. It names the first record that counts behind it, and
-//!   holds the hard state as of then, so that nothing before that record is needed;
-//! - the log's start is raised after that.
+//! The following holds at every crash point:
+//!
+//! - A record is either complete or absent, and if it is present, so are all earlier ones. An
+//!   interrupted write leaves a prefix.
+//! - A snapshot is always complete: it is written to a new file, synced and renamed over the old
+//!   one, and then the directory is synced. It contains the offset of the first record to replay
+//!   and the hard state, so earlier records are not needed.
+//! - The log start offset is raised only after that.
 
 mod record;
 pub(super) mod records;
@@ -37,64 +38,63 @@ use millrace_storage::{
 use record::{Record, StoredSnapshot};
 use sealed::SealedFile;
 
-/// Its directory in `metadata/` of the data directory.
+/// Name of the journal's directory under `metadata/` in the data directory.
 pub const QUORUM_DIR: &str = "quorum";
 
-/// The log has the id that no topic has.
+/// The log's ID. No topic has the all-zero topic ID.
 pub(super) const LOG: LogId = LogId {
     topic: TopicId([0; 16]),
     partition: PartitionId(0),
 };
 
-/// Entries are few and small: 4 MiB hold some ten thousand.
+/// Segment size. Entries are few and small: 4 MiB hold tens of thousands.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Records of one frame. With the longest command behind them they stay below what a frame holds.
+/// Target size of the records in one frame. Adding the largest command still fits in a frame.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// What the log accepts in one frame: [`FRAME_BYTES`], one command more, and what is around them.
+/// Maximum frame size: [`FRAME_BYTES`], one more command, and headers.
 const MAX_FRAME_BYTES: u32 = 4 << 20;
 
 const _: () = assert!(
     FRAME_BYTES + millrace_replication::quorum::MAX_COMMAND_LEN + 4096 < MAX_FRAME_BYTES as usize
 );
 
-/// What a journal held when it was opened.
+/// The state recovered when a journal is opened.
 pub type RecoveredJournal = Recovered;
 
-/// What a node must not forget, durable.
+/// Durable storage for a node's hard state, entries and snapshot.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub trait QuorumJournal: 'static {
-    /// Carries out the writes in their order. All of it is durable when it returns. A crash in
-    /// the middle leaves the first parts: of each write the hard state, then the snapshot, then
-    /// the entries.
+    /// Performs the writes in order and returns when all are durable. A crash leaves a prefix;
+    /// within each write the order is hard state, snapshot, entries.
     ///
     /// # Errors
-    /// [`JournalError::Full`]: the same writes may be tried again. After any other nothing is
-    /// known of them.
+    /// After [`JournalError::Full`] the same writes can be retried. After any other error their
+    /// state is unknown.
     async fn persist(&mut self, writes: &[Write]) -> Result<(), JournalError>;
 }
 
-/// What a person can do where the metadata directory is damaged.
+/// Advice for an operator whose metadata directory is damaged.
 pub(super) const REPAIR: &str = "restore it from a copy or, where other brokers keep the metadata too, have them \
     forget this voter with `millctl cluster remove-voter` and start it on an empty data directory";
 
-/// The journal failed.
+/// A journal failure.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    /// No space is left. It can be tried again when there is.
+    /// The disk is full. The write can be retried once space is available.
     #[error("no space is left in the metadata directory")]
     Full,
-    /// Its content does not hold.
+    /// The stored data is inconsistent or corrupt.
     #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR)]
     Damaged(String),
-    /// A record that is none, or of a later version.
+    /// A record is malformed or was written by a later version.
     #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR)]
     Record(#[from] WireError),
-    /// The disk refuses.
+    /// An I/O error.
     #[error(transparent)]
     Disk(DiskError),
     /// The log cannot be opened.
@@ -103,10 +103,10 @@ pub enum JournalError {
     /// The log cannot be read.
     #[error("the metadata log: {0}")]
     Read(#[from] ReadError),
-    /// The log refuses a record.
+    /// The log rejected a record.
     #[error("the metadata log: {0}")]
     Append(AppendError),
-    /// The log refuses to forget old records.
+    /// The log start offset cannot be raised.
     #[error("the metadata log: {0}")]
     Change(#[from] ChangeError),
     /// The log is read-only.
@@ -128,22 +128,22 @@ pub struct LogJournal<D: Disk> {
     log: Log<D>,
     snapshot: SealedFile<D>,
     builder: BatchBuilder,
-    /// What is in the builder.
+    /// The records currently in the builder.
     gathered: Vec<Record>,
     gathered_bytes: usize,
-    /// As of the last durable record.
+    /// The hard state as of the last durable record.
     hard: HardState,
-    /// The record of each entry behind the snapshot, in their order.
+    /// The log offset of each entry after the snapshot, in index order.
     places: VecDeque<(Index, Offset)>,
     now: fn() -> Timestamp,
 }
 
 impl<D: Disk> LogJournal<D> {
-    /// Opens or makes the journal in `directory`, and reads what it holds. `epoch` is that
-    /// of this life on the data directory, above that of every earlier one.
+    /// Opens or creates the journal in `directory` and recovers its contents. `epoch` identifies
+    /// this run of the broker and must exceed that of every earlier run on the data directory.
     ///
     /// # Errors
-    /// The disk's, or the content is damaged.
+    /// An I/O error, or damaged contents.
     pub async fn open(
         disk: D,
         directory: PathBuf,
@@ -177,7 +177,7 @@ impl<D: Disk> LogJournal<D> {
         Ok((journal, recovered))
     }
 
-    /// The records from `next` on.
+    /// Replays the records from offset `next` into `into`.
     async fn replay(&mut self, next: Offset, into: &mut Recovered) -> Result<(), JournalError> {
         for (offset, value) in records::read(&self.log, next).await? {
             match Record::from_bytes(&value.into())? {
@@ -193,7 +193,7 @@ impl<D: Disk> LogJournal<D> {
         Ok(())
     }
 
-    /// Where the entry stands, in place of those from there on.
+    /// Records an entry's offset, replacing the entries from its index on.
     fn place(&mut self, index: Index, offset: Offset) {
         let kept = self.places.partition_point(|(at, _)| *at < index);
         self.places.truncate(kept);
@@ -213,7 +213,7 @@ impl<D: Disk> LogJournal<D> {
         Ok(())
     }
 
-    /// Writes what was gathered, and waits until it is durable.
+    /// Appends the buffered records and waits until they are durable.
     async fn flush(&mut self) -> Result<(), JournalError> {
         let gathered = std::mem::take(&mut self.gathered);
         self.gathered_bytes = 0;
@@ -293,7 +293,8 @@ impl<D: Disk> QuorumJournal for LogJournal<D> {
             }
         }
         self.flush().await?;
-        // On a disk that partitions have filled, the broker still has to learn of new leaders, deleted topics and shorter retention.
+        // Even if partitions fill the disk, the broker must still learn of new leaders, deleted
+        // topics and shorter retention.
         self.log.reserve_segment().await;
         Ok(())
     }
@@ -303,7 +304,7 @@ fn known_below(known: &millrace_replication::quorum::Entry, index: Index) -> boo
     known.index < index
 }
 
-/// Opens a log of metadata that must be sound.
+/// Opens a metadata log. Fails if the log is damaged.
 pub(super) async fn open_log<D: Disk>(
     storage: &Storage<D>,
     epoch: LeaderEpoch,
@@ -317,7 +318,7 @@ pub(super) async fn open_log<D: Disk>(
     }
 }
 
-/// A log that forgets nothing by itself, and takes a record whatever the clocks say.
+/// Returns settings without retention, which accept a record regardless of its timestamp.
 fn log_settings() -> TopicSettings {
     TopicSettings {
         retention_ms: None,

@@ -1,8 +1,8 @@
-//! The records of the quorum's log, and the snapshot beside it.
+//! Encoding of the quorum log's records and snapshot.
 //!
-//! A record's value: kind (u8: 1 the hard state, 2 an entry), then its bytes as in a message of
-//! the quorum. A snapshot: the hard state (12 bytes), the length of what describes it (u32,
-//! little-endian), that, then the state machine.
+//! A record value is a kind (u8: 1 for the hard state, 2 for an entry) followed by the same
+//! encoding as in a quorum message. A snapshot is the hard state (12 bytes), the length of the
+//! snapshot metadata (u32, little-endian), that metadata, and the state machine's data.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_replication::quorum::{Entry, HardState, Snapshot, SnapshotMeta};
@@ -12,15 +12,15 @@ use super::JournalError;
 const HARD_STATE: u8 = 1;
 const ENTRY: u8 = 2;
 
-/// Bytes of a hard state.
+/// Encoded size of a hard state in bytes.
 const HARD_STATE_LEN: usize = 12;
 
-/// One record.
+/// A record of the quorum log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
-    /// Term and vote from here on.
+    /// The new term and vote.
     HardState(HardState),
-    /// An entry, in place of everything from its index on.
+    /// An entry, which replaces all entries from its index on.
     Entry(Entry),
 }
 
@@ -55,7 +55,7 @@ impl Record {
     }
 }
 
-/// A snapshot with the hard state by then.
+/// A snapshot and the hard state at the time it was stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StoredSnapshot {
     pub(super) hard_state: HardState,

@@ -1,4 +1,4 @@
-//! Reads a log of records, each with its offset.
+//! Reads the records of a log with their offsets.
 
 use millrace_model::{Decompressor, Frame, Offset};
 use millrace_storage::Log;
@@ -6,13 +6,13 @@ use millrace_storage::disk::Disk;
 
 use super::{JournalError, LOG};
 
-/// Bytes read at a time.
+/// Size of one read in bytes.
 const READ_BYTES: usize = 1 << 20;
 
-/// The longest record; they are stored without compression.
+/// Maximum record size. Records are stored uncompressed.
 const MAX_RECORD_BYTES: usize = 4 << 20;
 
-/// The values of the records from `next` on.
+/// Returns the offsets and values of the records from `next` on.
 pub(crate) async fn read<D: Disk>(
     log: &Log<D>,
     next: Offset,
@@ -43,7 +43,7 @@ pub(crate) async fn read<D: Disk>(
     Ok(records)
 }
 
-/// Adds the values of the records from `next` on.
+/// Appends the records in `bytes` whose offset is at least `next` to `out`.
 fn frames(
     mut bytes: &[u8],
     next: Offset,

@@ -1,13 +1,13 @@
-//! The file `snapshot`: a state as of an offset of the log beside it.
+//! The `snapshot` file: the state as of an offset in the accompanying log.
 //!
-//! Byte map, little-endian; the file is padded with zeros to whole blocks:
+//! The layout is little-endian, and the file is padded with zeros to whole blocks:
 //!
-//! | at | bytes | what |
+//! | offset | bytes | field |
 //! | --- | --- | --- |
-//! | 0 | 4 | a magic, another for each use |
+//! | 0 | 4 | magic, distinct for each use |
 //! | 4 | 4 | CRC-32C of everything after this field and before the padding |
 //! | 8 | 8 | length of the state |
-//! | 16 | 8 | offset of the first record that counts behind it |
+//! | 16 | 8 | offset of the first record to replay |
 //! | 24 | | the state |
 
 use std::path::PathBuf;
@@ -23,19 +23,19 @@ const HEADER_LEN: usize = 24;
 const NAME: &str = "snapshot";
 const NEW_NAME: &str = "snapshot.new";
 
-/// Bytes of the file: the longest state, and what is around it.
+/// Maximum file size: the largest state plus header and padding.
 const MAX_FILE_LEN: u64 = MAX_SNAPSHOT_LEN + (1 << 20);
 
-/// A state and where it ends.
+/// A stored state and its position in the log.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sealed {
-    /// The first record that counts behind it.
+    /// Offset of the first record to replay on top of the state.
     pub(crate) next: Offset,
     /// The state.
     pub(crate) bytes: Bytes,
 }
 
-/// The file in its directory.
+/// Reads and writes the `snapshot` file of a directory.
 pub(crate) struct SealedFile<D: Disk> {
     disk: D,
     directory: PathBuf,
@@ -51,7 +51,7 @@ impl<D: Disk> SealedFile<D> {
         }
     }
 
-    /// Replaces the state. Durable when it returns; before, the old one is.
+    /// Replaces the state atomically. The new state is durable on return.
     pub(crate) async fn save(&self, next: Offset, state: &[u8]) -> Result<(), JournalError> {
         let (new, path) = (self.directory.join(NEW_NAME), self.directory.join(NAME));
         match self.disk.remove_file(&new).await {
@@ -73,7 +73,7 @@ impl<D: Disk> SealedFile<D> {
         Ok(())
     }
 
-    /// The state, if there is one.
+    /// Loads the state, if the file exists.
     pub(crate) async fn load(&self) -> Result<Option<Sealed>, JournalError> {
         let path = self.directory.join(NAME);
         let file = match self.disk.open(&path, OpenMode::Read).await {
