@@ -323,8 +323,8 @@ impl Core {
         })
     }
 
-    /// Puts an input into the quorum, and carries out what follows. Never called by what carries
-    /// out an effect: that queues.
+    /// Feeds an input to the quorum and carries out the effects. Effect handlers must use `queue`
+    /// instead.
     pub(super) fn feed(&mut self, now: Timestamp, input: Input) {
         self.inputs.push_back(input);
         self.feed_queued(now);

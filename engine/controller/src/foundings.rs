@@ -38,7 +38,7 @@ const FOUNDERS_WAIT_MS: u64 = 1_000;
 /// Interval between comparisons with a broker that did not respond.
 const ABSENT_MS: u64 = 3_000;
 
-/// The same while this broker is about to found a cluster with it.
+/// Replaces `ABSENT_MS` while this broker is about to found a cluster.
 const FOUNDER_ABSENT_MS: u64 = 100;
 
 /// Interval between comparisons with a broker that responded.

@@ -144,7 +144,7 @@ pub struct ControllerIdentity {
     pub isolation_timeout_ms: Option<u64>,
 }
 
-/// What of that can change while the broker runs.
+/// The parts of `ControllerIdentity` that can change at run time.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
     /// See [`ControllerIdentity::voter_settings`].

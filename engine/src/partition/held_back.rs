@@ -1,6 +1,7 @@
-//! The open transaction for whose end readers of committed records wait.
+//! Finds the open transaction that blocks `read_committed` consumers.
 //!
-//! It is looked for when somebody asks, and with each round of retention. Where no transaction is open that costs a comparison.
+//! The check runs on request and in each retention round. Without an open transaction it costs one
+//! comparison.
 
 use std::time::Duration;
 
@@ -10,31 +11,34 @@ use millrace_storage::ActiveProducer;
 use super::Partition;
 use crate::clock;
 
-/// What the end of a transaction may take once its time is over. Kafka waits as long before it calls one late.
+/// Time allowed for a transaction to end after its timeout. Kafka waits as long before it reports a
+/// transaction as late.
 const GRACE: Duration = Duration::from_secs(5 * 60);
 
-/// See the module.
+/// The oldest open transaction of a partition, which holds back the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HeldBack {
-    /// Whose transaction it is.
+    /// The transaction's producer.
     pub(crate) producer: ProducerId,
-    /// That producer's epoch.
+    /// The producer epoch.
     pub(crate) epoch: ProducerEpoch,
-    /// Where the transaction begins.
+    /// The first offset of the transaction.
     pub(crate) start: Offset,
-    /// Where readers of committed records end.
+    /// The last stable offset, where `read_committed` consumers stop.
     pub(crate) stable_end: Offset,
-    /// Where others end.
+    /// The high watermark, where other consumers stop.
     pub(crate) high_watermark: Offset,
-    /// When the first record of the transaction was appended.
+    /// The append time of the transaction's first record.
     pub(crate) since: Timestamp,
-    /// Whether it is open for longer than any may be: its coordinator may not know of it.
+    /// Whether the transaction has exceeded the maximum timeout. Its coordinator may not know of
+    /// it.
     pub(crate) is_late: bool,
 }
 
 impl Partition {
-    /// What holds readers of committed records back, if this broker leads the partition and something does. The first time that a
-    /// transaction is found to be open for longer than `max_timeout` and a grace, the log says so.
+    /// Returns the transaction that holds back the last stable offset, if there is one and this
+    /// broker is the leader. Logs a warning once if it has been open for longer than `max_timeout`
+    /// plus a grace period.
     pub(crate) async fn held_back(&self, max_timeout: Duration) -> Option<HeldBack> {
         let high_watermark = self.high_watermark();
         let stable_end = self.log.last_stable_offset(high_watermark);
@@ -43,7 +47,7 @@ impl Partition {
         }
         let producers = self.log.producers().into_iter();
         let open = producers.filter_map(|producer| Some((producer.transaction_start?, producer)));
-        // There is none where only the marker is yet to be committed.
+        // No transaction is open if only its marker remains to be committed.
         let (start, producer) = open.min_by_key(|(start, _)| *start)?;
         let since = self.appended_at(start, &producer).await;
         let longest = i64::try_from((max_timeout + GRACE).as_millis()).unwrap_or(i64::MAX);
@@ -68,7 +72,8 @@ impl Partition {
         Some(held_back)
     }
 
-    /// When the first batch of a transaction was appended. Of one that is deleted by now, its producer's last one tells.
+    /// Returns the append time of a transaction's first batch. If that batch has been deleted,
+    /// returns the time of the producer's last append.
     async fn appended_at(&self, start: Offset, producer: &ActiveProducer) -> Timestamp {
         let read = self.log.read(start, 1, self.log.readable_end()).await;
         let first = read.ok().and_then(|runs| runs.into_iter().next());

@@ -1,10 +1,11 @@
-//! Small writes that nobody waits for, gathered into one.
+//! Coalesces small writes that have no waiter.
 //!
-//! With `write.caching` a frame is acknowledged before it is written, and one written at once costs the producer of the
-//! next: the device's interrupts and the kernel's threads want a core. So the writer of a log waits for a moment,
-//! unless somebody waits to read what it will write, or there is a write's worth already.
+//! With `write.caching`, a frame is acknowledged before it is written. Writing it immediately slows
+//! down the next produce request, because device interrupts and kernel threads compete for a core.
+//! The log's writer therefore waits briefly, unless a reader is waiting for the data or enough has
+//! accumulated.
 //!
-//! What is acknowledged is durable within `flush.ms` as before, for that counts from when it was accepted.
+//! Acknowledged data is still durable within `flush.ms`, which counts from the time of acceptance.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use millrace_runtime::sleep;
 use super::PartitionLog;
 use crate::notice::Notice;
 
-/// How long a write is held back at most: a fraction of the shortest sensible `flush.ms`, and several times what a
-/// producer that sends one record at a time needs for one.
+/// Maximum delay of a write: a fraction of the shortest sensible `flush.ms`, and several round
+/// trips of a producer that sends one record at a time.
 const HOLD: Duration = Duration::from_millis(1);
 
-/// As much is written at once: a device takes it about as fast as any larger write.
+/// This many bytes are written without delay. A larger write would not be much more efficient.
 const ENOUGH_BYTES: usize = 128 << 10;
 
-/// See the module's documentation.
+/// Delays a log's next write so that small appends can share it.
 #[derive(Default)]
 pub(super) struct WriteLinger {
     is_held: Cell<bool>,
@@ -30,7 +31,7 @@ pub(super) struct WriteLinger {
 }
 
 impl WriteLinger {
-    /// Waits while the next write of the log is better not begun.
+    /// Waits until enough data is pending, a reader waits for it, or the delay has expired.
     pub(super) async fn hold(&self, log: &PartitionLog) {
         if log.pending_bytes() >= ENOUGH_BYTES {
             return;
@@ -44,7 +45,7 @@ impl WriteLinger {
         self.is_held.set(false);
     }
 
-    /// Something was appended.
+    /// Ends the delay if an append has brought enough data.
     pub(super) fn appended(&self, log: &PartitionLog) {
         if self.is_held.get() && log.pending_bytes() >= ENOUGH_BYTES {
             self.enough.notify();

@@ -1,15 +1,15 @@
-//! A partition of this shard: its log, this broker's part among its replicas, and the frames that are
-//! appended and whose producers wait.
+//! A partition on this shard: its log, this broker's replica role, and the appended frames whose
+//! producers await a response.
 //!
-//! What part it has is told by the metadata ([`Partition::assigned`]); before that it serves nobody. The
-//! machine that decides is `millrace-replication`'s `Replica`; `role` feeds it and carries out what it
-//! says.
+//! The metadata assigns the role ([`Partition::assigned`]); until then the partition serves no
+//! requests. The `Replica` state machine of `millrace-replication` makes the decisions, and `role`
+//! drives it and carries out its effects.
 //!
-//! **Invariant:** a frame is settled (its client told, its memory given back) exactly once: as
-//! stored when what it waits for has passed it, as lost when the write that carried it
-//! failed, or as unknown when the leadership or the in-sync set that it waited for is no more. The task that writes settles before it lets go of the log, so a log that heals from
-//! a full disk and hands out the same offsets again cannot be mistaken for the frames that
-//! were lost.
+//! **Invariant:** a frame is settled (its client answered and its memory released) exactly once: as
+//! stored when the offset that it waits for has passed it, as lost when its write failed, or as
+//! unknown when the leadership or in-sync set that it depended on is gone. The writer task settles
+//! frames before it releases the log. So when a log recovers from a full disk and assigns the same
+//! offsets again, the new frames cannot be mistaken for the lost ones.
 
 mod confirmation;
 mod damage;
@@ -72,66 +72,67 @@ use waiting::{Unsettled, Waiting};
 /// The log of a partition on the shard's disk.
 pub(crate) type PartitionLog = Log<ShardDisk>;
 
-/// See the module's documentation.
+/// A partition replica on this shard, with its log, its role and its unacknowledged frames.
 pub(crate) struct Partition {
     id: LogId,
-    /// With the topic's name, for people.
+    /// The `topic-partition` name, for messages.
     name: Rc<str>,
     log: PartitionLog,
-    /// For the tasks that it starts.
+    /// A reference to itself, for spawned tasks.
     me: Weak<Self>,
     role: RoleState,
     waiting: Waiting,
     held: RefCell<VecDeque<Held>>,
-    /// The readable end that was last seen, and since when.
+    /// The last observed readable end, and the time at which it was first seen.
     readable: Cell<(Offset, Instant)>,
     writer_runs: Cell<bool>,
-    /// The trouble of its log that the shard knows of.
+    /// The log problem that was last reported to the shard.
     trouble: RefCell<Option<Trouble>>,
-    /// What is to be done about damage, by who is in sync.
+    /// The remedy for damage, which depends on the in-sync set.
     remedy: Cell<Remedy>,
-    /// That is being done.
+    /// Whether a repair is in progress.
     mends: Cell<bool>,
     other_copies: RefCell<OtherCopies>,
-    /// Where the transaction begins of which the log has said last that it is open for too long.
+    /// First offset of the transaction that was last logged as open for too long.
     late: Cell<Option<Offset>>,
-    /// Who was told which records are lost, by their first offsets.
+    /// Loss notifications already sent, as the first lost offset and the reader ID.
     told_loss: RefCell<HashSet<(Offset, u64)>>,
     linger: WriteLinger,
     member: Member,
     confirmation: Rc<Confirmation>,
-    /// What producers have sent since it was opened.
+    /// Totals produced since the partition was opened.
     taken: Cell<Taken>,
     ended: Signal<ErrorCode>,
     metrics: ShardMetrics,
     context: Rc<ReplicaContext>,
 }
 
-/// What producers have sent to a partition.
+/// The records and bytes produced to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Taken {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
 
-/// Memory of a frame that waits to be written.
+/// The memory permit of a frame that has not been written yet.
 struct Held {
     end: Offset,
     _memory: Permit,
 }
 
-/// A whole record batch as a producer sent it.
+/// A complete record batch as a producer sent it.
 #[derive(Clone, Copy)]
 pub(crate) enum Sent<'a> {
-    /// In a frame, whose bytes these are; and what [`Partition::check_frame`] has said.
+    /// The chunks of a frame, with the result of [`Partition::check_frame`].
     Frame(&'a [Bytes], Result<(), ErrorCode>),
-    /// The same, of a producer's transaction; see [`Self::InTransaction`].
+    /// A transactional frame; see [`Self::InTransaction`].
     FrameInTransaction(&'a [Bytes], Result<(), ErrorCode>, Option<Guard>),
-    /// Without one.
+    /// A batch without a frame header.
     Batch(&'a Bytes),
-    /// The same, of a producer's transaction; with what the transaction may begin with here, if it is not open.
+    /// A transactional batch, with the guard that allows it to open the transaction in this
+    /// partition.
     InTransaction(&'a Bytes, Option<Guard>),
-    /// The end of a transaction.
+    /// A transaction marker.
     Marker(&'a TransactionMarker, TransactionFlow),
 }
 
@@ -155,28 +156,29 @@ impl Sent<'_> {
     }
 }
 
-/// A batch of a producer, and where its fate is to be told.
+/// A produced batch and the destination of its result.
 pub(crate) struct ProducedBatch<'a> {
     pub(crate) sent: Sent<'a>,
-    /// The memory that it holds, unless whoever settles it keeps that until then.
+    /// The batch's memory permit, unless the recipient of the result holds it until settlement.
     pub(crate) memory: Option<Permit>,
-    /// How long it took to arrive, or the request with it.
+    /// Time taken to receive the batch or the request that contains it.
     pub(crate) receive_nanos: u64,
-    /// When its last byte arrived.
+    /// Arrival time of the last byte.
     pub(crate) whole: Instant,
-    /// When its turn came.
+    /// Time at which the batch left the queue.
     pub(crate) turn: Instant,
-    /// What the batch holds beyond what was sent, where the topic stores it longer.
+    /// Additional memory, if the topic stores the batch in a larger form than it was sent.
     pub(crate) growth: Option<Permit>,
-    /// Who is told.
+    /// The recipient of the result.
     pub(crate) teller: Rc<dyn Settle>,
-    /// The batch's place there.
+    /// The batch's position at the recipient.
     pub(crate) place: Place,
-    /// Who must have it before its producer is told.
+    /// The replicas that must have the batch before it is acknowledged.
     pub(crate) acks: Acks,
 }
 
-/// What [`Partition::check_frame`] has said: what the frame holds beyond what was sent, and whether it may be appended.
+/// Splits the result of [`Partition::check_frame`] into the permit for the frame's growth and the
+/// validation result.
 pub(crate) fn checked(
     result: Result<Option<Permit>, ErrorCode>,
 ) -> (Option<Permit>, Result<(), ErrorCode>) {
@@ -186,14 +188,15 @@ pub(crate) fn checked(
     }
 }
 
-/// A new leader does not know yet how far its predecessors came; see [`Partition::visible_end`].
+/// Returns the error of a new leader that does not know the high watermark yet; see
+/// [`Partition::visible_end`].
 pub(crate) fn end_unknown() -> Refusal {
     let message = "the leader is new and does not know yet what is committed";
     Refusal::new(ErrorCode::OffsetNotAvailable, message)
 }
 
 impl Partition {
-    /// The partition of a log that was just opened, without a part among its replicas.
+    /// Creates the partition for a newly opened log. It has no role yet.
     pub(crate) fn new(id: LogId, log: PartitionLog, context: &Rc<ReplicaContext>) -> Rc<Self> {
         let readable = log.readable_end();
         let name = context.name_of(id);
@@ -236,29 +239,30 @@ impl Partition {
         self.log.log_start()
     }
 
-    /// Resolves when an end of its log has moved since this call. May resolve without that.
+    /// Resolves when one of the log's end offsets changes after this call. May resolve spuriously.
     pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
         self.log.changed()
     }
 
-    /// Whether a batch with this stamp belongs to a transaction that is open here, so that no coordinator has to be asked.
+    /// Returns whether a batch with this stamp belongs to a transaction that is already open in
+    /// this partition, so that no coordinator has to verify it.
     pub(crate) fn is_in_transaction(&self, stamp: &ProducerStamp) -> bool {
         self.log.may_append_in_transaction(stamp, None)
     }
 
-    /// What producers have sent since it was opened.
+    /// Returns the totals produced since the partition was opened.
     pub(crate) fn taken(&self) -> Taken {
         self.taken.get()
     }
 
-    /// Whether recovery found that data which was acknowledged is damaged.
+    /// Returns whether recovery found acknowledged data to be damaged.
     pub(crate) fn is_damaged(&self) -> bool {
         matches!(self.log.latched(), Some(Latch::Damaged { .. }))
     }
 
-    /// End of what a consumer may expect to read: the high watermark, or beyond it if what
-    /// follows was acknowledged and is damaged. A consumer that wants all there is then comes
-    /// to the damage and learns of it, instead of ending contented before it. `None`: see
+    /// Returns the end offset to advertise to consumers: the high watermark, or one past it if
+    /// acknowledged data after it is damaged. A consumer that reads to the end then reaches the
+    /// damage and gets an error, instead of stopping silently before it. For `None`, see
     /// [`Self::visible_end`].
     pub(crate) fn promised_end(&self) -> Option<Offset> {
         if self.is_damaged() {
@@ -267,33 +271,34 @@ impl Partition {
         self.visible_end()
     }
 
-    /// End of what a consumer can be handed now.
+    /// Returns the offset up to which consumers can read now.
     pub(crate) fn readable_end(&self) -> Offset {
         self.log.readable_end().min(self.high_watermark())
     }
 
-    /// End of what a consumer can be handed now that wants no record whose transaction may still be aborted.
+    /// Returns the offset up to which `read_committed` consumers can read now.
     pub(crate) fn stable_end(&self) -> Offset {
         let stable = self.log.last_stable_offset(self.high_watermark());
         stable.min(self.log.readable_end())
     }
 
-    /// Since when the present readable end stands.
+    /// Returns the time at which the readable end last changed.
     pub(crate) fn readable_since(&self) -> Instant {
         self.readable.get().1
     }
 
-    /// Resolves when the partition is taken away, with why.
+    /// Waits until the partition is closed, and returns the reason.
     pub(crate) async fn ended(&self) -> ErrorCode {
         self.ended.wait().await
     }
 
-    /// Why the partition was taken away, if it was.
+    /// Returns the reason why the partition was closed, if it was.
     pub(crate) fn ended_with(&self) -> Option<ErrorCode> {
         self.ended.raised()
     }
 
-    /// Takes the partition away from everyone who uses it. Whoever waits for other replicas is told: nobody will hear of them any more.
+    /// Closes the partition for all users. Produce requests that still wait fail, because no
+    /// further replica progress will arrive.
     pub(crate) fn end(&self, why: ErrorCode) {
         if is_planted(Planted::UntoldWaiters) {
             self.ended.raise(why);
@@ -310,7 +315,8 @@ impl Partition {
             .note(self.id, None, clock::timestamp());
     }
 
-    /// What is answered to a question that is asked after this call, whether this broker leads still. `ask` asks it.
+    /// Confirms that this broker is still the leader, using a query that starts after this call.
+    /// `ask` performs the query.
     pub(crate) async fn confirm<F: Future<Output = bool> + 'static>(
         &self,
         ask: impl Fn() -> F + 'static,
@@ -318,8 +324,8 @@ impl Partition {
         self.confirmation.answer(ask).await
     }
 
-    /// Waits while the log has as much to write as it may: with `write.caching` nobody else slows
-    /// a producer down to what the device takes.
+    /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
+    /// backpressure that limits producers to the device's speed.
     pub(crate) async fn room(&self, len: usize) {
         while !self.log.has_room(len) && self.ended_with().is_none() {
             let changed = self.log.changed();
@@ -330,10 +336,10 @@ impl Partition {
         }
     }
 
-    /// Appends a batch. Its place will be settled, unless it is refused here.
+    /// Appends a batch. Unless this returns an error, the batch's place is settled later.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The reason why the batch is rejected.
     pub(crate) fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
@@ -380,7 +386,7 @@ impl Partition {
             };
             let appended = appended.inspect_err(|error| self.count_refused_producer(error));
             match appended.map_err(|error| self.refusal(error.code(), error))? {
-                // Its producer is still remembered to have sent it.
+                // The producer state still remembers the lost batch.
                 known if known.duplicate && self.is_lost_at(known.base_offset) => {
                     let why = "the batch was stored, and is lost to damage";
                     Err(self.refusal(ErrorCode::OutOfOrderSequenceNumber, why))
@@ -389,7 +395,8 @@ impl Partition {
             }
         });
         taken.inspect_err(|refusal| {
-            // Who has no room for a batch now keeps it, and comes again; a frame is lost to its producer.
+            // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
+            // goes back to its producer.
             let is_kept = matches!(sent, Sent::Batch(_) | Sent::InTransaction(..))
                 && refusal.code == ErrorCode::ThrottlingQuotaExceeded;
             if !is_kept {
@@ -398,12 +405,12 @@ impl Partition {
         })
     }
 
-    /// Counts a frame that was refused before it came to the log.
+    /// Counts a frame that was rejected before it reached the log.
     pub(crate) fn count_refused(&self, code: ErrorCode) {
         self.metrics.refused(code);
     }
 
-    /// Why something is refused, for a person: with the topic's name, and the disk where that is full.
+    /// Builds an error whose message names the partition and, if it is full, the disk.
     fn refusal(&self, code: ErrorCode, why: impl std::fmt::Display) -> Refusal {
         let name = self.name();
         let message = match self.log.trouble() {
@@ -418,14 +425,15 @@ impl Partition {
         Refusal::new(code, message)
     }
 
-    /// A full disk takes back what was not written. Its producers are told before the log can give out the same offsets again.
+    /// Fails the unwritten frames that a full disk has rolled back, before the log can assign their
+    /// offsets again.
     fn settle_taken_back(&self) {
         if self.log.is_latched() && !is_planted(Planted::TakenBackCounts) {
             self.settle();
         }
     }
 
-    /// A batch has spent so long in a stage.
+    /// Records the time that a batch spent in a stage.
     fn spent(&self, trace: &mut Trace, stage: Stage, time: Duration) {
         let nanos = nanos(time);
         trace.set(stage, nanos);
@@ -474,14 +482,14 @@ impl Partition {
         self.note_deadline();
     }
 
-    /// The log may have something to do earlier than before.
+    /// Schedules a wake-up for the log's next deadline, which may have moved earlier.
     fn note_deadline(&self) {
         if let Some(deadline) = self.log.next_deadline() {
             self.context.wake_for(self.id, deadline);
         }
     }
 
-    /// The topic's settings have changed.
+    /// Applies changed topic settings.
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
         self.log.apply_settings(settings);
@@ -489,7 +497,7 @@ impl Partition {
         self.hear(Input::MinInSync(min));
     }
 
-    /// Starts the writing task when there is something to write and it does not run.
+    /// Starts the writer task if there is data to write and the task is not running.
     pub(crate) fn write(&self) {
         if self.writer_runs.get() {
             self.linger.appended(&self.log);
@@ -521,7 +529,7 @@ impl Partition {
                 continue;
             };
             if turn.was_awaited() && self.join_journal() {
-                // It could not when its turn was far.
+                // The journal has become usable during the wait for the permit.
                 drop(turn);
                 self.journaled().await;
                 continue;
@@ -535,7 +543,7 @@ impl Partition {
         self.writer_runs.set(false);
     }
 
-    /// Brings the log's own files up to date, and tells who waits for it.
+    /// Runs a write to the log's own files and settles frames as it progresses.
     async fn write_to_log(&self, own_write: Option<OwnWrite>, writing: impl Future<Output = ()>) {
         let writes = self.context.device.begin(self.log.written_end());
         let settling = self.settle_on_change(&writes, own_write.as_ref());
@@ -552,7 +560,7 @@ impl Partition {
         }
     }
 
-    /// Settles whenever something became durable. Never ends.
+    /// Settles frames whenever data becomes durable. Never returns.
     async fn settle_on_change(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
         loop {
             let changed = self.log.changed();
@@ -566,19 +574,20 @@ impl Partition {
         }
     }
 
-    /// Starts a task that prepares space in the log's file, when it is time.
+    /// Starts a task that preallocates space in the log's file, if needed.
     fn prepare_space(&self) {
         if self.log.wants_space()
             && let Some(partition) = self.me.upgrade()
         {
-            // It keeps the partition: a log that is opened again meanwhile would be written to from two sides.
+            // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
+            // have two writers.
             let preparing = async move { partition.log.prepare_space().await };
             let preparing = named(Work::PrepareSpace.on(self.id), preparing);
             spawn(Class::Foreground, preparing).detach();
         }
     }
 
-    /// Tells the fate of every frame whose fate is known.
+    /// Reports the result of every frame whose outcome is known.
     pub(crate) fn settle(&self) {
         let high_watermark = self.high_watermark();
         let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
@@ -604,7 +613,7 @@ impl Partition {
         self.release(now);
     }
 
-    /// Tells the shard of a log that is in trouble, and when that is over.
+    /// Reports to the shard when a log problem starts or ends.
     pub(crate) fn note_trouble(&self) {
         if self.trouble.borrow().is_none() && !self.log.is_in_trouble() {
             return;
@@ -626,7 +635,7 @@ impl Partition {
                     %space,
                     "the disk is full: records are refused until there is room"
                 );
-                // Retention may make some, and then it is to be looked for.
+                // Run retention, which may free space, and check for space afterwards.
                 self.context.wake_for(self.id, clock::timestamp());
             }
             (News::Ends(TroubleKind::DiskFull), _) => {
@@ -640,12 +649,12 @@ impl Partition {
         }
     }
 
-    /// Whether its log is damaged, has failed, or lacks space.
+    /// Returns whether the log is damaged, has failed or is out of space.
     pub(crate) fn is_in_trouble(&self) -> bool {
         self.context.troubles.has(self.id)
     }
 
-    /// A frame is where it has to be.
+    /// Acknowledges a frame that has reached the required replicas.
     fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
         let mut trace = frame.trace;
         let durable = frame.durable.unwrap_or(now);
@@ -658,8 +667,8 @@ impl Partition {
         frame.teller.settle(frame.place, outcome);
     }
 
-    /// Frames of one kind that reach above `end` will not come to where they have to be, or nobody
-    /// will know.
+    /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
+    /// outcome is unknown.
     fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
         for frame in self.waiting.take_above(acks, end) {
             self.note_refused(|| frame.producer, code);
@@ -677,45 +686,46 @@ impl Partition {
         });
     }
 
-    /// Keeps memory until all is written that is appended by now.
+    /// Holds `memory` until everything appended so far is written.
     pub(crate) fn hold_until_written(&self, memory: Permit) {
         let end = self.log.accepted_end();
-        // Nothing would give it back.
+        // With no write pending, the permit would never be released.
         if end > self.stored_end() {
             self.hold(end, memory);
         }
     }
 
-    /// End of what is written, or in the journal, which has a limit of its own.
+    /// Returns the end of the data that is written or journaled. The journal has its own memory
+    /// limit.
     fn stored_end(&self) -> Offset {
         self.log.written_end().max(self.log.durable_end())
     }
 
-    /// Gives back the memory of what was written.
+    /// Releases the memory of written frames.
     fn release(&self, now: Instant) {
         let readable = self.log.readable_end();
         if readable != self.readable.get().0 {
             self.readable.set((readable, now));
         }
-        // With write.caching frames are readable, and their producers told, before that.
+        // With `write.caching`, frames are readable and acknowledged before they are written.
         let written = self.stored_end();
         let mut held = self.held.borrow_mut();
         let count = held.iter().take_while(|frame| frame.end <= written).count();
         held.drain(..count);
     }
 
-    /// How many frames are appended and not settled.
+    /// Returns the number of appended frames that are not settled.
     pub(crate) fn unsettled(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether nothing is on its way to the device.
+    /// Returns whether all appended frames are settled.
     pub(crate) fn is_settled(&self) -> bool {
         self.waiting.len() == 0
     }
 }
 
-/// Why a frame is not taken, for a person.
+/// Returns the error message for a frame that is not admitted.
 fn not_admitted(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::NotLeaderOrFollower => "this broker does not lead the partition",
@@ -725,7 +735,7 @@ fn not_admitted(code: ErrorCode) -> &'static str {
     }
 }
 
-/// A duration in nanoseconds, as histograms take it.
+/// Converts a duration to nanoseconds for a histogram.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

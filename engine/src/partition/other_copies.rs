@@ -1,26 +1,29 @@
-//! Replicas out of sync that may have what is damaged at the last one in sync.
+//! Tracks out-of-sync replicas that may have records that are damaged on the last in-sync replica.
 
 use std::time::{Duration, Instant};
 
 use millrace_model::BrokerId;
 
-/// How long replicas are waited for that are not eligible: time for a restart. If every eligible one lacks the records, these were never
-/// committed, and the partition takes no writes until they are skipped.
+/// Time to wait for replicas that are not eligible, long enough for a restart. If every eligible
+/// replica lacks the records, they were never committed, and the partition accepts no writes until
+/// they are skipped.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Those that have not shown that they lack the damaged records.
+/// The replicas that are not yet known to lack the damaged records.
 #[derive(Debug, Default)]
 pub(super) struct OtherCopies {
-    /// They have all that is committed.
+    /// Eligible replicas, which have all committed records.
     eligible: Vec<BrokerId>,
-    /// They may have more than that. Skipped here and kept there, records would differ between replicas.
+    /// All other replicas, which may have uncommitted records. If those were skipped here and kept
+    /// there, the replicas would diverge.
     others: Vec<BrokerId>,
-    /// Since when only those are waited for.
+    /// The time since which only ineligible replicas have been awaited.
     since: Option<Instant>,
 }
 
 impl OtherCopies {
-    /// The metadata has these replicas beside `me`. Without an eligible one the partition takes writes, and nobody is waited for.
+    /// Updates the replicas from the metadata. If none is eligible, the partition accepts writes
+    /// and no replica is awaited.
     pub(super) fn assign(&mut self, me: BrokerId, replicas: &[BrokerId], eligible: &[BrokerId]) {
         eligible.clone_into(&mut self.eligible);
         self.others.clear();
@@ -32,7 +35,7 @@ impl OtherCopies {
         self.others.extend(others);
     }
 
-    /// A replica has asked for the damaged records.
+    /// Records that a replica has requested the damaged records and therefore lacks them.
     pub(super) fn lacks(&mut self, replica: BrokerId, now: Instant) {
         self.eligible.retain(|id| *id != replica);
         self.others.retain(|id| *id != replica);

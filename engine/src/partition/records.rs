@@ -1,22 +1,27 @@
-//! The records of a producer's batch, held against what their topic takes, and stored as it wants them.
+//! Validates the records of a produced batch against the topic's settings, and converts the batch
+//! if the topic requires it.
 //!
-//! Those of a plain batch are looked at when it is appended, beside its CRC: see [`millrace_model::ProducedFrame`]. Here
-//! is what costs more:
+//! The records of an uncompressed batch are validated on append, together with the CRC; see
+//! [`millrace_model::ProducedFrame`]. This module does the more expensive work:
 //!
-//! - **Compressed batches.** To unpack each would cost the shard several times what it spends on the batch otherwise. But what a
-//!   client can get wrong under a good CRC (another codec than it names, counts, offsets, the largest timestamp) it gets
-//!   wrong by its program, not by chance, and so from the start. So a connection's first batches are unpacked, later ones now and
-//!   then, and always one whose header contradicts itself: see [`Acquaintance`].
-//! - **Compacted topics** take no records without a key, which nothing could ever replace: each batch is looked at.
-//! - **`compression.type`**: a batch that comes in another codec is compressed anew.
+//! - **Compressed batches.** Decompressing every batch would multiply the shard's cost per batch.
+//!   However, errors that a valid CRC does not catch (a wrong codec, count, offset or maximum
+//!   timestamp) are client bugs, which show from the start. So a connection's first batches are
+//!   decompressed, later ones are sampled, and a batch with an inconsistent header is always
+//!   decompressed; see [`Acquaintance`].
+//! - **Compacted topics** reject records without a key, which compaction could never replace. Every
+//!   batch is inspected.
+//! - **`compression.type`**: a batch in another codec is recompressed.
 //!
-//! A small batch may hold much, so what the shard itself unpacks has a bound. Beyond it, and to compress, a thread beside the
-//! shard does the work, for a few batches at a time, and whatever follows the batch in its partition waits behind it.
+//! A small batch can expand to a large size, so the shard itself decompresses only up to a limit.
+//! Larger batches, and all compression, go to a blocking thread, a few batches at a time. Later
+//! batches of the same partition wait behind them.
 //!
-//! A batch may become longer, up to what a frame takes: whoever has it compressed so that it is short, for a topic that stores it
-//! plain. What it holds beyond what was sent is paid from the shard's memory budget, see [`growth`].
+//! A batch can grow up to the maximum frame size, for example if it is highly compressed and the
+//! topic stores it uncompressed. The growth is charged to the shard's memory budget; see
+//! [`growth`].
 //!
-//! **Invariant:** a batch that is stored in place of another asks for no further change, so it may be looked at again after
+//! **Invariant:** a converted batch needs no further conversion, so it can be validated again after
 //! it has waited.
 
 use std::cell::{Cell, RefCell};
@@ -38,36 +43,37 @@ use super::Partition;
 use crate::budget::{MemoryBudget, Permit};
 use crate::clock;
 
-/// Bytes of records that are looked at on the shard: of the smallest records that is a matter of two
-/// milliseconds, of usual ones of a tenth of that.
+/// Maximum bytes of records validated on the shard. This takes about 2 ms for the smallest records,
+/// and a tenth of that for typical ones.
 const AT_ONCE: usize = 256 << 10;
 
-/// The longest compressed batch that is unpacked on the shard: most that are longer hold more than [`AT_ONCE`].
+/// Maximum size of a compressed batch that is decompressed on the shard. Most larger ones expand
+/// beyond [`AT_ONCE`].
 const PACKED_AT_ONCE: usize = AT_ONCE / 4;
 
-/// Batches of a shard that are worked on beside it at a time. The same threads make files, which a log waits for when it
-/// goes on in a new segment.
+/// Maximum number of a shard's batches on blocking threads at once. The same threads create files,
+/// which a log waits for when it rolls a segment.
 const APART: usize = 2;
 
-/// Bytes of unpacked records that a thread keeps room for.
+/// Maximum size of the decompression buffer that a thread retains.
 const MOST_KEPT: usize = 4 << 20;
 
-/// Records of a batch that are named as the reason why it is refused. Clients tell the others that they were
-/// in bad company.
+/// Maximum number of invalid records listed in an error. Clients report the remaining records as
+/// failed because of them.
 const MAX_NAMED: usize = 100;
 
-/// Compressed batches of a connection that are all unpacked.
+/// Number of compressed batches at the start of a connection that are all decompressed.
 const FIRST_BATCHES: u32 = 64;
 
-/// Of those after them, one in so many is.
+/// After those, one in this many batches is decompressed.
 const ONE_IN: u32 = 128;
 
 thread_local! {
-    /// Turns of this shard on the threads beside it.
+    /// This shard's permits for the blocking threads.
     static TURNS: MemoryBudget = MemoryBudget::new(APART, usize::MAX);
-    /// The right of one batch of this shard to be longer than what was sent although the memory budget is spent.
+    /// Allows one batch per shard to grow although the memory budget is exhausted.
     static OVERDRAFT: MemoryBudget = MemoryBudget::new(1, usize::MAX);
-    /// Those of the shard, and of each thread beside it.
+    /// The codec state of each shard and each blocking thread.
     static TOOLS: RefCell<Tools> = RefCell::default();
 }
 
@@ -85,11 +91,11 @@ impl Tools {
     }
 }
 
-/// Why a batch is refused, and which of its records are to blame.
+/// The reason why a batch is rejected, and the offending records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BatchRefusal {
     pub(crate) refusal: Refusal,
-    /// None where it is refused as a whole.
+    /// Empty if the batch is rejected as a whole.
     pub(crate) records: Vec<RecordFault>,
 }
 
@@ -100,22 +106,22 @@ impl From<Refusal> for BatchRefusal {
     }
 }
 
-/// How closely a batch is looked at.
+/// The level of validation for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scrutiny {
-    /// Compressed records are unpacked.
+    /// Always decompress the records.
     Records,
-    /// They are where the topic or the batch's header gives a reason.
+    /// Decompress the records only if the topic or the batch header requires it.
     Header,
 }
 
-/// How well the client of a connection is known: by the compressed batches that it has sent. See the module's
-/// documentation.
+/// Counts a connection's compressed batches to select those that are fully validated: all at first,
+/// then a sample.
 #[derive(Debug, Default)]
 pub(crate) struct Acquaintance(Cell<u32>);
 
 impl Acquaintance {
-    /// How closely to look at the next batch.
+    /// Returns the validation level for the next batch.
     pub(crate) fn scrutiny(&self, compression: Compression) -> Scrutiny {
         if compression == Compression::None {
             return Scrutiny::Header;
@@ -128,34 +134,35 @@ impl Acquaintance {
         }
     }
 
-    /// Records of the client were refused: it is looked at as closely as a new one.
+    /// Restarts full validation after the client has sent invalid records.
     pub(crate) fn begin_anew(&self) {
         self.0.set(0);
     }
 }
 
-/// What a look at a batch comes to.
+/// The result of inspecting a batch.
 #[derive(Debug, PartialEq, Eq)]
 enum Look {
-    /// The log may have it, or says itself what is wrong with it.
+    /// Pass the batch to the log, which reports any remaining errors.
     Good,
-    /// The log is to have this in its place.
+    /// Store this batch instead.
     Instead(Bytes),
     Refused(BatchRefusal),
-    /// There is more to do than the caller allows.
+    /// The inspection would exceed the caller's limit.
     TooMuch,
 }
 
 impl Partition {
-    /// Whether the topic takes a batch's records. Replaces the batch where the topic stores it otherwise. `None` when it
-    /// would take too long to find out here: then [`Self::check_records`] tells.
+    /// Validates a batch's records and replaces the batch if the topic stores it differently.
+    /// Returns `None` if that would take too long on the shard; the caller then uses
+    /// [`Self::check_records`].
     pub(crate) fn look_at_records(
         &self,
         batch: &mut Bytes,
         scrutiny: Scrutiny,
     ) -> Option<Result<(), BatchRefusal>> {
         let Ok(header) = BatchHeader::parse(batch) else {
-            // The log will say what is wrong with it.
+            // The log reports the malformed header.
             return Some(Ok(()));
         };
         let demands = Demands::of(&self.log.settings());
@@ -168,11 +175,11 @@ impl Partition {
         self.told(looked, batch)
     }
 
-    /// As [`Self::look_at_records`], however long it takes. Returns what a batch that is longer now holds of the `budget` beyond
-    /// what was sent.
+    /// Like [`Self::look_at_records`], but moves expensive work to a blocking thread. If the batch
+    /// has grown, returns the permit from `budget` for the growth.
     ///
     /// # Errors
-    /// Why the batch is refused.
+    /// The reason why the batch is rejected.
     pub(crate) async fn check_records(
         &self,
         batch: &mut Bytes,
@@ -188,7 +195,7 @@ impl Partition {
             move || demands.look(&batch, scrutiny, FILTER_LIMIT)
         };
         let turns = TURNS.with(MemoryBudget::clone);
-        // Kept until what has grown is paid, so that there are no more of those than turns.
+        // Held until the growth is charged, which bounds the number of uncharged batches.
         let _turn = turns.acquire(1).await;
         let looked = blocking(looking).await;
         let sent = batch.len();
@@ -197,7 +204,8 @@ impl Partition {
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
         if !demands.must_unpack() {
-            // Larger than compaction or a search could read, but nobody asks for that here.
+            // Too large for compaction or a search to read, but this topic does not need the
+            // records decompressed.
             return Ok(None);
         }
         let message = format!("the records decompress to more than {FILTER_LIMIT} bytes");
@@ -205,10 +213,10 @@ impl Partition {
         Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
     }
 
-    /// As [`Self::check_records`], for the batch of a whole frame of this client, and with the same result.
+    /// Applies [`Self::check_records`] to the batch in a complete frame from `client`.
     ///
     /// # Errors
-    /// Why the frame is refused.
+    /// The reason why the frame is rejected.
     pub(crate) async fn check_frame(
         &self,
         frame: &mut Vec<Bytes>,
@@ -233,13 +241,14 @@ impl Partition {
         if batch.as_ptr() != sent.as_ptr() {
             let reframed = frame_for_batch(self.id, &batch);
             *frame = vec![reframed.map_err(|error| error.code())?.into()];
-            // There was room for what was sent.
+            // The caller waited only for room for the original size.
             self.room(frame[0].len()).await;
         }
         Ok(growth)
     }
 
-    /// Names the records because of which the log has refused a batch, if it is short enough to look for them here.
+    /// Identifies the records that made the log reject a batch, if the batch is small enough to
+    /// inspect on the shard.
     pub(crate) fn blame(&self, refusal: Refusal, batch: &[u8]) -> BatchRefusal {
         let is_of_records = matches!(
             refusal.code,
@@ -274,10 +283,11 @@ impl Partition {
     }
 }
 
-/// Memory for the `bytes` by which a batch has become longer.
+/// Reserves memory for the `bytes` by which a batch has grown.
 ///
-/// Who asks has memory already and others may wait for it, so it does not wait for theirs: where there is none left, one such batch at a
-/// time goes on without. It is on its way to the log then, which takes it without anybody's memory, so that the wait for it ends.
+/// The caller already holds memory that other tasks may be waiting for, so waiting for the budget
+/// could deadlock. If the budget is exhausted, one batch at a time proceeds on the overdraft. That
+/// batch needs no further memory to reach the log, so the wait for the overdraft always ends.
 async fn growth(budget: &MemoryBudget, bytes: usize) -> Option<Permit> {
     if bytes == 0 {
         return None;
@@ -289,7 +299,7 @@ async fn growth(budget: &MemoryBudget, bytes: usize) -> Option<Permit> {
     overdraft.acquire(1).await.ok()
 }
 
-/// What a topic asks of a batch.
+/// A topic's requirements for a batch.
 #[derive(Clone, Copy, Debug)]
 struct Demands {
     limits: ProduceLimits,
@@ -298,12 +308,12 @@ struct Demands {
     levels: CompressionLevels,
 }
 
-/// Why a batch is not left to the log alone.
+/// The reason why a batch needs more than the log's own checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
-    /// Its records are to be looked at.
+    /// The records must be validated.
     Look,
-    /// That, and it is to be stored in this codec.
+    /// The records must be validated and recompressed with this codec.
     Recompress(Compression),
 }
 
@@ -329,7 +339,7 @@ impl Demands {
         (self.needs_key || is_packed && is_suspect).then_some(Reason::Look)
     }
 
-    /// Whether the topic cannot have a batch that nobody has unpacked.
+    /// Returns whether every batch of the topic must be decompressed.
     fn must_unpack(&self) -> bool {
         self.needs_key || self.codec != CompressionType::Producer
     }
@@ -341,7 +351,8 @@ impl Demands {
         }
     }
 
-    /// Looks at no more than `limit` bytes of records. What is wrong with the batch itself is left to the log.
+    /// Inspects at most `limit` bytes of records. Errors in the batch header or CRC are left to the
+    /// log.
     fn look(&self, batch: &[u8], scrutiny: Scrutiny, limit: usize) -> Look {
         if batch.len() > limit {
             return Look::TooMuch;
@@ -379,12 +390,12 @@ impl Demands {
                 Err(error) => Look::Refused(refusal(&error).into()),
             }
         });
-        // The next batch may come after long.
+        // Release a large buffer, because the next batch may not come soon.
         TOOLS.with_borrow_mut(Tools::shrink);
         looked
     }
 
-    /// The largest timestamp of records that the topic takes.
+    /// Validates the records and returns their maximum timestamp.
     fn judge(&self, header: &BatchHeader, records: &Unpacked<'_>) -> Result<Timestamp, Refusal> {
         let survey = records.survey().map_err(|error| refusal(&error))?;
         let times = self.limits.check_times(header, &survey, clock::timestamp());
@@ -398,7 +409,8 @@ impl Demands {
         }
     }
 
-    /// A compressed batch with the timestamp of its records, if it says another. Others the log puts right.
+    /// Returns a corrected copy of a compressed batch whose header has the wrong maximum timestamp.
+    /// The log corrects uncompressed batches itself.
     fn redated(&self, batch: &RecordBatch<'_>, latest: Timestamp) -> Option<Vec<u8>> {
         let is_kept = self.limits.timestamp_type == TimestampType::CreateTime;
         let is_packed = batch.compression() != Compression::None;
@@ -410,22 +422,23 @@ impl Demands {
 
 fn refusal(error: &BatchError) -> Refusal {
     let code = match error {
-        // It came in a frame, and would not fit one in the topic's codec.
+        // The batch fit in a frame as sent, but does not in the topic's codec.
         BatchError::Length { .. } => ErrorCode::MessageTooLarge,
         error => error.code(),
     };
     Refusal::new(code, error.to_string())
 }
 
-/// Whether it would likely be more than [`AT_ONCE`].
+/// Returns whether the batch is likely to expand beyond [`AT_ONCE`].
 fn is_long(header: &BatchHeader) -> bool {
     header.compression != Compression::None && header.len > PACKED_AT_ONCE
 }
 
-/// So much of a frame has the header of its batch.
+/// Length of the frame header plus the batch header.
 const HEADERS_LEN: usize = FRAME_HEADER_LEN + BATCH_HEADER_LEN;
 
-/// The header of a frame's batch. Nothing if it is none, which the log will say.
+/// Parses the header of a frame's batch. Returns `None` if it is malformed, which the log then
+/// reports.
 fn header_of_frame(frame: &[Bytes]) -> Option<BatchHeader> {
     let first = frame.first()?;
     if let Some(headers) = first.get(FRAME_HEADER_LEN..HEADERS_LEN) {
@@ -436,7 +449,7 @@ fn header_of_frame(frame: &[Bytes]) -> Option<BatchHeader> {
     BatchHeader::parse(&headers).ok()
 }
 
-/// The batch of a frame, in one piece, as far as there is one.
+/// Returns a frame's batch as contiguous bytes, truncated if the frame is too short.
 fn batch_of(frame: &[Bytes], len: usize) -> Bytes {
     let frame = match frame {
         [whole] => whole.clone(),
@@ -479,7 +492,7 @@ mod tests {
         batch_of(frame, header_of_frame(frame).unwrap().len)
     }
 
-    /// The batch with `value` written at `at`, and its CRC right again.
+    /// Returns the batch with `value` written at `at` and the CRC recomputed.
     fn with(batch: &Bytes, at: usize, value: &[u8]) -> Vec<u8> {
         let mut batch = batch.to_vec();
         batch[at..at + value.len()].copy_from_slice(value);
@@ -550,7 +563,7 @@ mod tests {
         for compression in Compression::ALL.into_iter().skip(1) {
             let good = batch(&keys, b"a value with room", compression);
             assert_eq!(look(&topic(), &good, AT_ONCE), Look::Good);
-            // Another codec than the records have, another number of records, bytes that are nothing at all.
+            // A wrong codec, a wrong record count, and garbage.
             let other = (compression as u16 % 4 + 1).to_be_bytes();
             let more = [
                 &3_i32.to_be_bytes()[..],

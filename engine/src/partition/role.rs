@@ -1,10 +1,10 @@
-//! A partition's part among its replicas: the machine is told what happens, and what it says is carried
-//! out, in order, before the next input.
+//! A partition's replica role. Feeds events to the state machine and carries out its effects in
+//! order, before the next input.
 //!
-//! Inputs come from inside as well as from outside: what is appended as an effect of one input is
-//! told as the next. So they stand in line, and one call works the line off.
+//! Effects can produce further inputs: an append, for example, is reported back as the next input.
+//! Inputs are therefore queued, and the outermost call drains the queue.
 //!
-//! **Invariant:** the epoch of a leadership has begun in the log before anything is admitted in it.
+//! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -29,45 +29,45 @@ use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::{FollowerStream, Job, image};
 
-/// Pause before a truncation that the full disk did not let begin is tried again.
+/// Retry interval for a truncation that could not start because the disk is full.
 const CUT_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long producers wait for a leadership to begin. That takes as long as a write.
+/// Maximum time for which producers wait for a leadership to begin, which takes about one write.
 const BEGINNING: Duration = Duration::from_millis(500);
 
-/// What a partition knows of its role.
+/// The state of a partition's replica role.
 pub(super) struct RoleState {
     replica: RefCell<Option<Replica>>,
     inputs: RefCell<VecDeque<Input>>,
     effects: RefCell<Vec<Effect>>,
-    /// Inputs are being worked off.
+    /// Whether the input queue is being drained.
     busy: Cell<bool>,
-    /// The log's ends as the machine was told them last.
+    /// The log's end offsets as last reported to the state machine.
     pub(super) told: Cell<LogEnds>,
-    /// The machine knows that the log takes no more writes.
+    /// Whether the state machine has been notified that the log accepts no more writes.
     pub(super) failed: Cell<bool>,
-    /// The log's end is being taken away.
+    /// Whether a truncation is in progress.
     pub(super) is_cutting: Cell<bool>,
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leads: Cell<Option<LeaderEpoch>>,
-    /// How urgent what it follows is.
+    /// The priority of this replica's fetches as a follower.
     class: Cell<PullClass>,
-    /// The latest leader epoch that the metadata has told.
+    /// The latest leader epoch in the metadata.
     epoch: Cell<LeaderEpoch>,
-    /// There are no other replicas.
+    /// Whether this is the only replica.
     alone: Cell<bool>,
-    /// The metadata has this broker's replica in sync.
+    /// Whether the metadata lists this replica as in sync.
     in_sync: Cell<bool>,
-    /// The replicas that the metadata has as in sync or eligible: they have all that was ever committed.
+    /// The in-sync and eligible replicas in the metadata, which have all committed records.
     complete: RefCell<Vec<BrokerId>>,
-    /// The metadata names this broker as the leader.
+    /// Whether the metadata names this broker as the leader.
     named: Cell<bool>,
-    /// As a follower: frames that come with the present input, and the memory that they hold.
+    /// As a follower: the frames that belong to the current input, and their memory permit.
     incoming: RefCell<Option<(ReplicaRun, Permit)>>,
     /// As a leader: the latest subscription of each follower, and the stream that serves it.
     followers: RefCell<HashMap<BrokerId, (SessionId, Rc<FollowerStream>)>>,
-    /// When the machine is to be woken.
+    /// Time of the state machine's next scheduled tick.
     tick_at: Cell<Option<Timestamp>>,
 }
 
@@ -97,8 +97,8 @@ impl RoleState {
 }
 
 impl Partition {
-    /// The metadata has this of the partition, and of the brokers. `broker_epoch` is the present uptime of this
-    /// broker, the same whenever this is called.
+    /// Applies the metadata of the partition and its brokers. `broker_epoch` is this broker's
+    /// current epoch and must be the same in every call.
     pub(crate) fn assigned(
         &self,
         state: &cluster::Partition,
@@ -133,31 +133,32 @@ impl Partition {
         self.hear(Input::Assigned(assignment));
         self.tell_log();
         if self.role.in_sync.replace(in_sync) != in_sync {
-            // Whoever reads from a follower learns of it.
+            // Wake the consumers that read from this follower.
             self.log.notify();
         }
         self.see_to_damage();
     }
 
-    /// What is known of the brokers has changed.
+    /// Applies changed broker states.
     pub(crate) fn standings(&self, standings: &BTreeMap<BrokerId, Standing>) {
         if !self.is_alone() {
             self.hear(Input::Standings(standings.clone()));
         }
     }
 
-    /// Whether this broker leads.
+    /// Returns whether this broker is the leader.
     pub(crate) fn is_leader(&self) -> bool {
         self.leads_in().is_some()
     }
 
-    /// Whether the metadata names this broker as the leader, and it has yet to begin: what is being written is awaited first.
+    /// Returns whether the metadata names this broker as the leader, but the leadership has not
+    /// begun because writes are still in flight.
     pub(crate) fn is_about_to_lead(&self) -> bool {
         let is_lost = self.role.failed.get() || self.ended.raised().is_some();
         self.role.named.get() && !self.is_leader() && !is_lost
     }
 
-    /// Returns when it is not about to lead any more, or has been for [`BEGINNING`].
+    /// Waits until a pending leadership has begun or been abandoned, for at most [`BEGINNING`].
     pub(crate) async fn leadership(&self) {
         let begun = async {
             loop {
@@ -171,7 +172,7 @@ impl Partition {
         or(begun, sleep(BEGINNING)).await;
     }
 
-    /// Refuses who needs the leader, if this broker does not lead.
+    /// Returns an error unless this broker is the leader.
     pub(crate) fn check_leads(&self) -> Result<(), Refusal> {
         match self.is_leader() {
             true => Ok(()),
@@ -182,34 +183,35 @@ impl Partition {
         }
     }
 
-    /// Why this broker, which does not lead, is of no use to who needs the leader.
+    /// Returns the error code for a request that needs the leader, when this broker is not leading.
     fn no_leader(&self) -> ErrorCode {
-        // Nobody else leads either: there was no other replica in sync when the log failed.
+        // If the metadata still names this broker, no other replica was in sync when the log
+        // failed.
         match self.role.failed.get() && self.role.named.get() {
             true => ErrorCode::KafkaStorageError,
             false => ErrorCode::NotLeaderOrFollower,
         }
     }
 
-    /// The epoch in which this broker leads, if it does.
+    /// Returns the leader epoch if this broker is the leader.
     pub(crate) fn leads_in(&self) -> Option<LeaderEpoch> {
         self.role.leads.get()
     }
 
-    /// The latest leader epoch that the metadata has told, whoever leads.
+    /// Returns the latest leader epoch in the metadata, regardless of which broker leads.
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         self.role.epoch.get()
     }
 
-    /// Whether no other broker has a replica.
+    /// Returns whether this is the only replica.
     pub(crate) fn is_alone(&self) -> bool {
         self.role.alone.get()
     }
 
-    /// Whether a frame may be appended.
+    /// Checks whether a frame may be appended.
     ///
     /// # Errors
-    /// The code that tells its producer why not.
+    /// The error code for the producer.
     pub(crate) fn admit(&self, acks: Acks) -> Result<(), ErrorCode> {
         if let Some(code) = self.ended.raised() {
             return Err(code);
@@ -223,14 +225,14 @@ impl Partition {
         }
     }
 
-    /// Below this, everything is committed, as far as this broker knows.
+    /// Returns the high watermark as known to this broker.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.observe();
         self.role.high_watermark.get()
     }
 
-    /// The high watermark, unless a new leader does not know yet how far its predecessors came:
-    /// `OFFSET_NOT_AVAILABLE`.
+    /// Returns the high watermark, or `None` while a new leader does not know how far its
+    /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
     pub(crate) fn visible_end(&self) -> Option<Offset> {
         self.observe();
         let replica = self.role.replica.borrow();
@@ -240,27 +242,27 @@ impl Partition {
         }
     }
 
-    /// Whether somebody else knows better what is committed: others have replicas, and this broker does
-    /// not lead.
+    /// Returns whether the partition is replicated and this broker is not the leader, so that its
+    /// high watermark may lag.
     pub(crate) fn follows(&self) -> bool {
         !self.is_alone() && !self.is_leader()
     }
 
-    /// If this broker leads, who follows in sync, and how far each has come.
+    /// Returns the in-sync followers and their end offsets, if this broker is the leader.
     pub(crate) fn followers_in_sync(&self) -> Vec<(BrokerId, Offset)> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
         leader.map_or_else(Vec::new, |leader| leader.followers_in_sync().collect())
     }
 
-    /// Who else may lead by now, if this broker leads as far as it knows.
+    /// Returns the brokers that could have replaced this one, if it considers itself the leader.
     pub(crate) fn rivals(&self) -> Option<BTreeSet<BrokerId>> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader)?;
         Some(leader.rivals())
     }
 
-    /// The committed in-sync set, if this broker leads.
+    /// Returns the committed in-sync set, if this broker is the leader.
     #[cfg(test)]
     pub(crate) fn in_sync(&self) -> Option<Vec<BrokerId>> {
         let replica = self.role.replica.borrow();
@@ -268,7 +270,7 @@ impl Partition {
         Some(leader.in_sync().iter().copied().collect())
     }
 
-    /// Tells the machine what happened, and producers what follows for them.
+    /// Feeds an input to the state machine and settles the affected frames.
     pub(crate) fn hear(&self, input: Input) {
         self.input(input);
         if !self.role.busy.get() {
@@ -276,7 +278,7 @@ impl Partition {
         }
     }
 
-    /// A follower says something on its stream.
+    /// Handles a message from a follower's stream.
     pub(crate) fn hear_follower(
         &self,
         (from, stream): (BrokerId, &Rc<FollowerStream>),
@@ -301,7 +303,7 @@ impl Partition {
         self.bound_cleanup();
     }
 
-    /// The partition is gone: nobody follows it, and it follows nobody.
+    /// Ends all replication sessions of a closed partition, as leader and as follower.
     pub(super) fn leave(&self) {
         self.role.followers.borrow_mut().clear();
         if let Some(replica) = self.role.replica.borrow().as_ref() {
@@ -309,7 +311,7 @@ impl Partition {
         }
     }
 
-    /// Whether frames of this session of a follower are still wanted from this stream.
+    /// Returns whether this stream should still send frames for this session of a follower.
     pub(crate) fn serves(
         &self,
         (from, stream): (BrokerId, &Rc<FollowerStream>),
@@ -323,7 +325,7 @@ impl Partition {
                 .is_some_and(|(current, serves)| *current == session && Rc::ptr_eq(serves, stream))
     }
 
-    /// A follower's stream has ended.
+    /// Handles the end of a follower's stream.
     pub(crate) fn stream_lost(&self, (from, stream): (BrokerId, &Rc<FollowerStream>)) {
         let lost = {
             let mut followers = self.role.followers.borrow_mut();
@@ -346,7 +348,7 @@ impl Partition {
         }
     }
 
-    /// Frames have come from the leader in a session.
+    /// Handles frames received from the leader in a session.
     pub(crate) fn store(
         &self,
         session: SessionId,
@@ -362,11 +364,11 @@ impl Partition {
         *self.role.incoming.borrow_mut() = Some((run, memory));
         let message = LeaderMessage::Frames(header);
         self.hear(Input::Follower(FollowerInput::Message { session, message }));
-        // They were of no use.
+        // Drop the frames if the state machine did not append them.
         self.role.incoming.borrow_mut().take();
     }
 
-    /// The log's ends, as the machine counts.
+    /// Returns the log's end offsets in the state machine's terms.
     pub(super) fn ends(&self) -> LogEnds {
         let ends = self.log.ends();
         LogEnds {
@@ -378,10 +380,11 @@ impl Partition {
         }
     }
 
-    /// Tells the machine of the log's ends if they have changed.
+    /// Reports a log failure or changed end offsets to the state machine.
     fn observe(&self) {
         let failed = matches!(self.log.latched(), Some(Latch::Failed(_))) || self.has_to_leave();
-        // First, for its ends may have fallen with it. Alone, what it has can still be read, and nobody else could lead.
+        // Report the failure first, because it may have lowered the end offsets. A sole replica
+        // does not report it: its data is still readable, and no other replica could lead.
         if failed && !self.is_alone() && !self.role.failed.replace(true) {
             self.input(Input::LogFailed);
         }
@@ -392,7 +395,7 @@ impl Partition {
         }
     }
 
-    /// Puts an input in line, and works the line off unless that is being done already.
+    /// Queues an input and drains the queue, unless an outer call is already doing so.
     fn input(&self, input: Input) {
         let role = &self.role;
         if role.replica.borrow().is_none() {
@@ -419,7 +422,7 @@ impl Partition {
         self.schedule_wake();
     }
 
-    /// The machine's clock. Time matters to who has other replicas only.
+    /// Returns the state machine's time. A sole replica needs no clock.
     fn now(&self) -> Timestamp {
         match self.is_alone() {
             true => Timestamp::NONE,
@@ -427,7 +430,7 @@ impl Partition {
         }
     }
 
-    /// What others see of the machine follows it.
+    /// Updates the cached role and high watermark from the state machine.
     fn follow_role(&self) {
         let role = &self.role;
         let (leads, class, high_watermark) = {
@@ -457,22 +460,23 @@ impl Partition {
             role.leads.set(None);
             role.inputs.borrow_mut().push_back(Input::LogFailed);
         }
-        // Alone, the high watermark is the log's own, which tells of itself.
+        // A sole replica's high watermark follows the log, which sends its own notifications.
         if turned || moved && !self.is_alone() {
             self.tell_log();
             self.log.notify();
         }
     }
 
-    /// The log follows the role: whether others copy it, and what it may remove.
+    /// Configures the log for the current role: whether followers stream it, and what it may
+    /// remove.
     pub(super) fn tell_log(&self) {
         self.log.stream_writes(self.is_leader() && !self.is_alone());
         self.bound_cleanup();
     }
 
-    /// What is not committed is neither removed because of its age nor compacted. Alone, all that it has is committed. A
-    /// follower removes what its leader has removed, for consumers that read here are to find what they would find there,
-    /// and compacts for itself.
+    /// Sets the limits for retention and compaction, which must not touch uncommitted records. On a
+    /// sole replica, all records are committed. A follower deletes only what its leader has
+    /// deleted, so that consumers find the same records on both, but it compacts independently.
     fn bound_cleanup(&self) {
         let high_watermark = self.role.high_watermark.get();
         self.log.compact_below(match self.is_alone() {
@@ -495,7 +499,7 @@ impl Partition {
     fn carry_out(&self, effect: Effect) {
         let role = &self.role;
         match effect {
-            // Seen by `follow_role` already.
+            // Already handled by `follow_role`.
             Effect::HighWatermark(_) | Effect::Class(_) => {}
             Effect::FailWaiting => {
                 let code = ErrorCode::NotEnoughReplicasAfterAppend;
@@ -606,11 +610,12 @@ impl Partition {
             };
             match (done, cut) {
                 (Ok(()), _) => break,
-                // Retention was faster: nothing is left of what the leader has as well.
+                // Retention has already removed everything that this log had in common with the
+                // leader's.
                 (Err(ChangeError::OutOfRange { start, .. }), Cut::Truncate(to)) if to < start => {
                     cut = Cut::Reset(to);
                 }
-                // A leader that names what is no offset is asked again, after a pause.
+                // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
                     tracing::warn!(partition = self.name(), %to, "the leader's log starts where none can");
                     sleep(CUT_AGAIN).await;
@@ -618,7 +623,7 @@ impl Partition {
                 }
                 (Err(error), _) => {
                     if self.ended.raised().is_some() {
-                        // Its files go, and with them what was to be cut.
+                        // The partition's files are being deleted anyway.
                         return;
                     }
                     tracing::warn!(partition = self.name(), %error, "the log is not cut");
@@ -632,7 +637,7 @@ impl Partition {
             }
         }
         tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "the log is cut");
-        // Nothing waits to be written.
+        // No write is pending after a truncation.
         self.held.borrow_mut().clear();
         let ends = self.ends();
         self.role.told.set(ends);
@@ -668,7 +673,7 @@ impl Partition {
             replica.as_ref().and_then(Replica::next_deadline)
         };
         let Some(at) = deadline else { return };
-        // Never at once: others are to have a turn.
+        // Wait at least 1 ms, so that other tasks can run.
         let at = at.max(Timestamp(self.context.now().0 + 1));
         let set = self.role.tick_at.get();
         if set.is_none_or(|set| at < set) {
@@ -677,7 +682,7 @@ impl Partition {
         }
     }
 
-    /// The time has come that the machine asked for, or another that it did.
+    /// Handles a timer. Ignores it unless `at` is the currently scheduled time.
     pub(crate) fn tick(&self, at: Timestamp) {
         if self.role.tick_at.get() == Some(at) {
             self.role.tick_at.set(None);
@@ -686,11 +691,11 @@ impl Partition {
     }
 }
 
-/// What is taken of a log.
+/// The part of a log to remove.
 #[derive(Clone, Copy, Debug)]
 enum Cut {
-    /// Everything from here on.
+    /// Remove everything from this offset on.
     Truncate(Offset),
-    /// Everything; it goes on here.
+    /// Remove everything and continue at this offset.
     Reset(Offset),
 }

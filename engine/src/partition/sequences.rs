@@ -1,4 +1,5 @@
-//! Batches of idempotent producers behind one that was refused; see [`crate::refused_sequences`].
+//! Handles an idempotent producer's batches that follow a rejected one; see
+//! [`crate::refused_sequences`].
 
 use bytes::Bytes;
 use millrace_model::{BatchHeader, ErrorCode, FRAME_HEADER_LEN, ProducerStamp};
@@ -7,14 +8,14 @@ use millrace_storage::{AppendError, SequenceError};
 use super::Partition;
 use crate::metrics::Counter;
 
-/// So much of a batch has its header, which is 61 bytes long.
+/// Length of a prefix that covers the 61-byte batch header.
 const BATCH_HEAD_LEN: usize = 64;
 
 impl Partition {
-    /// Whether a batch may be judged by its sequence.
+    /// Checks that a batch may proceed to sequence validation.
     ///
     /// # Errors
-    /// It comes behind one that was refused, and is refused as that was.
+    /// The code of an earlier rejected batch that this one follows.
     pub(super) fn check_turn(
         &self,
         stamp: impl Fn() -> Option<ProducerStamp>,
@@ -40,7 +41,7 @@ impl Partition {
         }
     }
 
-    /// A batch was refused.
+    /// Records that a batch was rejected.
     pub(super) fn note_refused(&self, stamp: impl Fn() -> Option<ProducerStamp>, code: ErrorCode) {
         if let Some(stamp) = stamp() {
             self.context.refused_sequences.note(self.id, stamp, code);
@@ -48,12 +49,12 @@ impl Partition {
     }
 }
 
-/// Who sent a batch, if that is an idempotent producer.
+/// Returns the producer stamp of a batch, if its producer is idempotent.
 pub(crate) fn stamp_of(batch: &[u8]) -> Option<ProducerStamp> {
     BatchHeader::parse(batch).ok()?.producer()
 }
 
-/// Who sent the batch of a frame, whose bytes may lie in several chunks.
+/// Returns the producer stamp of a frame that may span several chunks.
 pub(crate) fn stamp_of_frame(chunks: &[Bytes]) -> Option<ProducerStamp> {
     let bytes = chunks.iter().flatten().skip(FRAME_HEADER_LEN);
     let header: Vec<u8> = bytes.take(BATCH_HEAD_LEN).copied().collect();

@@ -1,7 +1,7 @@
-//! Which logs of a shard are in trouble: damaged, read-only after an I/O error, or out of space.
+//! Tracks the logs of a shard that are damaged, read-only after an I/O error, or out of space.
 //!
-//! Partitions say so when it happens and when it is over, so asking costs as much as there are troubles, and
-//! nothing while there are none. Logs that nobody has opened since the start are not known here.
+//! Partitions report when a problem starts and ends, so the cost of a query is proportional to the
+//! number of problems. Logs that have not been opened since startup are not covered.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,19 +11,19 @@ use millrace_controller::{FullFile, FullFiles};
 use millrace_model::{LogId, PartitionId, Timestamp, TopicId};
 use millrace_storage::{Latch, Trouble as LogTrouble};
 
-/// What is wrong with a log.
+/// The kind of problem that a log has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum TroubleKind {
-    /// Some of what it had acknowledged cannot be read any more.
+    /// Some acknowledged data is no longer readable.
     Damaged,
-    /// A write failed: it is read-only until the broker starts again.
+    /// A write failed. The log is read-only until the broker restarts.
     Failed,
-    /// There is no space, or no more files can be opened: appends are refused until there is room.
+    /// The disk is full or no more files can be opened. Appends are rejected until there is room.
     DiskFull,
 }
 
 impl TroubleKind {
-    /// Its name in metrics, answers and the log.
+    /// Returns the name used in metrics, responses and log messages.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Damaged => "damaged",
@@ -43,25 +43,25 @@ impl TroubleKind {
     }
 }
 
-/// A log in trouble, for those who tell people.
+/// A log problem, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trouble {
     pub(crate) log: LogId,
-    /// The topic's name, or its id if it is deleted.
+    /// The topic's name, or its ID if the topic has been deleted.
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionId,
     pub(crate) kind: TroubleKind,
-    /// The broker's clock when it was noticed.
+    /// Wall-clock time at which the problem was detected.
     pub(crate) since: Timestamp,
-    /// A sentence for a person, without the topic.
+    /// A description without the topic name.
     pub(crate) what: Arc<str>,
 }
 
-/// See the module's documentation.
+/// The current problems of a shard's logs.
 #[derive(Default)]
 pub(crate) struct Troubles {
     known: RefCell<BTreeMap<LogId, Known>>,
-    /// A log has found the disk full, and retention has not heard of it.
+    /// Whether a log has found the disk full since retention last checked.
     filled: Cell<bool>,
     full_files: FullFiles,
 }
@@ -74,14 +74,14 @@ struct Known {
     _full: Option<FullFile>,
 }
 
-/// Whether what was said of a log is new.
+/// The change that a report caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum News {
-    /// It is not.
+    /// No change.
     Nothing,
-    /// It was well, or in another trouble.
+    /// A problem has started, or has replaced one of another kind.
     Begins(TroubleKind),
-    /// It is well again.
+    /// The problem has ended.
     Ends(TroubleKind),
 }
 
@@ -93,7 +93,7 @@ impl Troubles {
         }
     }
 
-    /// A log is in such a trouble, or well.
+    /// Records a log's current problem, or `None` if the log is healthy.
     pub(crate) fn note(&self, log: LogId, trouble: Option<&LogTrouble>, now: Timestamp) -> News {
         let mut known = self.known.borrow_mut();
         let Some(trouble) = trouble else {
@@ -124,25 +124,25 @@ impl Troubles {
         news
     }
 
-    /// Whether a log has found the disk full since this was last asked.
+    /// Returns whether a log has found the disk full since the last call.
     pub(crate) fn has_filled_up(&self) -> bool {
         self.filled.take()
     }
 
-    /// Whether a log is in trouble.
+    /// Returns whether the log has a problem.
     pub(crate) fn has(&self, log: LogId) -> bool {
         self.known.borrow().contains_key(&log)
     }
 }
 
 impl Troubles {
-    /// What is wrong with a log, for a person.
+    /// Returns a description of the log's problem, if any.
     pub(crate) fn of(&self, log: LogId) -> Option<String> {
         let known = self.known.borrow();
         known.get(&log).map(|known| known.what.to_string())
     }
 
-    /// All that there are, by the ids of their logs, with their topics' names.
+    /// Returns all problems with their topic names, ordered by log ID.
     pub(crate) fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<Trouble> {
         let known = self.known.borrow();
         let trouble = |(log, known): (&LogId, &Known)| Trouble {

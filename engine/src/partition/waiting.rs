@@ -1,7 +1,7 @@
-//! Frames that are appended and whose producers have not been told.
+//! Appended frames that have not been acknowledged yet.
 //!
-//! There are two lines, for two kinds of frames: those that wait for every in-sync replica, and those
-//! that wait for this one. In each they stand in the order of the log.
+//! There are two queues, each in log order: one for frames that wait for all in-sync replicas, and
+//! one for frames that wait only for the leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,31 +15,31 @@ use millrace_wire::Ack;
 use crate::lane::{Place, Settle};
 use crate::trace::Trace;
 
-/// A frame that waits for its fate.
+/// An appended frame whose outcome is not known yet.
 pub(super) struct Unsettled {
     /// The offset after its last record.
     pub(super) end: Offset,
-    /// What its client is told if it is stored.
+    /// The acknowledgement to send if the frame is stored.
     pub(super) ack: Ack,
-    /// What its producer stamped on it, if that is idempotent.
+    /// The producer stamp, if the producer is idempotent.
     pub(super) producer: Option<ProducerStamp>,
     pub(super) teller: Rc<dyn Settle>,
     pub(super) place: Place,
-    /// Where its time went until it was appended.
+    /// The stage timings up to the append.
     pub(super) trace: Trace,
     pub(super) appended: Instant,
-    /// When this broker had it durably, if it waits for others since.
+    /// The time at which the frame became durable locally, if it still waits for followers.
     pub(super) durable: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Line {
     frames: RefCell<VecDeque<Unsettled>>,
-    /// How many of them, from the front, are durable here and wait for other brokers.
+    /// Number of frames at the front that are durable locally and wait for followers.
     awaiting_others: Cell<usize>,
 }
 
-/// See the module's documentation.
+/// A partition's unacknowledged frames, queued by `acks` level.
 #[derive(Default)]
 pub(super) struct Waiting {
     for_all: Line,
@@ -51,7 +51,7 @@ impl Waiting {
         self.line(acks).frames.borrow_mut().push_back(frame);
     }
 
-    /// The next frame that ends at or below `end`.
+    /// Removes and returns the first frame if it ends at or below `end`.
     pub(super) fn pop_below(&self, acks: Acks, end: Offset) -> Option<Unsettled> {
         let line = self.line(acks);
         let frame = line
@@ -64,7 +64,7 @@ impl Waiting {
         Some(frame)
     }
 
-    /// Notes when frames that wait for other brokers became durable here, up to `end`.
+    /// Records `now` as the time at which the `acks=all` frames up to `end` became durable locally.
     pub(super) fn note_durable(&self, end: Offset, now: Instant) {
         let line = &self.for_all;
         let known = line.awaiting_others.get();
@@ -75,7 +75,7 @@ impl Waiting {
         line.awaiting_others.set(known + count);
     }
 
-    /// Takes every frame of this kind that reaches above `end`.
+    /// Removes and returns the frames of this `acks` level that end above `end`.
     pub(super) fn take_above(&self, acks: Acks, end: Offset) -> VecDeque<Unsettled> {
         let line = self.line(acks);
         let mut frames = line.frames.borrow_mut();

@@ -1,4 +1,4 @@
-//! Where the brokers of the cluster are.
+//! The addresses of the cluster's brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,21 +11,22 @@ use quinn::ConnectionId;
 
 use crate::config::Voter;
 
-/// Makes the first connection id of an attempt.
+/// Generates the initial connection ID for a connection attempt.
 pub(super) type FirstId = Arc<dyn Fn() -> ConnectionId + Send + Sync>;
 
-/// A place where a broker may be.
+/// A candidate address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// Host name or address.
     pub(super) host: String,
     pub(super) port: u16,
-    /// How many shards it has, once it has registered.
+    /// The broker's shard count, known once it has registered.
     shards: Option<ShardCount>,
 }
 
 impl Place {
-    /// What makes a connection land on a shard; `None` if there is no such shard, as far as is known.
+    /// Returns a generator of connection IDs that are routed to `shard`, or `None` if that shard is
+    /// not known to exist.
     pub(super) fn first_id(&self, shard: ShardId) -> Option<FirstId> {
         match self.shards {
             Some(shards) if shard.0 < shards.get() => {
@@ -37,17 +38,16 @@ impl Place {
     }
 }
 
-/// Every place that is known.
+/// All known broker addresses, by source.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    /// Where brokers registered themselves.
+    /// Addresses from broker registrations.
     registered: BTreeMap<BrokerId, Place>,
-    /// Where they take connections of Kafka clients.
+    /// The brokers' Kafka listeners.
     listeners: BTreeMap<BrokerId, (String, u16)>,
-    /// Where they are by the word of another broker or of an earlier image, until an image says so.
+    /// Addresses from another broker or an earlier image, kept until an image contains the broker.
     told: BTreeMap<BrokerId, Place>,
-    /// Where the voters are to be by the configuration: what there is before the first image, and
-    /// when all of them have moved.
+    /// Configured voter addresses, used before the first image and when all voters have moved.
     voters: BTreeMap<BrokerId, Place>,
 }
 
@@ -69,7 +69,8 @@ impl Addresses {
         }
     }
 
-    /// Takes over what brokers say of themselves. Returns those that are in it no more.
+    /// Updates the registered addresses from an image. Returns the brokers that are no longer in
+    /// it.
     pub(super) fn learn(&mut self, image: &Cluster) -> Vec<BrokerId> {
         let places = image
             .brokers()
@@ -81,31 +82,32 @@ impl Addresses {
         self.listeners = listeners
             .map(|(id, kafka)| (id, (kafka.host.clone(), kafka.port)))
             .collect();
-        // An image that comes is later than what somebody said while there was none.
+        // An image supersedes the addresses that peers reported before it.
         self.told
             .retain(|broker, _| !self.registered.contains_key(broker));
         let mut gone = before;
         gone.retain(|broker, _| !self.registered.contains_key(broker));
         let brokers = gone.keys().copied().collect();
-        // A broker that is struck off may still vote, and the quorum may need its vote to take that away.
+        // An unregistered broker may still be a voter, and the quorum may need its vote to remove
+        // it.
         self.remember(gone);
         brokers
     }
 
-    /// Where a broker has registered itself.
+    /// Returns a broker's registered address.
     pub(super) fn registered(&self, broker: BrokerId) -> Option<&Place> {
         self.registered.get(&broker)
     }
 
-    /// Where a broker takes connections of Kafka clients, if it does and has registered.
+    /// Returns a broker's Kafka listener, if it has registered one.
     pub(super) fn listener(&self, broker: BrokerId) -> Option<&(String, u16)> {
         self.listeners.get(&broker)
     }
 
-    /// Where a broker is to be tried the `nth` time in a row, counted from 0.
+    /// Returns the address for the `nth` consecutive attempt to reach a broker, counted from 0.
     pub(super) fn of(&self, broker: BrokerId, nth: u32) -> Option<&Place> {
-        // A voter that has moved without being able to say so is where it was configured to be. How
-        // many shards it has then is not known, and the one that has registered is as good.
+        // A voter that has moved but could not register again is at its configured address. That
+        // entry has no shard count, so an identical registered address is preferred.
         let mut places: Vec<&Place> = Vec::new();
         for known in [&self.told, &self.registered, &self.voters] {
             let place = known.get(&broker);
@@ -119,8 +121,8 @@ impl Addresses {
         places.get(turn).copied()
     }
 
-    /// Takes over what another broker, or this one's own log, says of where brokers are. Of each the last word counts:
-    /// who is told of one must not forget the others.
+    /// Merges addresses reported by another broker or found in this broker's log. The latest report
+    /// for each broker wins, and brokers that are not mentioned keep their address.
     pub(super) fn meet(&mut self, brokers: &[Acquaintance]) {
         let place = |it: &Acquaintance| Place {
             host: it.host.clone(),
@@ -168,7 +170,7 @@ mod tests {
             .into()
     }
 
-    /// An image in which broker 1 has registered with two shards.
+    /// Returns an image in which broker 1 has registered with two shards.
     fn image(host: &str, port: u16) -> Cluster {
         let mut image = Cluster::default();
         let found = Command::Found {

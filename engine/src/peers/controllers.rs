@@ -1,6 +1,6 @@
-//! What the controllers of two brokers say to each other, from shard 0 to shard 0: messages of the
-//! metadata quorum, which may get lost, on a stream that stays; and requests, which are answered, each
-//! on a stream of its own.
+//! The transport between the controllers of two brokers, from shard 0 to shard 0. Quorum messages,
+//! which may be lost, share a long-lived stream. Each request and its response use a stream of
+//! their own.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -22,31 +22,32 @@ use super::peer_queue::PeerQueue;
 use super::requests::strange;
 use super::{PeerConnection, Peers};
 
-/// The shard on which every broker has its controller.
+/// The shard on which every broker runs its controller.
 const CONTROLLERS_SHARD: ShardId = ShardId(0);
 
-/// How long a request may take: a change is on the disks of a majority in a few milliseconds, and a peer
-/// that has died is noticed in about a second. Beyond that the answer no longer helps.
+/// Request timeout. A change reaches a majority's disks in a few milliseconds, and a dead peer is
+/// detected in about a second, so a later response would be useless.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A stream without a message for so long is ended, and opened again for the next one.
+/// Idle time after which a stream is closed. The next message reopens it.
 const IDLE_STREAM: Duration = Duration::from_secs(60);
 
-/// How long a peer that refuses the stream is left in peace.
+/// Backoff after a peer rejects the stream.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
-/// Reaches the controllers of the other brokers, from shard 0.
+/// The transport from shard 0 to the controllers of the other brokers.
 pub struct ControllerPeers {
     peers: Peers,
     outboxes: RefCell<HashMap<BrokerId, Rc<PeerQueue>>>,
-    /// What is claimed on each stream. One that was opened under another claim is ended.
+    /// The founding claim sent on each stream. A stream that was opened with another claim is
+    /// closed.
     claim: Rc<Cell<FoundingClaim>>,
     liveness: Liveness,
 }
 
 impl ControllerPeers {
-    /// Reaches them over these peers. `doubt` is told when it is doubtful whether a broker is still
-    /// there, and when not any more.
+    /// Creates the transport. `doubt` is called when a broker is suspected to have exited, and
+    /// again when the suspicion is cleared.
     #[must_use]
     pub fn new(peers: Peers, doubt: impl Fn(BrokerId, bool) + 'static) -> Self {
         Self {
@@ -59,8 +60,8 @@ impl ControllerPeers {
 }
 
 impl PeerTransport for ControllerPeers {
-    /// Sends a message of the quorum. It may get lost, and is when the peer is away: the quorum says it
-    /// again.
+    /// Sends a quorum message. It may be lost, and is dropped if the peer is down; the quorum
+    /// retransmits.
     fn send(&self, to: BrokerId, message: Bytes) {
         let peer_queue = {
             let mut outboxes = self.outboxes.borrow_mut();
@@ -108,7 +109,7 @@ impl ControllerPeers {
     }
 }
 
-/// The outbox is no longer served, also when the task is cancelled.
+/// A guard that marks the queue as unserved when its task ends or is cancelled.
 struct Served<'a>(&'a PeerQueue);
 
 impl Drop for Served<'_> {
@@ -117,7 +118,7 @@ impl Drop for Served<'_> {
     }
 }
 
-/// Carries messages to a broker until it is not reached, or there has been none for a while.
+/// Sends queued messages to a broker until it is unreachable or the stream is idle.
 async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_queue: &PeerQueue) {
     loop {
         let Ok(connection) = peers.connection(to, CONTROLLERS_SHARD).await else {
@@ -132,12 +133,12 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
                 finish(connection, send).await;
                 return;
             }
-            // The next turn finds another connection, or none.
+            // The next iteration reconnects or gives up.
             Carried::Lost => {}
             Carried::Renamed => drop(send.finish()),
             Carried::Refused(code) => {
                 match code {
-                    // It shuts down, and says so to everybody.
+                    // The peer is shutting down and sends this code to all brokers.
                     ErrorCode::NotLeaderOrFollower => {
                         tracing::debug!(broker = %to, "a peer takes no more messages of the quorum");
                     }
@@ -153,15 +154,15 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
     }
 }
 
-/// How a stream ended.
+/// The reason why a stream ended.
 enum Carried {
-    /// No message came.
+    /// The idle timeout expired.
     Idle,
     /// The connection broke.
     Lost,
-    /// The broker claims something else by now.
+    /// This broker's founding claim has changed.
     Renamed,
-    /// The peer does not want it.
+    /// The peer rejected the stream.
     Refused(ErrorCode),
 }
 
@@ -222,7 +223,7 @@ fn ended(error: quinn::WriteError) -> Carried {
     }
 }
 
-/// Ends a stream in good order. The connection may be closed for being idle after that.
+/// Closes a stream gracefully. After that, the connection may be closed as idle.
 async fn finish(_connection: PeerConnection, mut send: SendStream) {
     let _ = send.finish();
     let _ = or(

@@ -15,24 +15,24 @@ use quinn::{ConnectionError, VarInt};
 use super::{PeerError, Peers};
 use crate::notice::Notice;
 
-/// The pause after the first failed attempt; it doubles with each in a row.
+/// Backoff after the first failed attempt. It doubles with each consecutive failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest pause: a broker that comes back is met within it, and a cluster that lacks one does not
-/// spend its time on it.
+/// Maximum backoff. A returning broker is reached within this time, and retries to an absent one
+/// stay cheap.
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause where a person has to mend something first.
+/// Maximum backoff after an error that an operator has to fix.
 const LONGEST_PAUSE_FOR_A_PERSON: Duration = Duration::from_secs(5);
 
-/// A connection that broke sooner counts as a failed attempt: with TLS 1.3 the caller learns that its
-/// certificate is refused only after its handshake is done.
+/// A connection that breaks within this time counts as a failed attempt: with TLS 1.3, the client
+/// learns that its certificate is rejected only after its handshake has completed.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether a connection is used. It is closed when it was not twice in a row.
+/// Interval between idle checks. A connection is closed if it was unused between two checks.
 const IDLE_CHECK: Duration = Duration::from_secs(30);
 
-/// A connection to a peer. While somebody holds it, it is not closed for being idle.
+/// A connection to a peer. It is not closed as idle while a handle exists.
 #[derive(Clone, Debug)]
 pub struct PeerConnection {
     connection: Connection,
@@ -47,37 +47,38 @@ impl Deref for PeerConnection {
     }
 }
 
-/// See the module's documentation.
+/// Maintains the connection to one shard of a broker, with one attempt at a time and backoff after
+/// failures.
 pub(super) struct Link {
     broker: BrokerId,
     shard: ShardId,
     state: RefCell<State>,
-    /// Somebody makes a connection.
+    /// Whether a task is connecting.
     making: Cell<bool>,
-    /// They have made it, or given up.
+    /// Fires when that task has connected or given up.
     made: Notice,
-    /// Attempts that have ended.
+    /// Number of completed attempts.
     attempts: Cell<u64>,
 }
 
 #[derive(Default)]
 struct State {
     live: Option<Live>,
-    /// Attempts that failed in a row.
+    /// Number of consecutive failed attempts.
     failures: u32,
     not_before: Option<Instant>,
-    /// Why the last one did.
+    /// The error of the last attempt, if it failed.
     error: Option<PeerError>,
 }
 
 struct Live {
     connection: Connection,
     since: Instant,
-    /// Its clones are those who hold it.
+    /// Cloned into each handle to count the connection's users.
     users: Rc<()>,
 }
 
-/// Ends the making of a connection, also when whoever does it is cancelled.
+/// A guard that marks the attempt as finished, even if the connecting task is cancelled.
 struct Making<'a>(&'a Link);
 
 impl Drop for Making<'_> {
@@ -99,7 +100,7 @@ impl Link {
         }
     }
 
-    /// The connection; see [`Peers::connection`].
+    /// Returns the connection; see [`Peers::connection`].
     pub(super) async fn connection(
         self: &Rc<Self>,
         peers: &Peers,
@@ -113,7 +114,8 @@ impl Link {
             }
             let attempts = self.attempts.get();
             self.made.notified().await;
-            // Without an attempt that ended, whoever made it was cancelled: somebody else goes on.
+            // If no attempt has completed, the connecting task was cancelled and a waiter takes
+            // over.
             let error = self.state.borrow().error.clone();
             if self.attempts.get() != attempts
                 && let Some(error) = error
@@ -139,12 +141,12 @@ impl Link {
         self.live().is_some()
     }
 
-    /// Whether the last attempt failed.
+    /// Returns whether the last attempt failed.
     pub(super) fn has_failed(&self) -> bool {
         self.state.borrow().error.is_some()
     }
 
-    /// Closes what there is.
+    /// Closes the connection, if there is one.
     pub(super) fn close(&self, reason: &str) {
         if let Some(live) = &self.state.borrow().live {
             live.connection
@@ -152,7 +154,7 @@ impl Link {
         }
     }
 
-    /// The connection, if there is one. One that broke is taken note of and forgotten.
+    /// Returns the connection if it is open. A broken connection is recorded as lost and dropped.
     fn live(&self) -> Option<PeerConnection> {
         let mut state = self.state.borrow_mut();
         let live = state.live.as_ref()?;
@@ -184,7 +186,7 @@ impl Link {
                 let users = Rc::downgrade(&live.users);
                 peers.spawn(end_when_idle(live.connection.clone(), users));
                 state.live = Some(live);
-                // Failures are forgotten when it has lived for a while.
+                // The failure count is reset only if the connection lasts for a while.
                 state.error = None;
                 Ok(handle)
             }
@@ -195,7 +197,7 @@ impl Link {
         }
     }
 
-    /// Waits as long as the failures before demand it.
+    /// Waits for the backoff from earlier failures.
     async fn pause(&self) {
         let not_before = self.state.borrow_mut().not_before.take();
         let left = not_before.map(|at| at.saturating_duration_since(millrace_runtime::now()));
@@ -204,7 +206,7 @@ impl Link {
         }
     }
 
-    /// A connection has ended.
+    /// Records the end of a connection.
     fn lost(&self, state: &mut State, live: &Live, reason: &ConnectionError) {
         let address = live.connection.remote_address();
         tracing::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost a peer");
@@ -231,7 +233,8 @@ impl Link {
     }
 
     fn failed(&self, state: &mut State, error: PeerError) {
-        // Said once for each row of failures, and by one shard for what is the same for all.
+        // Log prominently only for the first of consecutive failures, and only for the link to
+        // shard 0.
         let known = state.failures > 0 || self.shard != ShardId(0);
         match (known, error.needs_a_person()) {
             (false, true) => tracing::warn!(%error, "a peer is not reached"),
@@ -254,8 +257,8 @@ impl Live {
     }
 }
 
-/// The pause after so many failures in a row, less up to half of it by chance, so that brokers do not all
-/// call at the same moment.
+/// Returns the backoff after `failures` consecutive failures. Jitter reduces it by up to half, so
+/// that brokers do not all reconnect at once.
 fn pause_after(failures: u32, needs_a_person: bool) -> Duration {
     let longest = match needs_a_person {
         true => LONGEST_PAUSE_FOR_A_PERSON,
@@ -267,7 +270,7 @@ fn pause_after(failures: u32, needs_a_person: bool) -> Duration {
     pause.mul_f64(1.0 - chance / 2.0)
 }
 
-/// Closes a connection that nobody holds and nothing passes over.
+/// Closes the connection once it has no handles and no traffic.
 async fn end_when_idle(connection: Connection, users: Weak<()>) {
     let mut before = None;
     loop {
@@ -284,7 +287,7 @@ async fn end_when_idle(connection: Connection, users: Weak<()>) {
         }
         let stats = connection.stats();
         let passed = (stats.frame_tx.stream, stats.frame_rx.stream);
-        // The link itself holds it, and whoever uses it.
+        // The link itself holds one reference.
         let is_held = users.strong_count() > 1;
         if !is_held && before == Some(passed) {
             connection.close(VarInt::from_u32(0), b"nobody uses it");

@@ -1,9 +1,9 @@
-//! Notices the moment in which a broker's process ends.
+//! Detects promptly that a broker's process has exited.
 //!
-//! A connection to its listener for Kafka clients is kept, over which nothing is ever said. The system
-//! ends it with the process, and says so; QUIC cannot, for its connections end with those who would
-//! have to say it. That alone proves nothing, so the broker's port is probed then ([`super::port_probe`]). Where the
-//! listener is not reached, a probe now and then is all there is.
+//! An idle TCP connection is kept to the broker's Kafka listener. The kernel closes it when the
+//! process exits. QUIC gives no such signal, because the process itself would have to send it. A
+//! closed connection alone proves nothing, so the broker's port is then probed
+//! ([`super::port_probe`]). If the listener is unreachable, only periodic probes remain.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
@@ -17,13 +17,13 @@ use millrace_runtime::sleep;
 
 use super::Peers;
 
-/// How long one watch takes, when nothing happens.
+/// Duration of one watch if nothing happens.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// How long a connection may take; a listener that does not answer is given up for this watch.
+/// Connect timeout. After it, this watch proceeds without the listener.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The connections, one for each broker that is watched.
+/// The idle connections, one per watched broker.
 pub(super) struct Liveness {
     kept: RefCell<HashMap<BrokerId, TcpSocket>>,
     doubt: Box<dyn Fn(BrokerId, bool)>,
@@ -37,7 +37,8 @@ impl Liveness {
         }
     }
 
-    /// Watches a broker for a while: whether its process has ended. One call at a time for each broker.
+    /// Watches a broker briefly and returns whether its process has exited. At most one call per
+    /// broker may be in progress.
     pub(super) async fn is_gone(&self, peers: &Peers, broker: BrokerId) -> bool {
         let kept = self.kept.borrow_mut().remove(&broker);
         let kept = match kept {
@@ -52,7 +53,7 @@ impl Liveness {
             (self.doubt)(broker, true);
         }
         let is_gone = peers.is_gone(broker).await;
-        // Who is gone is doubted until the cluster knows it.
+        // An exited broker remains suspected until the metadata reflects it.
         if !is_gone {
             (self.doubt)(broker, false);
         }
@@ -70,10 +71,10 @@ async fn connect(peers: &Peers, broker: BrokerId) -> Option<TcpSocket> {
     or(connected, over).await
 }
 
-/// Whether the connection ends before the watch does.
+/// Returns whether the connection closes before the watch ends.
 async fn ends(stream: &TcpSocket) -> bool {
     let ended = async {
-        // A byte is as little expected as an end: the listener is not what it should be.
+        // Unexpected data counts as a close, because a working listener sends none.
         stream.readable().await;
         true
     };

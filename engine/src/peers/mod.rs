@@ -1,28 +1,28 @@
-//! How a shard reaches the other brokers of its cluster.
+//! A shard's connections to the other brokers of its cluster.
 //!
-//! Each shard has outgoing connections of its own, one to each (broker, shard) that it has something
-//! to say to: made when first asked for, again when it broke, and closed when nobody has used it for
-//! a while. Both ends prove by certificate who they are ([`millrace_net::tls`]). What other brokers say
-//! arrives at the shard's ordinary endpoint and is served by its session.
+//! Each shard has its own outgoing connections, one for each (broker, shard) that it talks to. A
+//! connection is opened on first use, reopened after a failure, and closed when idle. Both ends
+//! authenticate with certificates ([`millrace_net::tls`]). Incoming traffic from other brokers
+//! arrives at the shard's ordinary endpoint and is served by its sessions.
 //!
-//! | file | what is in it |
+//! | module | purpose |
 //! | --- | --- |
-//! | `addresses` | where brokers are: by the cluster's image, and by the voters |
-//! | `resolver` | host names, looked up on a thread of its own |
-//! | `port_probe` | whether a broker's process has ended |
-//! | `link` | one connection: one attempt at a time, pauses after failures, its end when idle |
-//! | `peer_queue` | what waits for a broker that is slow to take it |
-//! | `liveness` | the moment in which it ends |
-//! | `requests` | one request to another broker, and its answer |
-//! | `controllers` | what the controllers of two brokers say to each other |
+//! | `addresses` | broker addresses from the cluster image and the configured voters |
+//! | `resolver` | resolves host names on a separate thread |
+//! | `port_probe` | checks whether a broker's process has exited |
+//! | `link` | one connection: one attempt at a time, backoff, idle close |
+//! | `peer_queue` | bounded queue of messages for a slow broker |
+//! | `liveness` | detects the moment at which a process exits |
+//! | `requests` | one request to another broker, and its response |
+//! | `controllers` | the transport between controllers |
 //!
-//! **Invariant:** a connection that [`Peers::connection`] gives is of the broker that was asked for, and
-//! lands on the shard that was asked for.
-//! **Invariant:** nothing here waits for ever: an attempt is bounded in time, and a peer that says
-//! nothing is given up after about a second (`TransportLimits::peer`).
+//! **Invariant:** a connection returned by [`Peers::connection`] leads to the requested broker and
+//! shard.
+//! **Invariant:** nothing here waits forever: each attempt has a timeout, and a silent peer is
+//! disconnected after about a second (`TransportLimits::peer`).
 //!
-//! Absent on purpose: what is said on the streams, and trying again. Who is told that a peer is not
-//! reached asks again when it still wants to; the link sees to it that this is not too often.
+//! Stream contents and retries are deliberately left to callers. A caller retries if it still needs
+//! the peer, and the link limits the rate of attempts.
 
 mod addresses;
 mod controllers;
@@ -63,18 +63,17 @@ pub use controllers::ControllerPeers;
 pub use link::PeerConnection;
 pub(crate) use requests::strange;
 
-/// How long one attempt to reach a peer may take. A datagram that was lost is repeated three times in
-/// it, and a broker that starts meanwhile is met.
+/// Timeout for one connection attempt. It covers three retransmissions of a lost datagram, and
+/// reaches a broker that starts meanwhile.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// What is taken for the round trip to a peer before it is known; RFC 9002's third of a second makes
-/// one lost packet cost a second.
+/// Initial round-trip estimate. With the 333 ms of RFC 9002, one lost packet would cost a second.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// What this broker is among the brokers of its cluster; `None` for a broker alone.
+/// Loads this broker's TLS identity within its cluster. Returns `None` for a standalone broker.
 ///
 /// # Errors
-/// A file cannot be read or used, or the other brokers would refuse the certificate.
+/// A file is unreadable or invalid, or the other brokers would reject the certificate.
 pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, TlsError> {
     let Some(cluster) = config.cluster() else {
         return Ok(None);
@@ -91,7 +90,7 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, TlsError> {
     PeerIdentity::from_files(files, name).map(Some)
 }
 
-/// The other brokers, as one shard reaches them. Cheap to clone.
+/// One shard's connections to the other brokers. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers(Rc<Inner>);
 
@@ -105,68 +104,68 @@ struct Inner {
     v6: OnceCell<Endpoint>,
 }
 
-/// Why a peer is not reached.
+/// The reason why a peer is unreachable.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Neither the cluster's image nor the voters say where it is.
+    /// Neither the cluster image nor the configured voters contain the broker's address.
     #[error(
         "nobody knows broker {0}: it has not registered and is not among controller.quorum.voters"
     )]
     Unknown(BrokerId),
-    /// It has fewer shards, or how many is not known yet.
+    /// The broker has fewer shards, or its shard count is not known yet.
     #[error("broker {broker} is not known to have a shard {shard}")]
     NoSuchShard {
         /// The broker.
         broker: BrokerId,
-        /// Which shard was asked for.
+        /// The requested shard.
         shard: ShardId,
     },
-    /// Its host has no address.
+    /// The broker's host name does not resolve.
     #[error("broker {broker}: {host} has no address: {reason}")]
     Host {
         /// The broker.
         broker: BrokerId,
-        /// The name.
+        /// The host name.
         host: String,
-        /// What the system said.
+        /// The resolver's error.
         reason: String,
     },
-    /// There was no answer in the time of one attempt.
+    /// The connection attempt timed out.
     #[error("broker {broker} at {host} does not answer")]
     Late {
         /// The broker.
         broker: BrokerId,
-        /// Where it was tried.
+        /// The host that was tried.
         host: String,
     },
-    /// One of the two does not believe the other's certificate.
+    /// One side rejected the other's certificate.
     #[error("broker {broker} at {address}: {fault}")]
     Certificate {
         /// The broker.
         broker: BrokerId,
-        /// Where it was tried.
+        /// The address that was tried.
         address: SocketAddr,
-        /// Why.
+        /// The reason for the rejection.
         fault: PeerFault,
     },
-    /// It does not answer, or the connection broke.
+    /// The broker does not respond, or the connection broke.
     #[error("broker {broker} at {address} is not reached: {reason}")]
     Unreachable {
         /// The broker.
         broker: BrokerId,
-        /// Where it was tried.
+        /// The address that was tried.
         address: SocketAddr,
-        /// What became of the attempt.
+        /// The connection error.
         reason: String,
     },
-    /// This broker has no socket for it.
+    /// The local socket cannot be created.
     #[error("no socket to reach other brokers with: {0}")]
     Socket(String),
 }
 
 impl Peers {
-    /// Those of a shard of the broker that `identity` is, whose sockets
-    /// are polled for `spin` before the shard may sleep. `voters` says where brokers are that have not
+    /// Creates a shard's peer connections for the broker `identity`. The sockets are polled for
+    /// `spin` before the shard may sleep. `voters` supplies the addresses of brokers that have not
     /// registered yet.
     #[must_use]
     pub fn new(identity: PeerIdentity, voters: &[Voter], spin: Duration) -> Self {
@@ -181,13 +180,13 @@ impl Peers {
         }))
     }
 
-    /// A connection to a shard of a broker, made if there is none. Who asks while it is made waits for
-    /// the same attempt; who asks soon after a failed one waits a little before the next. Keep the
-    /// handle as long as a stream of it is in use: one that nobody holds and nothing passes over is
-    /// closed after a while.
+    /// Returns a connection to a shard of a broker, connecting if necessary. Concurrent callers
+    /// share one attempt, and a call soon after a failure first waits for the backoff. Keep the
+    /// handle while any of its streams is in use, because a connection without handles or traffic
+    /// is eventually closed.
     ///
     /// # Errors
-    /// See [`PeerError`]. Another call tries again.
+    /// See [`PeerError`]. The next call tries again.
     pub async fn connection(
         &self,
         broker: BrokerId,
@@ -196,7 +195,8 @@ impl Peers {
         self.link(broker, shard).connection(self).await
     }
 
-    /// Whether there is a connection to a shard of a broker after at most `wait`. An attempt that takes longer goes on.
+    /// Returns whether a connection to a shard of a broker exists within `wait`. A slower attempt
+    /// continues in the background.
     pub(crate) async fn connects_within(
         &self,
         broker: BrokerId,
@@ -206,7 +206,7 @@ impl Peers {
         self.link(broker, shard).connects_within(self, wait).await
     }
 
-    /// Whether the last attempt to reach a shard of a broker failed.
+    /// Returns whether the last attempt to reach a shard of a broker failed.
     pub(crate) fn has_failed(&self, broker: BrokerId, shard: ShardId) -> bool {
         self.link(broker, shard).has_failed()
     }
@@ -217,7 +217,8 @@ impl Peers {
         Rc::clone(link.or_insert_with(|| Rc::new(Link::new(broker, shard))))
     }
 
-    /// Where brokers are by this image of the cluster. Connections to those that have left it are closed.
+    /// Updates broker addresses from a cluster image, and closes the connections to brokers that
+    /// have left.
     pub fn learn(&self, image: &Cluster) {
         let gone = self.0.addresses.borrow_mut().learn(image);
         self.0.links.borrow_mut().retain(|(broker, _), link| {
@@ -229,40 +230,41 @@ impl Peers {
         });
     }
 
-    /// Where brokers are by the word of another broker of the cluster, for as long as no image says it.
+    /// Adds broker addresses reported by a peer. They apply until an image contains the broker.
     pub fn meet(&self, brokers: &[Acquaintance]) {
         self.0.addresses.borrow_mut().meet(brokers);
     }
 
-    /// This broker.
+    /// Returns this broker's ID.
     #[must_use]
     pub fn own_id(&self) -> BrokerId {
         self.0.identity.name().broker
     }
 
-    /// What this broker proves to be.
+    /// Returns the name in this broker's certificate.
     #[cfg(feature = "simulated")]
     pub(crate) fn own_name(&self) -> PeerName {
         self.0.identity.name()
     }
 
-    /// Its cluster.
+    /// Returns the cluster ID.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.0.identity.name().cluster
     }
 
-    /// The broker of this cluster that the other end of a connection has proved to be by its certificate;
-    /// `None` for everybody else.
+    /// Returns the remote end's broker ID if its certificate identifies it as a broker of this
+    /// cluster.
     #[must_use]
     pub fn proven_broker(&self, connection: &Connection) -> Option<BrokerId> {
         let name = proven_peer(connection)?;
         (name.cluster == self.cluster()).then_some(name.broker)
     }
 
-    /// Whether the network says that nobody is at the broker's port. `false` where nothing is known.
+    /// Returns whether the broker's host reports its port as closed. Returns `false` if that is
+    /// unknown.
     async fn is_gone(&self, broker: BrokerId) -> bool {
-        // Where it may have been before, or is said to be, proves nothing.
+        // Only the registered address is conclusive, not a former or reported one.
         let place = self.0.addresses.borrow().registered(broker).cloned();
         let Some(place) = place else {
             return false;
@@ -273,14 +275,14 @@ impl Peers {
         }
     }
 
-    /// Where a broker takes connections of Kafka clients.
+    /// Resolves the address of a broker's Kafka listener.
     async fn listener(&self, broker: BrokerId) -> Option<SocketAddr> {
         let listener = self.0.addresses.borrow().listener(broker).cloned();
         let (host, port) = listener?;
         self.0.resolver.resolve(&host, port).await.ok()
     }
 
-    /// Closes every connection; what is asked for later is made anew.
+    /// Closes all connections. Later requests open new ones.
     pub fn close(&self) {
         for link in self.0.links.borrow().values() {
             link.close("the broker is shutting down");
@@ -291,8 +293,8 @@ impl Peers {
         spawn(Class::Foreground, named(Work::Peers, task)).detach();
     }
 
-    /// One attempt to reach a shard of a broker, the `nth` in a row: if it is known at several places,
-    /// they take turns.
+    /// Makes the `nth` consecutive attempt to reach a shard of a broker. Attempts rotate through
+    /// the broker's known addresses.
     async fn attempt(
         &self,
         broker: BrokerId,
@@ -344,7 +346,7 @@ impl Peers {
         Ok((connection.into(), address))
     }
 
-    /// The same in a simulated network.
+    /// Makes a connection attempt in the simulated network.
     #[cfg(feature = "simulated")]
     async fn simulated_attempt(
         &self,
@@ -352,7 +354,7 @@ impl Peers {
         shard: ShardId,
         address: SocketAddr,
     ) -> Result<(Connection, SocketAddr), PeerError> {
-        /// As long as a peer is believed to be there that says nothing (`TransportLimits::peer`).
+        /// Idle timeout for a silent peer, as in `TransportLimits::peer`.
         const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
         let own = self.0.identity.name().to_string();
         let called = millrace_net::transport::call(address, shard, Some(&own), IDLE_TIMEOUT).await;
@@ -368,7 +370,7 @@ impl Peers {
         }
     }
 
-    /// The same, bounded in time.
+    /// Makes a connection attempt with a timeout.
     async fn timely_attempt(
         &self,
         broker: BrokerId,
@@ -399,7 +401,7 @@ impl Peers {
 }
 
 impl PeerError {
-    /// Whether a person has to mend something before another attempt can succeed.
+    /// Returns whether an operator has to fix something before a retry can succeed.
     fn needs_a_person(&self) -> bool {
         matches!(self, Self::Certificate { .. })
     }

@@ -1,5 +1,5 @@
-//! Messages that wait for a peer. A peer that is away or slow costs no more than this, and what is
-//! dropped is what waited longest: the newest message says most of what the older ones said.
+//! A bounded queue of messages for a peer, which limits the cost of a slow or absent one. The
+//! oldest messages are dropped first, because newer ones mostly supersede them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,31 +10,32 @@ use millrace_wire::put_quorum_message;
 
 use crate::notice::Notice;
 
-/// Messages that wait: some heartbeats and answers, and what fills the pipe of a follower.
+/// Maximum number of queued messages: a follower's full pipeline plus some heartbeats and
+/// responses.
 const MAX_MESSAGES: usize = 256;
 
-/// Bytes that wait.
+/// Maximum size of the queue in bytes.
 const MAX_BYTES: usize = 4 << 20;
 
-/// Bytes taken out at a time, so that a stream's end costs little.
+/// Target size of one batch, so that little is lost when a stream breaks.
 const BATCH_BYTES: usize = 256 << 10;
 
 const _: () = assert!(quorum::MAX_MESSAGE_LEN <= MAX_BYTES);
 const _: () = assert!(quorum::MAX_MESSAGE_LEN <= millrace_wire::MAX_MESSAGE_LEN);
 
-/// See the module's documentation.
+/// The queued quorum messages for one peer.
 #[derive(Default)]
 pub(super) struct PeerQueue {
     waiting: RefCell<VecDeque<Bytes>>,
     bytes: Cell<usize>,
     pub(super) more: Notice,
-    /// A task takes the messages out.
+    /// Whether a task is draining the queue.
     pub(super) is_served: Cell<bool>,
 }
 
 impl PeerQueue {
-    /// Adds a message, and drops old ones if there are too many. One that no receiver takes is dropped
-    /// itself.
+    /// Adds a message, dropping the oldest ones if a limit is exceeded. A message that is too large
+    /// for any receiver is dropped.
     pub(super) fn push(&self, message: Bytes) {
         if message.len() > quorum::MAX_MESSAGE_LEN {
             tracing::error!(
@@ -55,7 +56,8 @@ impl PeerQueue {
         self.more.notify();
     }
 
-    /// Takes the oldest messages out, as they go over the wire; `None` if none waits.
+    /// Removes the oldest messages and returns them in wire format, or `None` if the queue is
+    /// empty.
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut waiting = self.waiting.borrow_mut();
         let mut batch = BytesMut::new();
@@ -69,7 +71,7 @@ impl PeerQueue {
         (!batch.is_empty()).then(|| batch.freeze())
     }
 
-    /// Drops everything: it cannot be delivered in a time in which it means something.
+    /// Drops all messages, because they would be stale by the time they could be delivered.
     pub(super) fn clear(&self) {
         self.waiting.borrow_mut().clear();
         self.bytes.set(0);

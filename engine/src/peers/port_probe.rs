@@ -1,6 +1,6 @@
-//! Whether anybody has a port: a datagram is sent there, and the host says so if not (ICMP, port
-//! unreachable). The kernel hands such a report to a connected socket as an error, if it answers a datagram
-//! of this very socket. Nothing comes back from a port that somebody has: QUIC passes over a datagram of one byte.
+//! Checks whether a UDP port is closed by sending a datagram to it. The host answers with ICMP
+//! "port unreachable", which the kernel reports as an error on the connected socket that sent the
+//! datagram. An open port sends no reply, because QUIC ignores a one-byte datagram.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use millrace_runtime::sleep;
 
-/// When it is looked for a report: at once on the same host, after many round trips within a data center. What comes
-/// later is missed, and the broker with it until it has been silent for long.
+/// Pauses before each check for an error. The first suits the same host, and the second covers many
+/// round trips in a data center. A later error is missed, and the broker's exit is then detected by
+/// timeout.
 const LOOKS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(9)];
 
-/// Too short for any packet of QUIC, whose first byte has its second bit set.
+/// Not a valid QUIC packet: it is too short, and the fixed bit of the first byte is not set.
 const PROBE: [u8; 1] = [0];
 
-/// Whether the host at this address says that nobody has the port.
+/// Returns whether the host reports the port as closed.
 pub(super) async fn is_refused(address: SocketAddr) -> bool {
     #[cfg(feature = "simulated")]
     if millrace_runtime::simulated::is_here() {
@@ -35,7 +36,7 @@ pub(super) async fn is_refused(address: SocketAddr) -> bool {
     false
 }
 
-/// A socket of its own each time, so that no report of an earlier probe is left in it.
+/// Sends a probe from a new socket, which cannot hold an error from an earlier probe.
 fn port_probe(address: SocketAddr) -> io::Result<UdpSocket> {
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),

@@ -1,4 +1,4 @@
-//! One request to a shard of another broker, on a stream of its own, and its answer.
+//! Sends one request to a shard of another broker on a dedicated stream, and reads the response.
 
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::RecvStream;
@@ -10,15 +10,16 @@ use quinn::ReadError;
 
 use super::{PeerError, Peers};
 
-/// Bytes of an answer read at a time.
+/// Maximum bytes of a response read at once.
 const READ_LEN: usize = 64 << 10;
 
 impl Peers {
-    /// Asks a shard of a broker. Nothing here bounds the time that the answer takes.
+    /// Sends a request to a shard of a broker and returns the response. The caller must apply its
+    /// own timeout.
     ///
     /// # Errors
-    /// The broker's refusal; `BROKER_NOT_AVAILABLE` where the request has not left; `REQUEST_TIMED_OUT` where nobody knows what has
-    /// become of it.
+    /// The broker's error, `BROKER_NOT_AVAILABLE` if the request was not sent, or
+    /// `REQUEST_TIMED_OUT` if its outcome is unknown.
     pub async fn ask(
         &self,
         to: BrokerId,
@@ -38,7 +39,7 @@ impl Peers {
             .open_bi()
             .await
             .map_err(|error| lost(error.to_string()))?;
-        // What a peer answers that does not want to read says why.
+        // If the peer stops reading, its response gives the reason.
         let _ = send.write_chunk(request).await;
         let _ = send.finish();
         match response(&mut recv).await {

@@ -1,10 +1,10 @@
-//! Addresses of hosts. The system's lookup blocks, for seconds when a name server is away, so it
-//! happens on a thread of its own that starts with the first name.
+//! Resolves host names. The system's lookup blocks, for seconds if a name server is down, so it
+//! runs on a separate thread that starts with the first lookup.
 
 use std::cell::OnceCell;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-/// Lookups that wait. There is one for each connection in the making at most.
+/// Maximum number of queued lookups. Each connection attempt has at most one.
 const MAX_WAITING: usize = 256;
 
 struct Lookup {
@@ -13,17 +13,17 @@ struct Lookup {
     reply: flume::Sender<Result<SocketAddr, String>>,
 }
 
-/// Looks names up. The thread ends when it is dropped.
+/// A host name resolver. Its thread exits when it is dropped.
 #[derive(Default)]
 pub(super) struct Resolver {
     lookups: OnceCell<flume::Sender<Lookup>>,
 }
 
 impl Resolver {
-    /// The address of `host`, which may be an address itself.
+    /// Resolves `host`, which may be a name or an IP address.
     ///
     /// # Errors
-    /// Why there is none, for a person.
+    /// A message that describes why the lookup failed.
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<SocketAddr, String> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(SocketAddr::new(ip, port));
@@ -53,7 +53,7 @@ impl Resolver {
 
 fn look_up(lookups: &flume::Receiver<Lookup>) {
     while let Ok(Lookup { host, port, reply }) = lookups.recv() {
-        // Who asked has given up meanwhile.
+        // The caller has been cancelled.
         if reply.is_disconnected() {
             continue;
         }

@@ -1,8 +1,8 @@
-//! The journal that the logs of this shard share, as its partitions have to do with it: whether a batch goes there, who
-//! writes it, and which logs have yet to get what it holds.
+//! The partitions' side of the journal that a shard's logs share: which batches go to the journal,
+//! which task writes it, and which logs still have to receive journaled batches.
 //!
-//! `policy` decides, `partition` is what a partition does with it. The file, and the turn of each log, are the shard's
-//! (`shard/journal.rs`).
+//! `policy` makes the decisions and `partition` applies them to a partition. The shard owns the
+//! file and schedules the destaging of each log (`shard/journal.rs`).
 
 mod partition;
 mod policy;
@@ -26,42 +26,42 @@ use crate::partition::Partition;
 pub(super) use partition::Member;
 use policy::Policy;
 
-/// Logs that get a life at a time, which takes each of them several writes.
+/// Maximum number of logs that join the journal concurrently. Joining takes several writes.
 const MOST_JOINING: usize = 64;
 
-/// Logs that write for themselves at a time while the device is out of operations. It has enough to do with these, and whoever
-/// makes or writes a journal does not stand behind a thousand others.
+/// Maximum number of logs that write directly while the device is out of IOPS. This keeps the
+/// device busy without queueing the journal's own writes behind a thousand others.
 const MOST_WRITING: usize = 32;
 
-/// What is known of the file.
+/// The state of the journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum File {
-    /// There is none, and nobody has missed it.
+    /// The file does not exist and has not been requested.
     Missing,
-    /// It is wanted, and being made.
+    /// The file has been requested and is being created.
     Wanted,
-    /// It can be written to.
+    /// The file is open for writing.
     Open,
 }
 
-/// See the module's documentation.
+/// Coordinates the use of a shard's journal by its partitions.
 pub(crate) struct Journaling {
     storage: Storage<ShardDisk>,
     policy: RefCell<Policy>,
     file: Cell<File>,
     wanted: Notice,
     is_writing: Cell<bool>,
-    /// When its last write began.
+    /// Start time of the last journal write.
     written: Cell<Instant>,
-    /// So many journals share the device.
+    /// Number of shards, whose journals share the device.
     shards: ShardCount,
-    /// Turns to write, a byte each.
+    /// Permits for direct writes, one byte each.
     turns: MemoryBudget,
-    /// The same for logs that are to get a life.
+    /// Permits for joining the journal, one byte each.
     joins: MemoryBudget,
-    /// No more is to be held for now.
+    /// Whether the journal currently accepts no more batches.
     is_full: Cell<bool>,
-    /// Partitions whose logs have yet to get what the journal holds, those first that have waited for the longest.
+    /// Partitions with journaled batches that are not in their logs yet, oldest first.
     held: RefCell<VecDeque<(Weak<Partition>, Instant)>>,
     holds: Notice,
 }
@@ -88,49 +88,49 @@ impl Journaling {
         }
     }
 
-    /// Resolves when a journal is missed that is not there.
+    /// Resolves when a journal is needed but does not exist.
     pub(crate) fn wanted(&self) -> Notified<'_> {
         self.wanted.notified()
     }
 
-    /// Whether a journal is missed.
+    /// Returns whether the journal file has been requested and is not open yet.
     pub(crate) fn is_wanted(&self) -> bool {
         self.file.get() == File::Wanted
     }
 
-    /// The storage has opened its journal.
+    /// Records that the storage has opened the journal.
     pub(crate) fn opened(&self) {
         self.file.set(File::Open);
     }
 
-    /// It could not be made. It may be missed again.
+    /// Records that the journal could not be created. It may be requested again.
     pub(crate) fn not_opened(&self) {
         self.file.set(File::Missing);
     }
 
-    /// No more is to be held, or it may be again.
+    /// Sets whether the journal is too full to accept batches.
     pub(crate) fn fill(&self, is_full: bool) {
         self.is_full.set(is_full);
     }
 
-    /// Resolves when something is held.
+    /// Resolves when the destaging queue becomes non-empty.
     pub(crate) fn holds(&self) -> Notified<'_> {
         self.holds.notified()
     }
 
-    /// How many logs have something in the journal, about.
+    /// Returns the approximate number of logs that have batches in the journal.
     pub(crate) fn held_logs(&self) -> usize {
         self.held.borrow().len()
     }
 
-    /// How long the first of them has waited.
+    /// Returns how long the first log in the destaging queue has waited.
     pub(crate) fn longest_wait(&self) -> Duration {
         let held = self.held.borrow();
         let since = held.front().map(|(_, since)| *since);
         since.map_or(Duration::ZERO, millrace_runtime::elapsed)
     }
 
-    /// The next partition whose log is to get what the journal holds.
+    /// Removes and returns the next partition to destage.
     pub(crate) fn next_held(&self) -> Option<Rc<Partition>> {
         loop {
             let (next, _) = self.held.borrow_mut().pop_front()?;
@@ -145,8 +145,8 @@ impl Journaling {
         self.policy.borrow().pause(self.held_logs(), filled)
     }
 
-    /// Whether a log is to have its next write by the journal, which has `new` bytes to make durable and `pending` bytes to
-    /// write in all.
+    /// Returns whether a log's next write should go through the journal. The log has `new` bytes
+    /// that are not durable yet, and `pending` bytes in total to write to its own files.
     fn takes(&self, new: usize, pending: usize) -> bool {
         let policy = self.policy.borrow();
         if self.file.get() != File::Open {
@@ -159,7 +159,7 @@ impl Journaling {
         !self.is_full.get() && policy.takes(new, pending)
     }
 
-    /// Sees to it that the journal is written.
+    /// Starts the journal's writer task unless it is running.
     fn write(self: &Rc<Self>) {
         if self.is_writing.replace(true) {
             return;
@@ -184,7 +184,7 @@ impl Journaling {
         self.written.set(millrace_runtime::now());
     }
 
-    /// A partition has something in the journal from now on.
+    /// Adds a partition to the destaging queue.
     fn hold(&self, partition: &Weak<Partition>) {
         let mut held = self.held.borrow_mut();
         held.push_back((Weak::clone(partition), millrace_runtime::now()));
@@ -193,28 +193,28 @@ impl Journaling {
         }
     }
 
-    /// Whether logs take turns when they write for themselves.
+    /// Returns whether logs need a permit to write directly.
     fn has_turns(&self) -> bool {
         self.policy.borrow().is_short()
     }
 
-    /// Whether they may have to soon.
+    /// Returns whether logs may soon need a permit.
     fn is_crowded(&self) -> bool {
         self.policy.borrow().is_crowded()
     }
 
-    /// A log begins to write for itself.
+    /// Records that a log starts writing directly.
     pub(super) fn own_write(self: &Rc<Self>) -> OwnWrite {
         self.policy.borrow_mut().begins(millrace_runtime::now());
         OwnWrite(Rc::clone(self))
     }
 }
 
-/// A log writes for itself as long as this lives.
+/// A guard that counts a log as writing directly until it is dropped.
 pub(super) struct OwnWrite(Rc<Journaling>);
 
 impl OwnWrite {
-    /// A write is done, and so many bytes wait for the next.
+    /// Records a completed write, with `waiting` bytes queued for the next one.
     pub(super) fn done(&self, waiting: usize) {
         let mut policy = self.0.policy.borrow_mut();
         policy.wrote(millrace_runtime::now(), waiting);

@@ -1,4 +1,4 @@
-//! What a partition does with the journal of its shard.
+//! A partition's use of its shard's journal.
 
 use std::cell::Cell;
 
@@ -9,32 +9,32 @@ use millrace_runtime::{Class, spawn};
 use crate::budget::Permit;
 use crate::partition::Partition;
 
-/// What a log has to do with the journal.
+/// A log's journal membership.
 #[derive(Default)]
 pub(in crate::partition) struct Member {
     standing: Cell<Standing>,
-    /// It stands in the line of those that have yet to get what the journal holds.
+    /// Whether the log is in the destaging queue.
     is_in_line: Cell<bool>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Standing {
-    /// It writes for itself.
+    /// The log writes directly.
     #[default]
     Outside,
-    /// It is getting the life that the journal knows it by.
+    /// The log is obtaining the ID by which the journal refers to it.
     Joining,
-    /// It can have its batches journaled.
+    /// The log's batches can be journaled.
     Inside,
-    /// It has failed to get a life.
+    /// The log failed to join the journal.
     Refused,
 }
 
-/// A log may write for itself.
+/// Permission for a log to write directly.
 pub(in crate::partition) struct WritePermit {
-    /// It has waited for that, and others wait.
+    /// Present if direct writes are limited and the log had to queue.
     permit: Option<Permit>,
-    /// It is to ask again after one write.
+    /// Whether the log must request a new permit after one write.
     pub(in crate::partition) is_for_one_write: bool,
 }
 
@@ -45,12 +45,14 @@ impl WritePermit {
 }
 
 impl Partition {
-    /// Whether there is something to make durable and nobody who does. What the journal holds is durable.
+    /// Returns whether the log has data to make durable and no active writer. Journaled data counts
+    /// as durable.
     pub(in crate::partition) fn wants_writer(&self) -> bool {
         self.log.has_volatile() && (self.log.wants_writer() || self.log.can_join_journal())
     }
 
-    /// Has what is to be made durable go with the next write of the journal, if it is better off there.
+    /// Adds the log's non-durable data to the next journal write, if the policy prefers that.
+    /// Returns whether it did.
     pub(in crate::partition) fn join_journal(&self) -> bool {
         let (new, pending) = (self.log.volatile_bytes(), self.log.pending_bytes());
         let journaling = &self.context.journaling;
@@ -70,7 +72,8 @@ impl Partition {
         }
     }
 
-    /// Waits for the log's turn to write for itself. `None`: there may be a better way by now, or nothing to write.
+    /// Waits for a permit to write directly. Returns `None` if the log has joined the journal
+    /// meanwhile or has nothing left to write.
     pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
         let journaling = &self.context.journaling;
         if !journaling.has_turns() {
@@ -86,7 +89,7 @@ impl Partition {
             })
         };
         let others = async {
-            // Somebody else may write to the log meanwhile, or it may come into the journal.
+            // Meanwhile another task may write the log, or the log may join the journal.
             let standing = self.member.standing.get();
             let is_as_before = || {
                 let has_come = self.member.standing.get() == Standing::Inside;
@@ -102,7 +105,7 @@ impl Partition {
         or(turn, others).await
     }
 
-    /// Gives the log a life. It writes for itself meanwhile.
+    /// Starts joining the journal. The log keeps writing directly until that completes.
     fn become_member(&self) {
         let Some(partition) = self.me.upgrade() else {
             return;
@@ -119,14 +122,15 @@ impl Partition {
             };
             drop(turn);
             partition.member.standing.set(standing);
-            // What waits for its turn to write can go by the journal now.
+            // Wake a writer that waits for a permit, because it can now use the journal.
             partition.log.notify();
         };
         let beginning = named(Work::WriteLog.on(self.id), beginning);
         spawn(Class::Foreground, beginning).detach();
     }
 
-    /// Tells who waits for what the journal makes durable. Returns when the log waits for that no longer.
+    /// Acknowledges batches as the journal makes them durable. Returns when the log no longer waits
+    /// for the journal.
     pub(in crate::partition) async fn journaled(&self) {
         let mut durable = self.log.durable_end();
         loop {
@@ -146,25 +150,26 @@ impl Partition {
         }
     }
 
-    /// Puts the log in line if the journal holds something that it has yet to get. One that takes nothing gets it when it does again.
+    /// Queues the log for destaging if it has journaled batches. A latched log is queued once it
+    /// accepts writes again.
     pub(crate) fn note_held(&self) {
         if self.is_held() && !self.log.is_latched() && !self.member.is_in_line.replace(true) {
             self.context.journaling.hold(&self.me);
         }
     }
 
-    /// The log's turn has come. Whether the journal holds something of it still.
+    /// Marks the log as dequeued. Returns whether it still has batches to destage.
     pub(super) fn leaves_line(&self) -> bool {
         self.member.is_in_line.set(false);
         self.is_held()
     }
 
-    /// Whether the journal holds something that is not in the log's own files.
+    /// Returns whether the journal holds batches that are not in the log's own files.
     pub(crate) fn is_held(&self) -> bool {
         self.log.written_end() < self.log.durable_end()
     }
 
-    /// Brings into the log's own files what the journal holds of it.
+    /// Writes the log's journaled batches to its own files.
     pub(crate) async fn destage(&self) {
         self.write_to_log(None, self.log.write_pending()).await;
         self.write();

@@ -1,8 +1,9 @@
-//! When small batches are to go through the journal that the logs of a shard share, and how soon they reach their own logs. Pure.
+//! Decides when small batches go through the shard's shared journal, and how soon they are destaged
+//! to their own logs. Performs no I/O.
 //!
-//! The journal is for a device that runs out of operations, and costs bytes elsewhere. So it is used only while many logs
-//! wait for their own writes and find more to write when these are done. Latency alone is no sign of that: busy cores raise
-//! it on any device.
+//! The journal helps a device that runs out of IOPS; on any other device it only adds bytes. It is
+//! therefore used only while many logs wait for their own writes and have more to write when those
+//! complete. Latency alone is not a sign of this, because busy cores raise it on any device.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,93 +12,97 @@ use millrace_model::ShardCount;
 
 use crate::config::JournalUse;
 
-/// What was observed is judged each time that so much has passed, if anything happens at all: there is no timer.
+/// Length of one observation slot. Slots are evaluated when an event arrives; there is no timer.
 const SLOT: Duration = Duration::from_millis(100);
 
-/// Slots of which all must show the same.
+/// Number of consecutive slots that must agree.
 const SLOTS: usize = 10;
 
 const SLOTS_IN_A_SECOND: f64 = 10.0;
 
-/// Logs that are written at a time, on average, while a device is out of operations.
+/// Average number of concurrently writing logs that indicates a device out of IOPS.
 const CROWD: u32 = 16;
 
-/// Fewer show the same where their writes take this long on average, and more than this part of them, as a divisor, find more to write: a
-/// shard may have only a few of the logs that use up a device, or be the last whose logs write for themselves.
+/// This smaller number suffices if writes average `SLOW_WRITE` or longer and more than one in
+/// `FOLLOWED_PART` has further data waiting. A shard may own only a few of the logs that saturate a
+/// device, or be the last shard whose logs write directly.
 const FEW: u32 = 4;
 const SLOW_WRITE: Duration = Duration::from_millis(4);
 const FOLLOWED_PART: u64 = 10;
 
-/// So many slots in a row must be quiet before the journal is left: ten seconds.
+/// Number of consecutive quiet slots after which the journal is no longer used: ten seconds.
 const QUIET_SLOTS: u32 = 100;
 
-/// Below this part of what the device did by itself, it can do it again.
+/// A load below this fraction of the measured IOPS counts as quiet, because the device can handle
+/// it without the journal.
 const QUIET_PART: f64 = 0.7;
 
-/// Logs that have more than this to write each time keep a device busy with bytes, of which a journal makes more.
+/// If more than this many bytes wait after each write, the bottleneck is bandwidth, and a journal
+/// would make it worse.
 const LARGE_WRITE: u64 = 64 << 10;
 
-/// Bytes a second that any device takes on which a broker is of use.
+/// Bytes per second that any device suitable for a broker can write.
 const DEVICE_BYTES: f64 = 125e6;
 
-/// Operations a second, where none were counted: those of a plain cloud volume.
+/// IOPS assumed without a measurement: those of a basic cloud volume.
 const USUAL_OPERATIONS: f64 = 3_000.0;
 
-/// What a log has to make durable goes through the journal if it is shorter than a length between these, which follows from
+/// Bounds of the size below which a log's new data is journaled. The actual threshold depends on
 /// the device.
 const LEAST_LARGE: f64 = 4096.0;
 const MOST_LARGE: f64 = 65536.0;
 
-/// A log that has as much to write to its own files writes it there, with whatever is new.
+/// A log with this many pending bytes writes them directly, together with its new data.
 const ENOUGH: usize = 128 << 10;
 
-/// The part of the device's operations that brings journaled batches into their logs.
+/// Fraction of the device's IOPS used for destaging.
 const DESTAGING_PART: f64 = 0.1;
 
-/// The part of the device's operations that the journals of all shards take. A volume lets its allowance be used up at once, and then
-/// does nothing until it is renewed: journals that write as fast as they can wait longer than those that keep a pace.
+/// Fraction of the device's IOPS used by the journals of all shards. A cloud volume allows its
+/// budget to be spent in a burst and then stalls until it is renewed, so paced journals have lower
+/// latency than unpaced ones.
 const JOURNAL_PART: f64 = 1.0 / 3.0;
 
-/// No batch waits longer for that pace, however many shards there are.
+/// Maximum delay that pacing adds to a batch, regardless of the number of shards.
 const LONGEST_GAP: Duration = Duration::from_millis(5);
 
-/// Each log has its turn between these times.
+/// Bounds, in seconds, of one destaging round over all logs.
 const SHORTEST_ROUND: f64 = 1.0;
 const LONGEST_ROUND: f64 = 30.0;
 
-/// How much of what a journal may hold is held when its logs are written faster, and when they are written without a pause.
+/// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
 const FASTER_FROM: f64 = 0.5;
 const FASTEST_FROM: f64 = 0.75;
 
-/// What happened in [`SLOT`].
+/// The observations of one [`SLOT`].
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    /// Time that logs were being written, all added up.
+    /// Total time that logs spent writing.
     busy: Duration,
-    /// Writes of logs that were done.
+    /// Number of completed direct writes.
     writes: u32,
-    /// Those after which more waited to be written to the log.
+    /// Number of those writes after which more data was waiting.
     followed: u32,
-    /// How much that was.
+    /// Total bytes that were waiting after those writes.
     waiting: u64,
-    /// Times that something of a log was made durable, wherever.
+    /// Number of times that a log's data became durable, directly or through the journal.
     runs: u32,
 }
 
-/// What is known of a device that has run out of operations.
+/// Measurements of a device that has run out of IOPS.
 #[derive(Clone, Copy, Debug)]
 struct Shortage {
-    /// Writes of logs that it did in a second.
+    /// Direct writes completed per second.
     operations: f64,
-    /// Slots since it had too much to do for that.
+    /// Number of consecutive quiet slots.
     quiet: u32,
 }
 
-/// See the module's documentation.
+/// Observes a shard's writes and decides when to use the journal.
 #[derive(Debug)]
 pub(super) struct Policy {
     mode: JournalUse,
-    /// Logs that are being written.
+    /// Number of logs that are writing directly.
     writing: u32,
     slot: Slot,
     slot_end: Instant,
@@ -119,19 +124,19 @@ impl Policy {
         }
     }
 
-    /// A log begins to write for itself.
+    /// Records that a log starts writing directly.
     pub(super) fn begins(&mut self, now: Instant) {
         self.pass_to(now);
         self.writing += 1;
     }
 
-    /// It has nothing more to write.
+    /// Records that a log stops writing directly.
     pub(super) fn ends(&mut self, now: Instant) {
         self.pass_to(now);
         self.writing -= 1;
     }
 
-    /// A log has done a write of its own, and by now has so much more to write.
+    /// Records a completed direct write, after which `waiting` bytes remain to be written.
     pub(super) fn wrote(&mut self, now: Instant, waiting: usize) {
         if self.mode != JournalUse::Auto {
             return;
@@ -143,7 +148,7 @@ impl Policy {
         self.slot.waiting += waiting as u64;
     }
 
-    /// Something of a log is durable by way of the journal.
+    /// Records that the journal has made a log's data durable.
     pub(super) fn journaled(&mut self, now: Instant) {
         if self.mode != JournalUse::Auto {
             return;
@@ -152,17 +157,17 @@ impl Policy {
         self.slot.runs += 1;
     }
 
-    /// Whether many logs are being written, so that the device may soon have run out of operations.
+    /// Returns whether so many logs are writing that the device may soon run out of IOPS.
     pub(super) fn is_crowded(&self) -> bool {
         self.mode == JournalUse::Auto && self.writing >= CROWD
     }
 
-    /// Whether the device has run out of operations.
+    /// Returns whether the device has run out of IOPS.
     pub(super) const fn is_short(&self) -> bool {
         self.shortage.is_some()
     }
 
-    /// Whether there is to be a journal.
+    /// Returns whether the journal should be used.
     pub(super) const fn wants_journal(&self) -> bool {
         match self.mode {
             JournalUse::On => true,
@@ -171,16 +176,16 @@ impl Policy {
         }
     }
 
-    /// Whether a log shall have `new` bytes made durable by the journal, which has `pending` bytes in all to write to its
-    /// own files.
+    /// Returns whether to journal `new` bytes of a log that has `pending` bytes in total to write
+    /// to its own files.
     pub(super) fn takes(&self, new: usize, pending: usize) -> bool {
         let large = DEVICE_BYTES / (2.0 * self.operations());
         let large = large.clamp(LEAST_LARGE, MOST_LARGE);
         self.wants_journal() && (new as f64) < large && pending < ENOUGH
     }
 
-    /// Time from one log that is brought up to date to the next, where so many have something in the journal and that holds
-    /// this part of what it may. [`Duration::ZERO`]: at once.
+    /// Returns the pause between destaging two logs, given the number of logs with journaled
+    /// batches and the journal's fill level. [`Duration::ZERO`] means no pause.
     pub(super) fn pause(&self, logs: usize, filled: f64) -> Duration {
         let logs = logs.max(1) as f64;
         let round = logs / (DESTAGING_PART * self.operations());
@@ -189,13 +194,15 @@ impl Policy {
         Duration::from_secs_f64(round / logs * left.clamp(0.0, 1.0))
     }
 
-    /// Time from the begin of a write of the journal, which had `last_len` bytes, to that of the next. None after a long write, behind
-    /// which as much may wait, and none on a device that has not run out of operations.
+    /// Returns the minimum time between the starts of two journal writes, the first of `last_len`
+    /// bytes. It is zero if the device has IOPS to spare, and after a large write, because as much
+    /// data may be waiting again.
     pub(super) fn gap(&self, shards: ShardCount, last_len: usize) -> Duration {
         let Some(shortage) = self.shortage.filter(|_| last_len < ENOUGH) else {
             return Duration::ZERO;
         };
-        // Fewer are counted while logs are made, which takes operations of its own; a device that is that slow keeps its own pace.
+        // The measurement is too low while logs are being created, which also takes IOPS. A device
+        // that really is this slow paces itself.
         let usual = USUAL_OPERATIONS / f64::from(shards.get());
         let writes = JOURNAL_PART * shortage.operations.max(usual);
         Duration::from_secs_f64(1.0 / writes).min(LONGEST_GAP)
@@ -211,7 +218,7 @@ impl Policy {
             return;
         }
         if now.saturating_duration_since(self.slot_end) > SLOT * QUIET_SLOTS {
-            // Nothing has happened for so long that nothing is known.
+            // After a long idle period, discard all observations.
             let (mode, writing) = (self.mode, self.writing);
             *self = Self {
                 writing,
@@ -260,7 +267,7 @@ impl Policy {
         }
     }
 
-    /// Whether the last second has shown that.
+    /// Returns whether the last second shows that the device is out of IOPS.
     fn is_out_of_operations(&self) -> bool {
         let were_written = |logs: u32| {
             self.past.len() == SLOTS && self.past.iter().all(|slot| slot.busy >= SLOT * logs)
@@ -284,7 +291,8 @@ impl Policy {
 mod tests {
     use super::*;
 
-    /// A device that does so many writes a second, and logs that get a batch of `len` bytes so often.
+    /// A device with `operations` IOPS, and `logs` logs that together receive `batches` batches of
+    /// `len` bytes per second.
     struct Load {
         operations: u32,
         logs: u32,
@@ -304,8 +312,8 @@ mod tests {
             Self { policy, now }
         }
 
-        /// Lets the logs write for themselves, one batch after the other as the device has time, until the journal is
-        /// wanted or the time is over. Returns whether it is.
+        /// Simulates direct writes until the policy wants the journal or `time` has passed. Returns
+        /// whether it wants the journal.
         fn run(&mut self, load: &Load, time: Duration) -> bool {
             let step = Duration::from_millis(1);
             let end = self.now + time;

@@ -1,9 +1,11 @@
-//! Followers that are far behind catch up as fast as the broker's producers bear.
+//! Adapts the catch-up rate of lagging followers to the latency that producers can tolerate.
 //!
-//! A follower that was away takes whatever device and processors give, and producers wait behind it. How much there is to give
-//! nobody knows in advance, so the rate is found as a network's congestion control finds its own: it grows until the slowest
-//! batches of producers wait too long, and shrinks then. Transfers that are to go unnoticed do the same with the delay of packets (LEDBAT, RFC 6817).
-//! What is usual for these producers, on this machine and at this time, shows while nothing is sent: so now and then nothing is, for a moment.
+//! An unthrottled follower that catches up uses all available device and CPU capacity, and
+//! producers queue behind it. The spare capacity is not known in advance, so the rate is found as
+//! in congestion control: it increases until the producers' tail latency is too high, and then
+//! decreases. LEDBAT (RFC 6817) does the same with packet delay for background transfers. The
+//! baseline latency depends on the producers, the machine and the time, so sending pauses briefly
+//! at intervals to measure it.
 
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
@@ -13,53 +15,58 @@ use millrace_latency::{Counts, Stage};
 use super::throttle::Permission;
 use crate::metrics::{Counter, ShardMetrics};
 
-/// What goes at once, whoever waits: a follower that was away for a moment only is back before anything was measured.
+/// Bytes sent without throttling, so that a briefly absent follower catches up before any
+/// measurement.
 const AT_ONCE: u64 = 32 << 20;
 
-/// When nothing was sent for so long, all have caught up, and who comes next is another.
+/// Idle time after which all followers count as caught up and the state is reset.
 const OVER: Duration = Duration::from_secs(1);
 
-/// How long a follower goes on writing what it was sent.
+/// Time allowed for a follower to finish writing the data that it has received.
 const SETTLING: Duration = Duration::from_millis(50);
 
-/// How long nothing is sent then: a busy broker takes some hundred batches meanwhile.
+/// Length of the pause that measures the baseline. A busy broker receives a few hundred batches in
+/// this time.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// How long it goes on until it is quiet again: that takes a few percent of the time.
+/// Time between pauses, which therefore cost a few percent.
 const SENDING: Duration = Duration::from_secs(10);
 
-/// How often the rate changes: a flush of the follower's device is over by then, and was felt.
+/// Interval between rate adjustments, long enough to include the effect of a flush on the
+/// follower's device.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Bytes a second at first, where somebody produces.
+/// Initial rate in bytes per second if producers are active.
 const FIRST: u64 = 64 << 20;
 
-/// Bytes a second however long producers wait, beside twice of what they add: a follower that is slower never arrives.
+/// Minimum rate in bytes per second, on top of twice the produce rate. A slower follower would
+/// never catch up.
 const LEAST: u64 = 16 << 20;
 
-/// Nobody notices waits below this, in nanoseconds. With `write.caching` there are hardly any.
+/// Lower bound of the baseline latency, in nanoseconds. Shorter waits are not noticeable, and with
+/// `write.caching` there are hardly any.
 const SHORT: u64 = 100_000;
 
-/// How long who was to ask the shards has for it, until another is to.
+/// Timeout for collecting shard statistics, after which another task takes over.
 const ASKING: Duration = Duration::from_millis(100);
 
-/// How long others wait for that, where nothing may be sent before it is done.
+/// Retry interval for tasks that must not send until the statistics have been collected.
 const SOON: Duration = Duration::from_millis(1);
 
-/// Bytes a second that no device and no network gives.
+/// A rate in bytes per second that is effectively unlimited.
 const ANY: u64 = 1 << 40;
 
-/// What producers had until some moment.
+/// Cumulative producer statistics at one point in time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerLoad {
-    /// How long their batches waited for the device.
+    /// Histogram of the time that batches waited for the device.
     pub(super) waits: Counts,
-    /// Their bytes.
+    /// Bytes produced.
     pub(super) bytes: u64,
 }
 
 impl ProducerLoad {
-    /// What a shard has recorded until now.
+    /// Returns a shard's current statistics.
     pub(crate) fn of(metrics: &ShardMetrics) -> Self {
         Self {
             waits: metrics.counts(Stage::Device),
@@ -67,7 +74,7 @@ impl ProducerLoad {
         }
     }
 
-    /// Adds what those of another shard had.
+    /// Adds the statistics of another shard.
     pub(crate) fn add(&mut self, other: &Self) {
         self.waits.merge(&other.waits);
         self.bytes += other.bytes;
@@ -91,19 +98,19 @@ enum Phase {
     },
 }
 
-/// See the module's documentation.
+/// Controls the catch-up rate from the observed producer latency.
 #[derive(Debug)]
 pub(super) struct CatchUpRate {
-    /// How many times their usual wait producers bear.
+    /// Tolerated producer latency as a multiple of the baseline.
     slowdown: NonZeroU32,
     phase: Phase,
-    /// What the slowest of a hundred batches usually waits, in nanoseconds.
+    /// The baseline: the producers' p99 latency in nanoseconds while nothing is sent.
     usual: Option<u64>,
     rate: u64,
-    /// Bytes since the phase began, or the rate changed.
+    /// Bytes sent since the phase began or the rate changed.
     sent: u64,
     last_sent: Option<Instant>,
-    /// When somebody was told to ask the shards, who has not answered yet.
+    /// Start time of the outstanding collection of shard statistics.
     asked: Option<Instant>,
 }
 
@@ -120,18 +127,18 @@ impl CatchUpRate {
         }
     }
 
-    /// So many bytes are sent now.
+    /// Records that `bytes` are sent now.
     pub(super) fn sent(&mut self, bytes: u64, now: Instant) {
         self.sent += bytes;
         self.last_sent = Some(now);
     }
 
-    /// Bytes a second that may be sent, while something may.
+    /// Returns the rate in bytes per second that applies while sending is allowed.
     pub(super) fn rate(&self) -> u64 {
         self.rate
     }
 
-    /// Whether something may be sent.
+    /// Returns whether the caller may send now.
     pub(super) fn turn(&mut self, now: Instant) -> Permission {
         let passed = |since: Instant| now.saturating_duration_since(since);
         if self.last_sent.is_some_and(|last| passed(last) > OVER) {
@@ -155,10 +162,10 @@ impl CatchUpRate {
         }
     }
 
-    /// This is what producers had until now, for who was told to ask.
+    /// Processes the statistics that a caller collected after `Permission::Ask`.
     pub(super) fn learn(&mut self, now: Instant, produced: ProducerLoad) {
         if self.asked.take().is_none() {
-            // Another was sooner.
+            // Another task has already delivered them.
             return;
         }
         match &self.phase {
@@ -204,7 +211,7 @@ impl CatchUpRate {
         };
     }
 
-    /// So long batches waited while nothing was sent.
+    /// Updates the baseline from the latencies measured during a pause.
     fn heed(&mut self, waits: &Counts) {
         let slowest = (!waits.is_empty()).then(|| waits.quantile(0.99));
         self.usual = match (self.usual, slowest) {
@@ -220,7 +227,8 @@ impl CatchUpRate {
         };
     }
 
-    /// So long they waited while it was sent for the time `took`, and producers added so many bytes a second.
+    /// Adjusts the rate from the latencies measured while sending for `took`. `added` is the
+    /// produce rate in bytes per second.
     fn adapt(&mut self, waits: &Counts, added: u64, took: Duration) {
         let Some(usual) = self.usual else {
             return;
@@ -230,7 +238,7 @@ impl CatchUpRate {
         let rate = match waits.is_empty() {
             true => self.rate * 2,
             false if waits.quantile(0.99) <= bearable => self.rate / 10 * 11,
-            // It may not have got what it might have.
+            // The achieved rate may have been below the limit.
             false => self.rate.min(per_second(self.sent, took)) / 10 * 7,
         };
         self.rate = rate.max(LEAST + 2 * added).min(ANY);
@@ -246,7 +254,8 @@ fn per_second(bytes: u64, time: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// A broker whose device gives so many bytes a second: producers wait a millisecond, and longer the more is asked of it.
+    /// A model broker whose device delivers `gives` bytes per second. Producer latency starts at 1
+    /// ms and grows with the load.
     struct Broker {
         gives: f64,
         produces: bool,
@@ -281,7 +290,7 @@ mod tests {
             }
         }
 
-        /// Sends for so long, and says how many bytes went and what the slowest of a hundred waited.
+        /// Sends for `time`, and returns the bytes per second and the producers' p99 latency.
         fn send(&mut self, time: Duration) -> (f64, u64) {
             let (begun, first, mut sent) = (self.now, self.waits.len(), 0);
             while self.now - begun < time {
@@ -324,7 +333,7 @@ mod tests {
         let mut broker = Broker::new(1e9, true);
         broker.send(Duration::from_secs(10));
         let (rate, slowest) = broker.send(Duration::from_secs(30));
-        // At a quarter of the device they wait twice as long.
+        // Latency doubles at a quarter of the device's bandwidth.
         assert!((0.15e9..0.27e9).contains(&rate), "{rate}");
         assert!(slowest < 2_200_000, "{slowest}");
     }

@@ -1,4 +1,4 @@
-//! What the partitions of a shard need of it, in one place.
+//! The shard services that partitions use.
 
 use std::cell::{Cell, OnceCell};
 use std::path::PathBuf;
@@ -28,10 +28,10 @@ use crate::partition::troubles::Troubles;
 use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
 
-/// Asks the shards of this broker what their producers had.
+/// Collects the producer statistics of all shards of this broker.
 pub(crate) type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
 
-/// What a [`ReplicaContext`] is made of.
+/// The arguments for creating a [`ReplicaContext`].
 pub(crate) struct ReplicaContextParts {
     /// This broker.
     pub(crate) broker: BrokerId,
@@ -39,45 +39,45 @@ pub(crate) struct ReplicaContextParts {
     pub(crate) shard: ShardId,
     /// The cluster that this broker belongs to.
     pub(crate) cluster: ClusterId,
-    /// What replicas are set to, but for `min.insync.replicas`, which is the topic's.
+    /// Replica settings. `min.insync.replicas` is taken from the topic instead.
     pub(crate) settings: ReplicaSettings,
-    /// How fast the broker's followers catch up.
+    /// The broker-wide throttle for followers that catch up.
     pub(crate) throttle: Arc<Throttle>,
-    /// What the producers of all its shards had until now.
+    /// Collects the producer statistics of all shards.
     pub(crate) produced: AskProduced,
     /// The shard's metrics.
     pub(crate) metrics: ShardMetrics,
-    /// How long it stays awake for its device.
+    /// Decides how long the shard spins for a write.
     pub(crate) device: DeviceWatch,
-    /// The journal that its logs share.
+    /// The journal that the shard's logs share.
     pub(crate) journaling: Rc<Journaling>,
-    /// Its memory budget.
+    /// The shard's memory budget.
     pub(crate) budget: MemoryBudget,
-    /// Told when a log has something to do, by the wall clock.
+    /// Schedules maintenance of a log at a wall-clock time.
     pub(crate) wake_for: Box<dyn Fn(LogId, Timestamp)>,
-    /// The way to the controller.
+    /// Sends a command to the controller.
     pub(crate) propose: Propose,
-    /// How people call a partition.
+    /// Returns a partition's display name.
     pub(crate) name_of: Box<dyn Fn(LogId) -> Rc<str>>,
-    /// Where its logs are.
+    /// The data directory.
     pub(crate) data_dir: PathBuf,
-    /// Where logs that lack space are counted.
+    /// Counts the logs that are out of disk space.
     pub(crate) full_files: FullFiles,
 }
 
-/// See the module's documentation.
+/// The state and services that all partitions of a shard share.
 pub(crate) struct ReplicaContext {
     pub(crate) broker: BrokerId,
     pub(crate) shard: ShardId,
     pub(crate) cluster: ClusterId,
-    /// This broker's uptime, once it is known.
+    /// The broker epoch, once it is known.
     pub(crate) broker_epoch: Cell<BrokerEpoch>,
     pub(crate) settings: ReplicaSettings,
     pub(crate) metrics: ShardMetrics,
     pub(crate) device: DeviceWatch,
     pub(crate) journaling: Rc<Journaling>,
     pub(crate) budget: MemoryBudget,
-    /// Producers that had batches for this shard's partitions refused.
+    /// Producers whose batches for this shard's partitions were rejected.
     pub(crate) refused_sequences: RefusedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) produced: AskProduced,
@@ -86,11 +86,11 @@ pub(crate) struct ReplicaContext {
     data_dir: PathBuf,
     proposals: Rc<Proposals>,
     resignations: Rc<Resignations>,
-    /// No replica that is gone has used a later session.
+    /// The highest session number used by any removed replica.
     sessions: Cell<u64>,
     pullers: OnceCell<Pullers>,
     wake_times: WakeTimes,
-    /// Its logs that are damaged, have failed, or lack space.
+    /// The shard's logs that are damaged, have failed or are out of space.
     pub(crate) troubles: Troubles,
     begun: Instant,
 }
@@ -124,8 +124,8 @@ impl ReplicaContext {
         })
     }
 
-    /// Lets producers and followers go first, for who has just read so many bytes of history and is in no hurry: returns when it may
-    /// go on.
+    /// Throttles a low-priority reader that has just read `bytes` of old data, in favor of
+    /// producers and followers. Returns when the reader may continue.
     pub(crate) async fn give_way(&self, bytes: usize) {
         self.throttle.take(bytes, millrace_runtime::now());
         loop {
@@ -140,23 +140,22 @@ impl ReplicaContext {
         }
     }
 
-    /// From now on leaders are reached by `link`. Only the first call counts.
+    /// Sets the link used to reach leaders. Only the first call takes effect.
     pub(crate) fn link(self: &Rc<Self>, link: impl Link + 'static) {
-        // Whoever was first stays.
         let _ = self.pullers.set(Pullers::new(self, link));
     }
 
-    /// The clock of the machines, in milliseconds: it never goes back.
+    /// Returns the state machines' monotonic time in milliseconds.
     pub(crate) fn now(&self) -> Timestamp {
         since(self.begun)
     }
 
-    /// How people call a partition: `topic-partition`.
+    /// Returns a partition's display name, `topic-partition`.
     pub(crate) fn name_of(&self, log: LogId) -> Rc<str> {
         (self.name_of)(log)
     }
 
-    /// How much room there is for logs, and where, for a person.
+    /// Describes the data directory and its free space for error messages.
     pub(crate) fn space(&self) -> String {
         let dir = self.data_dir.display();
         match file_system::space(&self.data_dir) {
@@ -165,32 +164,32 @@ impl ReplicaContext {
         }
     }
 
-    /// A log has something to do at `deadline`, by the wall clock.
+    /// Schedules maintenance of a log at the wall-clock time `deadline`.
     pub(crate) fn wake_for(&self, log: LogId, deadline: Timestamp) {
         (self.wake_for)(log, deadline);
     }
 
-    /// Has the partition told when it is `at`, by [`ReplicaContext::now`].
+    /// Schedules a tick of the partition at `at`, on the clock of [`ReplicaContext::now`].
     pub(crate) fn wake_at(&self, at: Timestamp, partition: &Weak<Partition>) {
         let begun = self.begun;
         self.wake_times.set(at, partition, move || since(begun));
     }
 
-    /// Proposes an in-sync set; the partition hears the answer.
+    /// Proposes an in-sync set. The response is delivered to the partition.
     pub(crate) fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
         let from = (partition, log);
         self.proposals.add(from, proposal);
     }
 
-    /// Gives up leading a partition in this epoch, for its log has failed.
+    /// Resigns the leadership of a partition in `epoch` because its log has failed.
     pub(crate) fn resign(&self, partition: &Weak<Partition>, log: LogId, epoch: LeaderEpoch) {
         let from = (partition, log);
         let broker_epoch = self.broker_epoch.get();
         self.resignations.add(from, epoch, broker_epoch);
     }
 
-    /// Says something to a leader as a follower. Where there is no way to it, the partition hears that
-    /// its stream is lost.
+    /// Sends a follower's message to its leader. If the leader cannot be addressed, the partition
+    /// is notified that its stream is lost.
     pub(crate) fn pull(
         &self,
         partition: &Weak<Partition>,
@@ -208,8 +207,9 @@ impl ReplicaContext {
         }
     }
 
-    /// The session that a replica goes on from. Leaders may remember one that was here before, has gone and comes back, and
-    /// would take what it says for old.
+    /// Returns the session from which a new replica continues numbering. A leader may remember the
+    /// sessions of an earlier replica of the same partition here, and would treat lower numbers as
+    /// stale.
     pub(crate) fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
         let number = self.sessions.get();
         SessionId {
@@ -218,7 +218,7 @@ impl ReplicaContext {
         }
     }
 
-    /// A partition is gone, whose replica has used this session last.
+    /// Removes a partition whose replica last used `session`.
     pub(crate) fn forget(&self, log: LogId, session: SessionId) {
         self.sessions.set(self.sessions.get().max(session.number));
         if let Some(pullers) = self.pullers.get() {

@@ -1,4 +1,5 @@
-//! One stream to a leader's shard: what replicas of this shard say goes out, what the leader says comes in.
+//! The follower's end of a stream to one shard of a leader: sends the replicas' messages and
+//! delivers the leader's.
 
 use std::rc::Rc;
 
@@ -20,10 +21,10 @@ use super::translate::{leader_message, watermark};
 use crate::budget::Permit;
 use crate::partition::Partition;
 
-/// Messages in one write: some 100 KiB.
+/// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_A_WRITE: usize = 1024;
 
-/// Follows a shard of a leader for ever. Without anything to say there is no stream.
+/// Follows one shard of a leader forever. A stream is opened only when there is a message to send.
 pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, puller: &Puller) {
     loop {
         let something = puller.latest_messages.changed().notified();
@@ -41,12 +42,12 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
             }
             Err(why) => tracing::debug!(%leader, %shard, why, "a leader is not reached"),
         }
-        // Their machines subscribe again, after a pause that grows.
+        // The replicas subscribe again after a backoff.
         puller.lost();
     }
 }
 
-/// Why a stream ended, for a person.
+/// The reason why a stream ended, for the log.
 type Why = &'static str;
 
 const ENDED: Why = "it was closed or its connection is lost";
@@ -84,7 +85,7 @@ async fn follow_on(
     ended
 }
 
-/// Writes what there is to say until nobody follows any more.
+/// Writes queued messages until no partition is followed any more.
 async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), StreamEnded> {
     let mut records = BytesMut::new();
     loop {
@@ -105,7 +106,7 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
     }
 }
 
-/// Reads the answer to the opening, and returns what followed it.
+/// Reads the response to the opening message and returns the bytes received after it.
 async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, Why> {
     const STRANGE: Why = "its answer is not understood";
     let mut reader = MessageReader::default();
@@ -181,7 +182,7 @@ impl<I: Incoming> Reader<'_, I> {
         Ok(())
     }
 
-    /// Collects frames, once there is memory for all of them, and hands them on.
+    /// Reserves memory for `len` bytes of frames, reads them and passes them to the partition.
     async fn frames(
         &mut self,
         (log, session): (LogId, u64),
@@ -197,7 +198,7 @@ impl<I: Incoming> Reader<'_, I> {
             let chunk = chunk_soon(self.incoming).await;
             self.records.push(chunk.map_err(|_| ENDED)?);
         };
-        // They may be of a session that has ended meanwhile.
+        // The session may have ended meanwhile.
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };
@@ -212,7 +213,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 }
 
-/// Ends a session in which the leader sent what cannot be. The machine tries again, after a pause.
+/// Ends a session in which the leader sent invalid frames. The replica retries after a backoff.
 fn refuse(partition: &Partition, session: SessionId, memory: Permit) {
     drop(memory);
     let message = LeaderMessage::Refused(ErrorCode::CorruptMessage);

@@ -1,4 +1,4 @@
-//! What the cluster's image says of a partition, as its replicas are told.
+//! Converts a partition's state in the cluster image to inputs for its replica.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use millrace_model::BrokerId;
 use millrace_replication::cluster::{BrokerState, Cluster, Partition};
 use millrace_replication::partition::{Assignment, Standing};
 
-/// Who holds a partition, and who leads it.
+/// Returns the partition's replica assignment and leader.
 pub(crate) fn assignment(partition: &Partition) -> Assignment {
     Assignment {
         leader: partition.leader,
@@ -17,7 +17,7 @@ pub(crate) fn assignment(partition: &Partition) -> Assignment {
     }
 }
 
-/// What is known of those who hold it.
+/// Returns the state of each broker that holds a replica.
 pub(crate) fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, Standing> {
     let brokers = partition
         .replicas

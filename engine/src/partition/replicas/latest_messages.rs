@@ -1,8 +1,8 @@
-//! Messages on their way out of a stream: of each partition only the latest, in the order in which
-//! partitions got something to say.
+//! A stream's outgoing messages: only the latest one per partition, in the order in which the
+//! partitions were first queued.
 //!
-//! What a replica says overrules what it said before: a position, a watermark, the end of a subscription.
-//! So a stream that does not move costs one message a partition.
+//! A replica's message (a position, a watermark or the end of a subscription) supersedes its
+//! earlier ones. A stalled stream therefore holds at most one message per partition.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -12,7 +12,7 @@ use millrace_model::LogId;
 
 use crate::notice::Notice;
 
-/// See the module's documentation.
+/// A queue that keeps only the latest message of each partition.
 pub(super) struct LatestMessages<T> {
     order: RefCell<VecDeque<LogId>>,
     latest: RefCell<HashMap<LogId, T>>,
@@ -32,7 +32,7 @@ impl<T> Default for LatestMessages<T> {
 }
 
 impl<T> LatestMessages<T> {
-    /// This is what is to be said of the partition.
+    /// Queues a message, replacing any earlier one of the partition.
     pub(super) fn put(&self, log: LogId, message: T) {
         if self.closed.get() {
             return;
@@ -44,20 +44,20 @@ impl<T> LatestMessages<T> {
         }
     }
 
-    /// The next message.
+    /// Removes and returns the next message.
     pub(super) fn take(&self) -> Option<(LogId, T)> {
         let log = self.order.borrow_mut().pop_front()?;
         let message = self.latest.borrow_mut().remove(&log);
         message.map(|message| (log, message))
     }
 
-    /// Forgets all of it.
+    /// Drops all messages.
     pub(super) fn clear(&self) {
         self.order.borrow_mut().clear();
         self.latest.borrow_mut().clear();
     }
 
-    /// Nothing more is taken in.
+    /// Drops all messages and ignores future ones.
     pub(super) fn close(&self) {
         self.closed.set(true);
         self.clear();
@@ -71,7 +71,7 @@ impl<T> LatestMessages<T> {
         self.order.borrow().is_empty()
     }
 
-    /// Resolves when there is something again after there was nothing.
+    /// Returns the notice that fires when a partition is added to the queue.
     pub(super) fn changed(&self) -> &Notice {
         &self.changed
     }

@@ -1,29 +1,29 @@
-//! How the replicas of partitions on this shard and their counterparts on other brokers keep up with each
-//! other.
+//! Replication between the partitions on this shard and their replicas on other brokers.
 //!
-//! | file | what it does |
+//! | module | purpose |
 //! | --- | --- |
-//! | `context` | what the partitions of a shard need of it |
-//! | `serve` | a follower's stream, at the leader: what it says goes to the partitions, frames go out |
-//! | `sending` | which frames go out next, and what is read for them |
-//! | `pull` | the streams of this shard to the leaders that it follows |
-//! | `following` | one such stream: what a leader says goes to the partitions |
-//! | `image` | what the metadata says of a partition, as its replicas are told |
-//! | `latest_messages` | messages on their way out, the latest of each partition |
-//! | `proposals` | in-sync sets on their way to the controller |
-//! | `resignations` | leaderships whose logs have failed, on their way to the controller |
-//! | `wake_times` | when the machines want to be woken |
-//! | `throttle` | how fast followers catch up |
-//! | `catch_up_rate` | how fast producers bear that they do |
-//! | `translate` | between the messages of the machines and those of the wire |
-//! | `stream` | the two halves of a stream, whatever carries it |
+//! | `context` | the shard services that partitions use |
+//! | `serve` | the leader's end of a follower's stream |
+//! | `sending` | selects and reads the frames to send next |
+//! | `pull` | this shard's streams to the leaders that it follows |
+//! | `following` | the follower's end of one such stream |
+//! | `image` | converts the metadata to inputs for a replica |
+//! | `latest_messages` | outgoing messages, only the latest per partition |
+//! | `proposals` | sends proposed in-sync sets to the controller |
+//! | `resignations` | resigns the leadership of failed logs |
+//! | `wake_times` | timers for the state machines |
+//! | `throttle` | limits the catch-up rate of followers |
+//! | `catch_up_rate` | adapts that rate to producer latency |
+//! | `translate` | converts between state machine messages and wire records |
+//! | `stream` | the two halves of a stream, independent of the transport |
 //!
-//! # What a peer can hold
-//! It has proven to be a broker of this cluster, which does not make it right. What waits to be sent to it is a
-//! message for each of its partitions, and two runs of frames. What comes from it is read into memory of the shard's
-//! budget, a run at a time, and nothing more is read until there is some. A run that does not arrive is
-//! given up. What it says is checked: a record by the wire, frames by [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, offsets and
-//! epochs by the machines, which refuse a session, never the process.
+//! # Limits on a peer
+//! A peer is an authenticated broker of this cluster, but it may still misbehave. At most one
+//! message per partition and two runs of frames are queued for it. Its frames are read one run at a
+//! time into memory from the shard's budget, and reading stops until memory is available. A run
+//! that stalls is abandoned. All input is validated: records by the wire codec, frames by
+//! [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, and offsets and epochs by the state
+//! machines. Invalid input ends a session, never the process.
 
 mod catch_up_rate;
 mod context;

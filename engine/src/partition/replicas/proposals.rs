@@ -1,7 +1,8 @@
-//! In-sync sets that leaders of this shard propose, on their way to the controller and back.
+//! Sends the in-sync sets that this shard's leaders propose to the controller, and delivers the
+//! responses.
 //!
-//! One command is under way at a time, for all partitions that had something to propose when it was sent:
-//! a broker that fails or comes back concerns many at once.
+//! One command is in flight at a time and batches the queued proposals, because a broker that fails
+//! or returns affects many partitions at once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,20 +23,20 @@ use millrace_runtime::{Class, hitch, spawn};
 use crate::partition::Partition;
 use crate::planted::{Planted, is_planted};
 
-/// Partitions in one command: some 100 KiB of the metadata's log.
+/// Maximum number of partitions in one command, about 100 KiB of the metadata log.
 const PARTITIONS_A_COMMAND: usize = 1000;
 
-/// The [`hitch`] before proposals leave.
+/// The [`hitch`] before proposals are sent.
 pub(crate) const PROPOSAL: &str = "proposal";
 
-/// The [`hitch`] before their partitions hear the answer.
+/// The [`hitch`] before the response is delivered to the partitions.
 pub(crate) const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
-/// Asks the controller to carry out a command.
+/// Submits a command to the controller.
 pub(crate) type Propose =
     Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<Answer, Refusal>>>>>;
 
-/// See the module's documentation.
+/// The shard's queue of in-sync set proposals.
 pub(super) struct Proposals {
     broker: BrokerId,
     propose: Propose,
@@ -46,7 +47,7 @@ pub(super) struct Proposals {
 struct Queued {
     partition: Weak<Partition>,
     log: LogId,
-    /// This broker's uptime.
+    /// This broker's epoch.
     broker_epoch: BrokerEpoch,
     proposal: Proposal,
 }
@@ -61,7 +62,7 @@ impl Proposals {
         }
     }
 
-    /// Asks the controller to let others lead.
+    /// Asks the controller to move these leaderships to other replicas.
     pub(super) async fn resign(
         &self,
         epoch: BrokerEpoch,
@@ -76,7 +77,7 @@ impl Proposals {
         (self.propose)(command).await
     }
 
-    /// Proposes, and hands the answer to the partition.
+    /// Queues a proposal. The response is delivered to the partition.
     pub(super) fn add(
         self: &Rc<Self>,
         (partition, log): (&Weak<Partition>, LogId),
@@ -141,13 +142,13 @@ fn alter(queued: &Queued) -> AlterPartition {
         in_sync: members
             .map(|(&broker, &epoch)| InSyncMember { broker, epoch })
             .collect(),
-        // Its log is what the partition is.
+        // The leader's log is authoritative, so there is nothing to recover.
         recovery: LeaderRecovery::Recovered,
     }
 }
 
 fn tell(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
-    // Each leadership counts its proposals from 1: an answer that comes late is not for the next one.
+    // Each leadership numbers its proposals from 1, so a late response must not reach the next one.
     let asked_in = Some(queued.proposal.leader_epoch);
     let partition = queued.partition.upgrade();
     let is_meant = |partition: &Rc<Partition>| {

@@ -1,5 +1,5 @@
-//! The streams of this shard to those that lead what it follows: one to each shard of each leader, made
-//! when there is something to say to it and again when it is lost.
+//! This shard's streams to the leaders that it follows. There is one stream per leader shard,
+//! opened on demand and reopened after a loss.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
@@ -18,24 +18,24 @@ use super::stream::{Incoming, Outgoing};
 use super::translate::follower_record;
 use crate::partition::Partition;
 
-/// The way to other brokers.
+/// Opens streams to other brokers.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub(crate) trait Link {
-    /// What comes on a stream.
+    /// The receiving half of a stream.
     type Incoming: Incoming;
-    /// What goes.
+    /// The sending half of a stream.
     type Outgoing: Outgoing;
 
-    /// The shard of a broker that owns a partition there, if the broker is known.
+    /// Returns the shard that owns the partition on `broker`, if the broker is known.
     fn shard_of(&self, broker: BrokerId, log: LogId) -> Option<ShardId>;
 
-    /// Opens a stream to a shard of a broker, which has proven to be that broker.
+    /// Opens a stream to a shard of an authenticated broker.
     ///
     /// # Errors
-    /// Why it cannot be reached, for a person.
+    /// A message that describes why the broker is unreachable.
     async fn open(
         &self,
         broker: BrokerId,
@@ -43,17 +43,17 @@ pub(crate) trait Link {
     ) -> Result<(Self::Outgoing, Self::Incoming), String>;
 }
 
-/// One for each shard of a leader.
+/// The pullers, one per leader shard.
 type Running = RefCell<HashMap<(BrokerId, ShardId), Rc<Puller>>>;
 
-/// See the module's documentation.
+/// Routes followers' messages to the puller for their leader's shard.
 pub(crate) struct Pullers {
     shard_of: Box<dyn Fn(BrokerId, LogId) -> Option<ShardId>>,
     start: Box<dyn Fn(Rc<Puller>)>,
     running: Running,
 }
 
-/// What is to be said to one shard of a leader, and who follows it.
+/// The queued messages for one leader shard, and the partitions that follow it.
 pub(super) struct Puller {
     pub(super) leader: BrokerId,
     pub(super) shard: ShardId,
@@ -61,7 +61,7 @@ pub(super) struct Puller {
     pub(super) followed: RefCell<HashMap<LogId, Followed>>,
 }
 
-/// A partition that follows, and its present session.
+/// A following partition and its current session.
 pub(super) struct Followed {
     pub(super) partition: Weak<Partition>,
     pub(super) session: SessionId,
@@ -85,7 +85,7 @@ impl Pullers {
         }
     }
 
-    /// Says something to a leader. False when nobody knows how to reach it.
+    /// Queues a message for a leader. Returns `false` if the leader is unknown.
     pub(super) fn say(
         &self,
         leader: BrokerId,
@@ -118,7 +118,7 @@ impl Pullers {
         true
     }
 
-    /// A partition is gone.
+    /// Removes a closed partition from all pullers.
     pub(super) fn forget(&self, log: LogId) {
         for puller in self.running.borrow().values() {
             puller.followed.borrow_mut().remove(&log);
@@ -127,7 +127,7 @@ impl Pullers {
 }
 
 impl Puller {
-    /// What is to be sent next. Who unsubscribes is not followed any more.
+    /// Takes the next record to send. An unsubscribe also removes the partition from `followed`.
     pub(super) fn next_record(&self) -> Option<FollowerRecord> {
         let (log, record) = self.latest_messages.take()?;
         if record.said == FollowerSaid::Unsubscribe {
@@ -140,7 +140,7 @@ impl Puller {
         Some(record)
     }
 
-    /// The partition that is in this session, with it.
+    /// Returns the partition and its session ID, if `session` is its current session.
     pub(super) fn in_session(
         &self,
         log: LogId,
@@ -153,7 +153,7 @@ impl Puller {
         Some((partition, followed.session))
     }
 
-    /// The stream is lost, or could not be made: all who are followed learn of it.
+    /// Notifies all following partitions that the stream was lost or could not be opened.
     pub(super) fn lost(&self) {
         self.latest_messages.clear();
         let followed = std::mem::take(&mut *self.followed.borrow_mut());

@@ -1,9 +1,9 @@
-//! Leaderships that this shard gives up because their logs have failed, on their way to the
-//! controller.
+//! Resigns the leadership of partitions whose logs have failed.
 //!
-//! Each is asked for until another replica in sync leads. While there is none that is there, the partition stays as it is,
-//! with writes refused, unless the broker starts again or a person elects another leader. A disk that fails takes many logs with it: one command is under way at
-//! a time, for all that have failed when it is sent.
+//! Each resignation is retried until another in-sync replica takes over. While none is available,
+//! the partition rejects writes, unless the broker restarts or an operator elects another leader. A
+//! disk failure affects many logs, so one command is in flight at a time and batches all pending
+//! resignations.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,16 +18,16 @@ use millrace_runtime::{Class, sleep, spawn};
 use super::proposals::Proposals;
 use crate::partition::Partition;
 
-/// Before the controller is asked again that did not decide: it was between two leaders, or out of reach.
+/// Retry interval if the controller made no decision because it was unreachable or had no leader.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// The same where it found nobody else who could lead: another replica in sync may come back.
+/// Retry interval if no other replica could lead. An in-sync replica may come back.
 const NOBODY_ELSE: Duration = Duration::from_secs(5);
 
-/// Partitions in one command: some 30 KiB of the metadata's log.
+/// Maximum number of partitions in one command, about 30 KiB of the metadata log.
 const PARTITIONS_A_COMMAND: usize = 1000;
 
-/// See the module's documentation.
+/// The shard's pending resignations.
 pub(super) struct Resignations {
     proposals: Rc<Proposals>,
     wanted: RefCell<BTreeMap<LogId, PendingResignation>>,
@@ -37,9 +37,9 @@ pub(super) struct Resignations {
 struct PendingResignation {
     partition: Weak<Partition>,
     epoch: LeaderEpoch,
-    /// When it is asked for.
+    /// Time of the next attempt.
     at: Instant,
-    /// The log has said that nobody else can lead.
+    /// Whether the lack of another leader has been logged.
     told: bool,
 }
 
@@ -52,7 +52,7 @@ impl Resignations {
         }
     }
 
-    /// Gives up leading a partition in this epoch. `broker_epoch` is the broker's.
+    /// Queues the resignation of a partition's leadership in `epoch`.
     pub(super) fn add(
         self: &Rc<Self>,
         (partition, log): (&Weak<Partition>, LogId),
@@ -90,7 +90,7 @@ impl Resignations {
                         self.decided(*resignation, outcome.code);
                     }
                 }
-                // Another life of this broker has begun: it is being replaced.
+                // A newer incarnation is replacing this broker.
                 Err(refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => break,
                 Ok(_) => sleep(AGAIN).await,
                 Err(refusal) => {
@@ -102,11 +102,11 @@ impl Resignations {
         self.runs.set(false);
     }
 
-    /// What is still to be given up.
+    /// Drops obsolete resignations and returns those that are due.
     fn due(&self) -> Vec<Resignation> {
         let mut wanted = self.wanted.borrow_mut();
         wanted.retain(|_, wanted| {
-            // It is closed, or the metadata has gone on.
+            // Drop it if the partition is closed or has a newer leader epoch.
             let partition = wanted.partition.upgrade();
             partition.is_some_and(|partition| partition.leader_epoch() == wanted.epoch)
         });

@@ -1,9 +1,10 @@
-//! What goes out to one follower's shard: messages, and frames of its partitions.
+//! Sends messages and frames to one shard of a follower.
 //!
-//! The machine of each partition has one read under way for a follower at a time; here they stand in two
-//! lines. What is in memory is read when the stream has taken what came before, and goes by reference to the
-//! pages. What has to be read from the device, or comes after everybody else's work, is read beside that, one
-//! run ahead. The latter waits where the [`Throttle`](super::throttle::Throttle) says so, and lets the former pass.
+//! Each partition's state machine has one read in flight per follower. These reads wait in two
+//! queues. Data in memory is read once the stream has accepted the previous write, and is sent by
+//! reference to its pages. Reads that need the device or have catch-up priority run in the
+//! background, one run ahead. Catch-up reads wait for the [`Throttle`](super::throttle::Throttle),
+//! and other reads overtake them.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -32,17 +33,18 @@ use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
 use crate::partition::Partition;
 
-/// Bytes of frames sent at a time; a longer frame goes alone.
+/// Maximum bytes of frames sent at once. A larger frame is sent on its own.
 const RUN_LEN: usize = 256 << 10;
 
-/// Messages in one write: some 100 KiB.
+/// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_A_WRITE: usize = 1024;
 
-/// How long a watermark waits for frames that it could go with. Nobody acts on one but consumers that read from the follower,
-/// and each packet wakes its shard, which has the next frames to store.
+/// Time for which a watermark waits to be sent together with frames. Only consumers that read from
+/// the follower need it, and each packet wakes the follower's shard, which is busy storing frames.
 const WATERMARK_HOLD: Duration = Duration::from_millis(1);
 
-/// Frames to be sent in a session, see [`millrace_replication::partition::Effect::SendFrames`].
+/// A request to send frames in a session; see
+/// [`millrace_replication::partition::Effect::SendFrames`].
 pub(crate) struct Job {
     pub(crate) partition: Rc<Partition>,
     pub(crate) session: SessionId,
@@ -53,31 +55,31 @@ pub(crate) struct Job {
 
 type Reading = Pin<Box<dyn Future<Output = Result<Vec<Run>, ReadError>>>>;
 
-/// What to do beside.
+/// The next step of the background reader.
 enum Next {
     Read(Job, Option<Reading>),
-    /// Nothing until something changes, or for so long.
+    /// Wait for a change, or at most for this duration.
     Wait(Option<Duration>),
     /// See [`Permission::Ask`].
     Ask,
 }
 
-/// A run that was read for a job.
+/// The runs that were read for a job.
 struct Read {
     job: Job,
     runs: Vec<Run>,
 }
 
-/// The outgoing half of a stream to a follower's shard. See the module's documentation.
+/// The outgoing half of a stream to a follower's shard, with its queued messages and reads.
 pub(crate) struct FollowerStream {
     follower: BrokerId,
     said: LatestMessages<(SessionId, LeaderSaid)>,
-    /// Something else than watermarks is to be said.
+    /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
     live: RefCell<VecDeque<Job>>,
-    /// With the read that was begun, if one was.
+    /// Jobs for the background reader, each with its read if that has already started.
     slow: RefCell<VecDeque<(Job, Option<Reading>)>>,
-    /// Read beside, and not taken yet.
+    /// A completed background read that has not been sent yet.
     ready: RefCell<Option<Read>>,
     /// Partitions that the follower has subscribed to on this stream.
     partitions: RefCell<HashMap<LogId, Weak<Partition>>>,
@@ -96,7 +98,7 @@ impl FollowerStream {
         })
     }
 
-    /// Says something to the follower.
+    /// Queues a message for the follower.
     pub(crate) fn tell(&self, log: LogId, session: SessionId, message: LeaderMessage) {
         if let Some(said) = leader_said(&message) {
             let is_urgent = !matches!(said, LeaderSaid::Watermark(_));
@@ -107,7 +109,7 @@ impl FollowerStream {
         }
     }
 
-    /// Sends frames, and tells the partition how far they went.
+    /// Queues a job. The partition is notified of the end offset once the frames are sent.
     pub(crate) fn send_frames(&self, mut job: Job) {
         if self.may_be_held(&job) {
             job.class = PullClass::CatchUp;
@@ -119,7 +121,8 @@ impl FollowerStream {
         self.said.changed().notify();
     }
 
-    /// Whether a rate may hold for this replica, however little it lacks: its topic says so, and no producer waits for it.
+    /// Returns whether a replication throttle may apply regardless of the replica's lag: the topic
+    /// has throttled replicas, and this one is not in sync, so no producer waits for it.
     fn may_be_held(&self, job: &Job) -> bool {
         let settings = job.partition.log().settings();
         let none = ThrottledReplicas::None;
@@ -130,18 +133,18 @@ impl FollowerStream {
         in_sync.all(|(broker, _)| broker != self.follower)
     }
 
-    /// The follower has something to say of this partition.
+    /// Registers a partition that the follower has addressed on this stream.
     pub(super) fn concerns(&self, partition: &Rc<Partition>) {
         let weak = Rc::downgrade(partition);
         self.partitions.borrow_mut().insert(partition.id(), weak);
     }
 
-    /// Whether the stream has ended.
+    /// Returns whether the stream has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.said.is_closed()
     }
 
-    /// The stream has ended: every partition learns of it.
+    /// Ends the stream and notifies all its partitions.
     pub(super) fn end(self: &Rc<Self>) {
         self.said.close();
         self.live.borrow_mut().clear();
@@ -153,7 +156,7 @@ impl FollowerStream {
         }
     }
 
-    /// Writes what there is to say and to send, for ever.
+    /// Writes queued messages and frames until the stream ends.
     pub(super) async fn write(
         self: &Rc<Self>,
         outgoing: &mut impl Outgoing,
@@ -195,7 +198,8 @@ impl FollowerStream {
         self.is_urgent.get() || !self.live.borrow().is_empty() || self.ready.borrow().is_some()
     }
 
-    /// Reads beside what cannot be read at once, for ever.
+    /// Runs the background reader, which serves reads that cannot complete immediately. Never
+    /// returns.
     pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
         loop {
             let changed = self.said.changed().notified();
@@ -234,7 +238,7 @@ impl FollowerStream {
         }
     }
 
-    /// What comes next beside.
+    /// Selects the next step of the background reader.
     fn next_slow(&self, context: &ReplicaContext) -> Next {
         if self.ready.borrow().is_some() {
             return Next::Wait(None);
@@ -268,7 +272,7 @@ impl FollowerStream {
         }
     }
 
-    /// Which rates hold for the replica that a job is for.
+    /// Returns the replication throttles that apply to a job's replica.
     fn throttled(&self, context: &ReplicaContext, job: &Job) -> Throttled {
         let settings = job.partition.log().settings();
         let (partition, follower) = (job.partition.id().partition, self.follower);
@@ -281,7 +285,8 @@ impl FollowerStream {
         }
     }
 
-    /// Reads for a job, once there is something to read, as long as it is wanted.
+    /// Reads for a job, waiting for data if necessary. Returns `None` if the job is obsolete or the
+    /// read fails.
     async fn read_one(self: &Rc<Self>, job: Job, mut begun: Option<Reading>) -> Option<Read> {
         loop {
             let changed = job.partition.log().changed();
@@ -291,7 +296,7 @@ impl FollowerStream {
             let reading = begun.take().unwrap_or_else(|| read(&job));
             let reading = named(Work::CatchUp, reading);
             match spawn(Class::CatchUp, reading).await {
-                // What is accepted is not all in a page yet.
+                // The accepted data is not in a page yet.
                 Ok(runs) if runs.is_empty() => {
                     let ended = async {
                         job.partition.ended().await;
@@ -317,11 +322,11 @@ impl FollowerStream {
         }
     }
 
-    /// What was read beside, or can be read at once.
+    /// Returns the completed background read, or else a read that completes immediately.
     async fn next_read(self: &Rc<Self>) -> Option<Read> {
         let ready = self.ready.borrow_mut().take();
         if let Some(ready) = ready {
-            // There is room for the next.
+            // Let the background reader start the next read.
             self.said.changed().notify();
             if self.is_wanted(&ready.job) {
                 return Some(ready);
@@ -343,7 +348,7 @@ impl FollowerStream {
         }
     }
 
-    /// The frames, with the record that announces them behind those that are there.
+    /// Appends the record that announces the frames to `records`, and the frames to `chunks`.
     fn put_frames(
         &self,
         Read { job, runs }: Read,

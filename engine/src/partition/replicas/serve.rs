@@ -1,4 +1,5 @@
-//! A follower's stream at its leader: what it says goes to the partitions, and what they say goes back.
+//! The leader's end of a follower's stream: delivers the follower's messages to the partitions and
+//! sends their responses.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -23,8 +24,8 @@ use super::translate::{first_record, follower_message};
 use crate::partition::Partition;
 use crate::refusal::wire_error;
 
-/// Partitions that are being opened because a follower of one stream asks for them. It is read no further
-/// while there are more.
+/// Maximum number of partitions being opened for one stream. At the limit, the stream is not read
+/// further.
 const MAX_OPENING: usize = 1024;
 
 /// Finds the partitions of a shard.
@@ -33,18 +34,18 @@ const MAX_OPENING: usize = 1024;
     reason = "a shard is one thread; no future here is Send"
 )]
 pub(crate) trait FindPartition: Clone + 'static {
-    /// The partition if it is open.
+    /// Returns the partition if it is open.
     fn open(&self, log: LogId) -> Option<Rc<Partition>>;
 
-    /// The partition, opened if need be.
+    /// Returns the partition, opening it if necessary.
     ///
     /// # Errors
-    /// It is not of this shard, or cannot be opened.
+    /// The partition does not belong to this shard or cannot be opened.
     async fn find(&self, log: LogId) -> Result<Rc<Partition>, Refusal>;
 }
 
-/// Serves the stream of a follower's shard until it ends. `from` is the broker that the connection has
-/// proven to be; `rest` is what followed `open`.
+/// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
+/// `rest` holds the bytes received after `open`.
 pub(crate) async fn serve_replica_stream(
     (context, partitions): (Rc<ReplicaContext>, impl FindPartition),
     from: BrokerId,
@@ -58,7 +59,7 @@ pub(crate) async fn serve_replica_stream(
             tracing::warn!(%from, %refusal, "a replica stream is refused");
             let refused = encode(StreamKind::Control, &Response::Error(wire_error(refusal)));
             if let Ok(bytes) = refused {
-                // A peer that does not listen gets no answer.
+                // The peer may have stopped reading.
                 let _ = outgoing.write(&mut [bytes]).await;
                 outgoing.finish();
             }
@@ -88,7 +89,7 @@ pub(crate) async fn serve_replica_stream(
         stream.read_slowly(&context).await;
         Ok(())
     };
-    // Whichever ends first ends the others.
+    // The first future to finish cancels the others.
     let _ended: Result<(), StreamEnded> = or(or(reading, writing), slow).await;
     stream.end();
 }
@@ -122,7 +123,7 @@ struct Reader<P> {
     broker_epoch: BrokerEpoch,
     stream: Rc<FollowerStream>,
     partitions: P,
-    /// What was said last of partitions that are being opened.
+    /// The latest record for each partition that is being opened.
     opening: RefCell<HashMap<LogId, FollowerRecord>>,
     tasks: Cell<usize>,
 }
@@ -174,7 +175,7 @@ impl<P: FindPartition> Reader<P> {
         spawn(Class::Foreground, opening).detach();
     }
 
-    /// Opens a partition and passes on what was said last of it.
+    /// Opens a partition and delivers the latest record received for it.
     async fn open(&self, log: LogId) {
         let found = self.partitions.find(log).await;
         let Some(record) = self.opening.borrow_mut().remove(&log) else {

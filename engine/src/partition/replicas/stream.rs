@@ -1,4 +1,4 @@
-//! The two halves of a replica stream, whatever carries it: QUIC, or memory in a test.
+//! The two halves of a replica stream, independent of the transport: QUIC, or memory in tests.
 
 use std::time::Duration;
 
@@ -11,33 +11,33 @@ use millrace_wire::Record;
 /// Bytes read from a stream at a time.
 const READ_LEN: usize = 256 << 10;
 
-/// What has begun to arrive must go on within this. A run of 1 MiB passes at 35 KB/s.
+/// Timeout for the next chunk of a partly received message. A 1 MiB run still passes at 35 KB/s.
 const STALL: Duration = Duration::from_secs(30);
 
-/// The stream has ended, in whatever way.
+/// The stream has ended, for any reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamEnded;
 
-/// What comes.
+/// The receiving half of a stream.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub(crate) trait Incoming {
-    /// The next bytes. Dropping the future loses none.
+    /// Receives the next chunk. Cancel-safe: dropping the future loses no bytes.
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded>;
 }
 
-/// What goes.
+/// The sending half of a stream.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub(crate) trait Outgoing {
-    /// Hands on the chunks, in order, once there is room for them.
+    /// Writes the chunks in order, waiting for room if necessary.
     async fn write(&mut self, chunks: &mut [Bytes]) -> Result<(), StreamEnded>;
 
-    /// Nothing more will be written.
+    /// Ends the stream after the written data.
     fn finish(&mut self);
 }
 
@@ -61,7 +61,7 @@ impl Outgoing for SendStream {
     }
 }
 
-/// The next bytes of what has begun to arrive.
+/// Receives the next chunk of a partly received message, with a timeout.
 pub(super) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
     let mut chunk = std::pin::pin!(incoming.chunk());
     if let Some(chunk) = poll_once(chunk.as_mut()).await {
@@ -74,7 +74,7 @@ pub(super) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, St
     or(chunk, stalled).await
 }
 
-/// Records as bytes.
+/// Encodes a record into `out`.
 pub(super) fn put_record(record: &impl Record, out: &mut BytesMut) {
     record.put(out);
 }

@@ -1,10 +1,12 @@
-//! How fast the followers of a broker's partitions catch up, together.
+//! Limits the combined catch-up rate of the followers of this broker's partitions.
 //!
-//! Its shards read from one device and send to one network, and producers of each wait for what another gives away. So they share this,
-//! behind a lock that is taken a few times for each run that is read for who is far behind, and never otherwise.
+//! All shards share one device and one network, so one shard's catch-up traffic delays the
+//! producers of the others. The throttle is therefore shared behind a lock, which is taken a few
+//! times per catch-up run and not for live replication.
 //!
-//! Beside that, replicas that their topic calls throttled (`leader.replication.throttled.replicas` and its twin for followers) take no more
-//! together than the [`ReplicationRates`]. These change while the broker runs: moves of partitions are started with them.
+//! In addition, the replicas listed in a topic's `leader.replication.throttled.replicas` and
+//! `follower.replication.throttled.replicas` are together limited to the [`ReplicationRates`].
+//! These rates change at run time, typically when a reassignment starts.
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -15,39 +17,40 @@ use millrace_model::BrokerId;
 
 use super::catch_up_rate::{CatchUpRate, ProducerLoad};
 
-/// What is not used is saved up for so long: a follower that was away is not slower for it.
+/// Maximum period for which unused rate is saved up, so that a short pause does not slow a follower
+/// down.
 const SAVED: Duration = Duration::from_millis(200);
 
-/// Who waits for a rate looks again after so long: it may have been raised or taken away.
+/// Interval at which a throttled replica rechecks its rate, which may have been raised or removed.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Bytes a second that throttled replicas take from this broker.
+/// Limits, in bytes per second, for throttled replicas that fetch from this broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicationRates {
-    /// All of them together.
+    /// The limit for all throttled replicas together.
     pub(crate) leader: Option<u64>,
-    /// Those on these followers.
+    /// The limit for each follower broker.
     pub(crate) followers: BTreeMap<BrokerId, u64>,
 }
 
-/// Which of the rates hold for a replica.
+/// The limits that apply to a replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Throttled {
     pub(super) by_leader: bool,
     pub(super) by_follower: Option<BrokerId>,
 }
 
-/// Whether something may be read for who is far behind.
+/// The throttle's decision on a catch-up read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Permission {
     Now,
-    /// Not for so long.
+    /// Wait for this duration.
     In(Duration),
-    /// When it is known what producers had until now: whoever is told so finds out, and says it to [`Throttle::learn`].
+    /// The caller must first collect the producer statistics and pass them to [`Throttle::learn`].
     Ask,
 }
 
-/// Bytes a second, as a queue of times: who takes some moves the time at which the next may.
+/// A byte rate limiter. Each read postpones the time at which the next one may start.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     state: Mutex<State>,
@@ -60,15 +63,15 @@ struct State {
     catch_up_rate: Option<CatchUpRate>,
     next: Option<Instant>,
     rates: ReplicationRates,
-    /// When the next throttled replica may take something.
+    /// Earliest time of the next read for any throttled replica.
     leader_next: Option<Instant>,
-    /// The same on each follower that has a rate.
+    /// Earliest time of the next read for each follower that has a limit.
     followers_next: BTreeMap<BrokerId, Instant>,
 }
 
 impl Throttle {
-    /// Without `bytes_per_second` there is no bound but that of the producers, who bear `slowdown` times their usual wait, or
-    /// any.
+    /// Creates a throttle. `bytes_per_second` is a fixed limit, and `slowdown` is the tolerated
+    /// producer latency as a multiple of the baseline. `None` disables the respective limit.
     pub(crate) fn new(bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) -> Self {
         let state = State {
             bytes_per_second,
@@ -84,7 +87,7 @@ impl Throttle {
         }
     }
 
-    /// From now on these bounds hold, as for [`Throttle::new`].
+    /// Replaces the limits given to [`Throttle::new`].
     pub(crate) fn bound(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
         let mut state = self.state();
         if state.slowdown != slowdown {
@@ -97,12 +100,12 @@ impl Throttle {
         }
     }
 
-    /// No panic is possible where it is held.
+    /// Locks the state. Poisoning is ignored because no holder can panic.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on these rates hold.
+    /// Replaces the replication rates.
     pub(crate) fn allow(&self, rates: ReplicationRates) {
         let mut state = self.state();
         if state.rates != rates {
@@ -112,7 +115,7 @@ impl Throttle {
         }
     }
 
-    /// How long a replica still has to wait that `who` says to be throttled.
+    /// Returns the remaining wait, if any, of a replica whose limits `who` returns.
     pub(super) fn holds(&self, now: Instant, who: impl FnOnce() -> Throttled) -> Option<Duration> {
         let state = self.state();
         if state.rates == ReplicationRates::default() {
@@ -127,7 +130,7 @@ impl Throttle {
         (!wait.is_zero()).then_some(wait.min(LOOK_AGAIN))
     }
 
-    /// Such a replica takes so many bytes at the time `now`.
+    /// Charges `bytes` to the limits that `who` returns.
     pub(super) fn take_throttled(
         &self,
         bytes: usize,
@@ -151,7 +154,7 @@ impl Throttle {
         }
     }
 
-    /// Whether something may be taken at the time `now`.
+    /// Returns whether a catch-up read may start at `now`.
     pub(super) fn turn(&self, now: Instant) -> Permission {
         let mut state = self.state();
         let next = state.next;
@@ -168,14 +171,14 @@ impl Throttle {
         }
     }
 
-    /// This is what the broker's producers had until `now`.
+    /// Supplies the broker's producer statistics as of `now`.
     pub(super) fn learn(&self, now: Instant, produced: ProducerLoad) {
         if let Some(catch_up_rate) = &mut self.state().catch_up_rate {
             catch_up_rate.learn(now, produced);
         }
     }
 
-    /// Takes so many bytes at the time `now`.
+    /// Charges `bytes` to the catch-up rate.
     pub(super) fn take(&self, bytes: usize, now: Instant) {
         let mut state = self.state();
         let bearable = state.catch_up_rate.as_mut().map(|catch_up_rate| {
@@ -190,7 +193,8 @@ impl Throttle {
     }
 }
 
-/// When the next may take something, after so many bytes at so many a second. A rate of zero lets a byte go each second.
+/// Returns the earliest time of the next read after `bytes` at `rate` bytes per second. A rate of
+/// zero is treated as one.
 fn next_after(next: Option<Instant>, bytes: usize, rate: u64, now: Instant) -> Instant {
     let earliest = now.checked_sub(SAVED).unwrap_or(now);
     let begins = next.map_or(earliest, |next| next.max(earliest));
@@ -203,7 +207,7 @@ fn next_after(next: Option<Instant>, bytes: usize, rate: u64, now: Instant) -> I
 mod tests {
     use super::*;
 
-    /// Takes as soon as it may, and says when that was.
+    /// Takes `bytes` as soon as the throttle allows, and returns that time.
     fn take(throttle: &Throttle, bytes: usize, now: Instant) -> Instant {
         let mut now = now;
         loop {
@@ -233,7 +237,7 @@ mod tests {
         for _ in 0..100 {
             now = take(&throttle, 100, now);
         }
-        // The first 300 bytes go at once: what was saved up, and one more.
+        // The first 300 bytes pass at once: the saved-up allowance plus one read.
         assert_eq!(now - start, Duration::from_millis(9_700));
         let later = now + Duration::from_secs(60);
         assert_eq!(take(&throttle, 100, later), later);
@@ -260,7 +264,7 @@ mod tests {
         assert!(last - start > Duration::from_secs(95));
     }
 
-    /// Bytes that a replica takes within ten seconds, which asks again and again.
+    /// Returns the bytes that a continuously fetching replica gets in ten seconds.
     fn taken(throttle: &Throttle, who: Throttled) -> usize {
         let start = Instant::now();
         let (mut now, mut taken) = (start, 0);

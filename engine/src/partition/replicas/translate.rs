@@ -1,4 +1,4 @@
-//! Between what the machines say and what the wire carries.
+//! Converts between state machine messages and wire records.
 
 use millrace_model::{BrokerEpoch, ErrorCode, LeaderEpoch, LogId};
 use millrace_replication::partition::{
@@ -8,7 +8,7 @@ use millrace_wire::{
     FollowerRecord, FollowerSaid, LeaderSaid, ReplicaMark, ReplicaPosition, Subscription,
 };
 
-/// A follower's message as a record. The epoch of one who subscribes no longer is of no account.
+/// Converts a follower's message to a record. The epoch of an unsubscribe is ignored.
 #[must_use]
 pub fn follower_record(log: LogId, message: FollowerMessage) -> FollowerRecord {
     let (session, epoch, said) = match message {
@@ -38,7 +38,7 @@ pub fn follower_record(log: LogId, message: FollowerMessage) -> FollowerRecord {
     }
 }
 
-/// A record as the message of a follower in this uptime of its broker.
+/// Converts a record to the message of a follower with this broker epoch.
 #[must_use]
 pub fn follower_message(broker_epoch: BrokerEpoch, record: &FollowerRecord) -> FollowerMessage {
     let session = SessionId {
@@ -65,7 +65,7 @@ pub fn follower_message(broker_epoch: BrokerEpoch, record: &FollowerRecord) -> F
     }
 }
 
-/// One of the first subscriptions of a stream as a record.
+/// Converts one of a stream's initial subscriptions to a record.
 #[must_use]
 pub fn first_record(first: &Subscription) -> FollowerRecord {
     FollowerRecord {
@@ -76,7 +76,8 @@ pub fn first_record(first: &Subscription) -> FollowerRecord {
     }
 }
 
-/// What a leader says without frames. Frames are announced where they are sent.
+/// Converts a leader's message to its wire form. Returns `None` for frames, which the sender
+/// announces itself.
 #[must_use]
 pub fn leader_said(message: &LeaderMessage) -> Option<LeaderSaid> {
     Some(match message {
@@ -91,7 +92,7 @@ pub fn leader_said(message: &LeaderMessage) -> Option<LeaderSaid> {
     })
 }
 
-/// A leader's message without frames, and `None` for one with.
+/// Converts a wire message to a leader's message. Returns `None` for frames.
 #[must_use]
 pub fn leader_message(said: LeaderSaid) -> Option<LeaderMessage> {
     Some(match said {
@@ -103,7 +104,7 @@ pub fn leader_message(said: LeaderSaid) -> Option<LeaderMessage> {
     })
 }
 
-/// Where a leader stands, as it is sent.
+/// Converts a leader's watermark to its wire form.
 #[must_use]
 pub fn wire_mark(mark: Watermark) -> ReplicaMark {
     ReplicaMark {
@@ -113,7 +114,7 @@ pub fn wire_mark(mark: Watermark) -> ReplicaMark {
     }
 }
 
-/// Where a leader stands, as it was sent.
+/// Converts a leader's watermark from its wire form.
 #[must_use]
 pub fn watermark(mark: ReplicaMark) -> Watermark {
     Watermark {

@@ -1,5 +1,5 @@
-//! Wakes partitions at the times that their machines ask for. One task, which has a timer only while
-//! a time is set; none of a partition that has gone.
+//! Wakes partitions at the deadlines of their state machines. A single task serves all partitions,
+//! has a timer only while a deadline is set, and skips partitions that have been dropped.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use millrace_runtime::{Class, sleep, spawn};
 use crate::notice::Notice;
 use crate::partition::Partition;
 
-/// See the module's documentation.
+/// The shard's replica timers.
 #[derive(Default)]
 pub(super) struct WakeTimes {
     set: RefCell<Option<Rc<Times>>>,
@@ -27,7 +27,7 @@ struct Times {
 }
 
 impl WakeTimes {
-    /// Wakes the partition at `at`. `now` is the clock that it counts by.
+    /// Schedules a tick of the partition at `at`, on the clock `now`.
     pub(super) fn set(
         &self,
         at: Timestamp,
@@ -50,7 +50,7 @@ impl WakeTimes {
     }
 }
 
-/// Wakes whom it is time to wake, for ever.
+/// Ticks partitions as their deadlines arrive. Never returns.
 async fn ring(times: Rc<Times>, now: impl Fn() -> Timestamp) {
     loop {
         let nearer = times.nearer.notified();
