@@ -1,15 +1,15 @@
-//! The replicas of a partition and the metadata of the cluster, as pure state machines.
+//! Partition replication and cluster metadata as pure state machines.
 //!
-//! - [`partition`]: a leader knows how far each replica has come, which of them are in sync,
-//!   and so the high watermark: what may be acknowledged to `acks=all` and shown to consumers.
-//!   A follower makes its log the leader's.
-//! - [`quorum`] is one node of the metadata quorum: it puts commands into one order that a
-//!   majority of the voters has on disk.
-//! - [`cluster`] is what those commands change: brokers and their lives, topics, partitions with
-//!   their replicas, leaders and in-sync sets, settings, producer ids.
+//! - [`partition`]: a leader tracks each replica's progress, the in-sync set and the high
+//!   watermark, which bounds what is acknowledged to `acks=all` and visible to consumers. A
+//!   follower copies the leader's log.
+//! - [`quorum`]: one node of the metadata quorum, which orders commands and stores them on a
+//!   majority of the voters.
+//! - [`cluster`]: the state that those commands change: brokers, topics, partitions with their
+//!   replicas, leaders and in-sync sets, settings and producer IDs.
 //!
-//! All read no clock, await nothing and touch no device: time and completions are inputs,
-//! what to do is an output.
+//! None of them reads a clock, awaits or performs I/O. Time and completions are inputs, and effects
+//! are outputs.
 
 pub mod cluster;
 mod metadata;

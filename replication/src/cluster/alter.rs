@@ -1,12 +1,12 @@
 //! `AlterPartition`: a leader proposes an in-sync set (R6, R8).
 //!
-//! Or it gives up leading, because its log has failed ([`Cluster::resign_leaders`]): it leaves the in-sync set,
-//! and another in it leads. It may be chosen again when nobody else can lead, for its log holds all
-//! that was acknowledged.
+//! A leader whose log has failed can also resign ([`Cluster::resign_leaders`]). It leaves the
+//! in-sync set, and another member takes over. It can be elected again if no other replica can
+//! lead, because its log holds all acknowledged records.
 //!
-//! A proposal is a compare-and-set: the leader states its own life, the leader epoch and the version of the
-//! partition that it changes, and for each member the life in which that member fetched. Whatever
-//! has moved on meanwhile makes the proposal fail, with the code that says what the leader must do.
+//! A proposal is a compare-and-set. The leader states its broker epoch, the leader epoch, the
+//! partition epoch that it replaces, and the broker epoch with which each member fetched. If any of
+//! these is outdated, the proposal fails with a code that tells the leader how to proceed.
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 
@@ -47,7 +47,7 @@ impl Cluster {
         Ok(Applied { answer, changes })
     }
 
-    /// Gives a partition that stays as it is another version, which fences earlier proposals.
+    /// Bumps the epoch of an otherwise unchanged partition, which fences earlier proposals.
     fn renew(&mut self, log: LogId) -> Option<Changed> {
         if self.feature_level < WITHDRAWN_PROPOSALS {
             return None;
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(Applied { answer, changes })
     }
 
-    /// The partition without its leader, or the code that says why it cannot be.
+    /// Returns the partition with its leader removed from the in-sync set, or an error code.
     fn check_resignation(
         &self,
         broker: BrokerId,
@@ -105,7 +105,7 @@ impl Cluster {
         })
     }
 
-    /// Checks that the command is from this life of the broker.
+    /// Checks that the broker is registered with this epoch.
     pub(super) fn check_life(&self, broker: BrokerId, epoch: BrokerEpoch) -> Result<(), Refusal> {
         match self.broker(broker) {
             None => refuse(
@@ -135,7 +135,7 @@ impl Cluster {
         PartitionOutcome { code, partition }
     }
 
-    /// The partition as the leader wants it, or the code that says why it cannot be.
+    /// Returns the partition with the proposal applied, or an error code.
     fn check_alter(
         &self,
         broker: BrokerId,
@@ -146,7 +146,7 @@ impl Cluster {
         }
         let partition = self.partition(alter.log);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        // What is ahead of this state was learnt from a later one: the leader asked a copy that lags.
+        // The leader has seen a newer state, so this copy of the metadata is behind.
         if alter.leader_epoch > partition.leader_epoch
             || alter.partition_epoch > partition.partition_epoch
         {
@@ -191,7 +191,7 @@ impl Cluster {
         for member in &alter.in_sync {
             let is_in = partition.in_sync.contains(&member.broker);
             let broker_epoch = self.broker(member.broker).map(|broker| broker.epoch);
-            // A member that is going away may stay until it is gone, but not come in.
+            // A broker that is shutting down may stay in the set but may not join it.
             let may_be = is_in || self.is_active(member.broker);
             let may_be = may_be || is_planted(Planted::FencedInSync);
             if broker_epoch != Some(member.epoch) || !may_be {

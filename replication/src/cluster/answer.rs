@@ -1,4 +1,4 @@
-//! What applying a command says: to its proposer, and to whoever carries changes out.
+//! The results of applying a command: the proposer's response and the list of changes.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, LogId, PartitionEpoch, ProducerId, TopicId,
@@ -6,85 +6,85 @@ use millrace_model::{
 
 use super::{Acl, NamedOwner, Partition, QuotaEntity};
 
-/// A command was carried out.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// For its proposer.
+    /// The response for the proposer.
     pub answer: Answer,
-    /// What is different now, each once, in a fixed order.
+    /// The changes, without duplicates and in a fixed order.
     pub changes: Vec<Changed>,
 }
 
-/// What the proposer is told.
+/// The response to a command's proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is done.
+    /// The command succeeded.
     Done,
     /// The broker is registered under this epoch.
     Registered(BrokerEpoch),
-    /// These producer ids are the broker's.
+    /// A block of producer IDs allocated to the broker.
     ProducerIds {
-        /// The first.
+        /// The first ID.
         first: ProducerId,
-        /// How many.
+        /// The number of IDs.
         count: u32,
     },
-    /// What became of each partition, in the order of the command.
+    /// The outcome for each partition, in the order of the command.
     Partitions(Vec<PartitionOutcome>),
-    /// The rules that each filter of the command has removed.
+    /// The ACLs that each filter of the command removed.
     AclsRemoved(Vec<Vec<Acl>>),
 }
 
-/// What became of one partition of a command about many.
+/// The outcome for one partition of a multi-partition command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOutcome {
-    /// Kafka's code; [`ErrorCode::None`] when it was changed as asked.
+    /// The Kafka error code; [`ErrorCode::None`] on success.
     pub code: ErrorCode,
-    /// The partition as it is now, if the command could be judged.
+    /// The partition's current state, if the command could be evaluated.
     pub partition: Option<Partition>,
 }
 
-/// What is different. The new state is in the image.
+/// Identifies a change. The new state is in the image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// The cluster was founded, or uses more features.
+    /// The cluster was founded or its feature level was raised.
     Cluster,
-    /// A broker is new, has another life, another state, or other endpoints.
+    /// A broker was added, or its epoch, state or endpoints changed.
     Broker(BrokerId),
     /// A broker is no longer registered.
     BrokerGone(BrokerId),
-    /// A topic is new; its partitions are not named one by one.
+    /// A topic was created. Its partitions are not listed separately.
     TopicCreated(TopicId),
-    /// A topic is gone; its data can go.
+    /// A topic was deleted, and its data can be removed.
     TopicDeleted {
-        /// Its id.
+        /// The topic ID.
         id: TopicId,
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many partitions it had.
+        /// The number of partitions that it had.
         partitions: u32,
     },
-    /// A topic has other settings.
+    /// A topic's settings changed.
     TopicConfigs(TopicId),
-    /// A broker, or with `None` all of them, have other settings.
+    /// The settings of one broker changed, or with `None` those of all brokers.
     BrokerConfigs(Option<BrokerId>),
-    /// What is known by a name has other settings.
+    /// The dynamic settings of a named resource changed.
     NamedConfigs(NamedOwner),
-    /// There are other access rules.
+    /// The ACLs changed.
     Acls,
-    /// A user has other passwords, or none any more.
+    /// A user's credentials changed or were deleted.
     User(String),
-    /// Somebody has other quotas.
+    /// An entity's quotas changed.
     Quotas(QuotaEntity),
-    /// A partition is new or has another state.
+    /// A partition was added or its state changed.
     Partition {
-        /// Which.
+        /// The partition.
         log: LogId,
-        /// Its leader now.
+        /// The current leader.
         leader: Option<BrokerId>,
-        /// The leader's epoch.
+        /// The leader epoch.
         leader_epoch: LeaderEpoch,
-        /// The partition's.
+        /// The partition epoch.
         partition_epoch: PartitionEpoch,
     },
 }

@@ -1,6 +1,6 @@
-//! What a calm cluster does to get better: leaders go back to where they are preferred, a
-//! cordoned broker is emptied, the brokers' own topics get the replicas that they want once there are brokers to hold them, and a broker
-//! that has joined gets its share. A few at a time; whoever calls decides how often.
+//! Plans automatic rebalancing: moves leaders back to their preferred replicas, drains cordoned
+//! brokers, adds replicas to internal topics once there are enough brokers, and moves replicas to
+//! new brokers. Each call plans a few moves; the caller decides how often.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,12 @@ use super::place::{Load, SCALE, leads_less, replacement};
 use super::{Cluster, Partition, refuse};
 use crate::metadata::Refusal;
 
-/// A broker may lead this share less than it is preferred for before leaders move:
-/// `leader.imbalance.per.broker.percentage`, Kafka's default.
+/// Percentage of its preferred partitions that a broker may not be leading before leaders move.
+/// This is Kafka's default for `leader.imbalance.per.broker.percentage`.
 const TOLERATED_PERCENT: u64 = 10;
 
-/// A broker may hold so much less than its share, by its cores, before replicas move to it.
+/// Percentage by which a broker may fall short of its share, weighted by cores, before replicas
+/// move to it.
 const TOLERATED_LACK_PERCENT: u64 = 20;
 
 /// A leader that should move.
@@ -25,15 +26,15 @@ const TOLERATED_LACK_PERCENT: u64 = 20;
 pub struct LeaderMove {
     /// The partition.
     pub log: LogId,
-    /// Who leads it.
+    /// The current leader.
     pub from: Option<BrokerId>,
-    /// Who is preferred, is in sync and serves.
+    /// The preferred replica, which is in sync and active.
     pub to: BrokerId,
 }
 
 impl Cluster {
-    /// Leaders that should go back to the preferred replica: at most `most`, and only to
-    /// brokers that lead much less than they should.
+    /// Returns up to `most` leaderships to move back to their preferred replica. Only brokers that
+    /// lead much less than they should are considered.
     #[must_use]
     pub fn unbalanced_leaders(&self, most: usize) -> Vec<LeaderMove> {
         let is_unbalanced = |broker: &BrokerId| {
@@ -50,8 +51,9 @@ impl Cluster {
         brokers.flat_map(moves_to).take(most).collect()
     }
 
-    /// Partitions that a cordoned broker should give up, each with the replicas it should have:
-    /// at most `most`, counting those on their way. What is on its way to such a broker goes elsewhere at once.
+    /// Returns the partitions to move off cordoned brokers, each with its target replicas. The
+    /// limit `most` includes reassignments in progress. A reassignment towards a cordoned broker is
+    /// redirected immediately.
     #[must_use]
     pub fn drains(&self, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
         let cordoned: Vec<BrokerId> = self
@@ -72,14 +74,14 @@ impl Cluster {
             let leaving = held.find(|broker| cordoned.contains(broker))?;
             let staying = without(&target, &[leaving]);
             let Some(instead) = replacement(&mut loads, &staying) else {
-                // The brokers' own topics have as many replicas as there are brokers for, those that are away included; but
-                // no copy goes before the others are whole.
+                // Internal topics shrink to the number of remaining brokers, including offline
+                // ones, but only once the remaining replicas are all in sync.
                 let are_all = loads.iter().all(|it| staying.contains(&it.broker));
                 let are_whole = staying.iter().all(|it| partition.in_sync.contains(it));
                 let shrinks = is_own && are_all && are_whole && !staying.is_empty();
                 return shrinks.then_some((log, staying));
             };
-            // The newcomer takes the place of the one that goes: also that of the preferred leader.
+            // The new replica takes the position of the old one, even that of the preferred leader.
             Some((log, with(&target, leaving, instead)))
         };
         let mut drain = |(log, partition): (LogId, &Partition)| {
@@ -94,12 +96,13 @@ impl Cluster {
         drains
     }
 
-    /// How many more partitions may get other replicas, of `most` at a time.
+    /// Returns how many more reassignments may start, given a limit of `most`.
     fn room_to_move(&self, most: usize) -> usize {
         most.saturating_sub(self.moving())
     }
 
-    /// How many partitions are getting other replicas. Copies to a broker that is away do not count: it may never come back.
+    /// Returns the number of reassignments in progress. Those towards an inactive broker do not
+    /// count, because it may never return.
     #[must_use]
     pub fn moving(&self) -> usize {
         let partitions = self.reassigning();
@@ -109,8 +112,9 @@ impl Cluster {
         partitions.filter(is_copied).count()
     }
 
-    /// Partitions of the brokers' own topics that have fewer than `wanted` replicas, each with one more: at most `most`, counting
-    /// what is on its way. They were made when there were fewer brokers, so a newcomer is also preferred to lead its share.
+    /// Returns the partitions of internal topics that have fewer than `wanted` replicas, each with
+    /// one replica added. The limit `most` includes reassignments in progress. These topics were
+    /// created with fewer brokers, so a new broker also becomes the preferred leader of its share.
     #[must_use]
     pub fn widenings(&self, wanted: usize, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
         let own = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
@@ -130,9 +134,10 @@ impl Cluster {
         partitions.take(self.room_to_move(most)).collect()
     }
 
-    /// Partitions of which a replica should move to a broker that holds much less than its share, each with the replicas it
-    /// should have: at most `most`, counting those on their way. Each move leaves the two brokers closer to each other, and no
-    /// partition in fewer racks, so this comes to an end.
+    /// Returns the partitions that should move a replica to a broker far below its share, each with
+    /// its target replicas. The limit `most` includes reassignments in progress. Each move narrows
+    /// the gap between two brokers and never reduces a partition's racks, so the process
+    /// terminates.
     #[must_use]
     pub fn spreads(&self, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
         let mut loads = self.loads();
@@ -164,7 +169,7 @@ impl Cluster {
         {
             return None;
         }
-        // The fullest first, as long as it is no emptier than the other afterwards.
+        // Try the fullest broker first, unless the move would leave it emptier than the target.
         for from in others.iter_mut().rev() {
             if from.replicas * to.shards < (to.replicas + 1) * from.shards + to.shards {
                 return None;
@@ -181,8 +186,8 @@ impl Cluster {
         None
     }
 
-    /// A partition of which a replica can go from one broker to another; one that the first is preferred to lead where that is wished,
-    /// and else one that it is not, if there are such.
+    /// Finds a partition whose replica can move from `from` to `to`. If possible, it picks one
+    /// whose preferred leader is `from` when `led` is set, and another one otherwise.
     fn movable(
         &self,
         from: BrokerId,
@@ -218,10 +223,11 @@ impl Cluster {
         other
     }
 
-    /// Whether others can hold what a broker does, should it be emptied. The brokers' own topics get by with fewer replicas.
+    /// Checks that the other brokers can take over a broker's replicas. Internal topics are exempt,
+    /// because they can shrink.
     ///
     /// # Errors
-    /// `INVALID_REPLICATION_FACTOR`: a partition has as many replicas as there are brokers.
+    /// `INVALID_REPLICATION_FACTOR` if a partition has more replicas than brokers would remain.
     pub fn check_emptying(&self, broker: BrokerId) -> Result<(), Refusal> {
         let can = |it: &&super::Broker| !it.cordoned && it.id != broker;
         let others = self.brokers().filter(can).count();
@@ -248,7 +254,7 @@ impl Cluster {
     }
 }
 
-/// Replicas, with one broker in the place of another.
+/// Returns `replicas` with `from` replaced by `to`.
 fn with(replicas: &[BrokerId], from: BrokerId, to: BrokerId) -> Vec<BrokerId> {
     let place = |broker: &BrokerId| if *broker == from { to } else { *broker };
     replicas.iter().map(place).collect()

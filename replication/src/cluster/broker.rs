@@ -1,8 +1,8 @@
-//! What the cluster knows of a broker.
+//! Broker registrations in the cluster metadata.
 
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, IncarnationId};
 
-/// Where clients of one listener reach a broker.
+/// The advertised address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Endpoint {
     /// The listener's name, for example `QUIC` or `KAFKA`.
@@ -13,83 +13,85 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// The feature levels that a version can work at.
+/// The range of feature levels that a version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FeatureRange {
-    /// The least.
+    /// The lowest supported level.
     pub least: u16,
-    /// The most.
+    /// The highest supported level.
     pub most: u16,
 }
 
 impl FeatureRange {
-    /// Whether it can work at this level.
+    /// Returns whether `level` is supported.
     #[must_use]
     pub const fn contains(self, level: u16) -> bool {
         self.least <= level && level <= self.most
     }
 }
 
-/// Stands for the last stop of a broker whose data directory has no logs: it is new, or has been lost. No broker has this epoch.
+/// The `clean_from` value of a broker whose data directory has no logs because it is new or was
+/// lost. No broker has this epoch.
 pub const NO_LOGS: BrokerEpoch = BrokerEpoch(0);
 
-/// A broker announces itself.
+/// A broker's registration request.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Registration {
-    /// The cluster that it belongs to.
+    /// The ID of the broker's cluster.
     pub cluster: ClusterId,
-    /// Its number.
+    /// The broker ID.
     pub id: BrokerId,
-    /// This run of its process.
+    /// The ID of this run of the process.
     pub incarnation: IncarnationId,
-    /// Its epoch before its last stop, if that was a clean one (R11): then its log has lost nothing. [`NO_LOGS`] for who has none.
+    /// The previous broker epoch if the last shutdown was clean (R11), so that no log data was
+    /// lost. [`NO_LOGS`] if the broker has no logs.
     pub clean_from: Option<BrokerEpoch>,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Where it is reached.
+    /// The advertised endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// Its cores: its share of the load.
+    /// The number of shards, which determines the broker's share of the load.
     pub shards: u8,
-    /// What its version can do.
+    /// The feature levels that the broker supports.
     pub features: FeatureRange,
 }
 
-/// What a broker may do.
+/// The state of a registered broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum BrokerState {
-    /// It leads nothing and is in no in-sync set: it is starting, or its lease has run out.
+    /// The broker is starting or its lease has expired. It leads nothing and is in no in-sync set.
     Fenced,
-    /// It serves.
+    /// The broker is serving.
     Active,
-    /// It is going away: it gives up what others can lead and joins no in-sync set.
+    /// The broker is handing over its leaderships and joins no in-sync set.
     ShuttingDown,
 }
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Broker {
-    /// Its number.
+    /// The broker ID.
     pub id: BrokerId,
-    /// This life of it.
+    /// The broker epoch.
     pub epoch: BrokerEpoch,
-    /// The run of its process that registered.
+    /// The ID of the process run that registered.
     pub incarnation: IncarnationId,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Where it is reached.
+    /// The advertised endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// Its cores.
+    /// The number of shards.
     pub shards: u8,
-    /// What its version can do.
+    /// The feature levels that the broker supports.
     pub features: FeatureRange,
-    /// What it may do.
+    /// The broker's state.
     pub state: BrokerState,
-    /// It gets no new replicas: it is being emptied.
+    /// Whether the broker is being drained and gets no new replicas.
     pub cordoned: bool,
 }
 
 impl Broker {
-    /// Where its listener of this name is reached, if it has one.
+    /// Returns the endpoint of the listener with this name.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         let mut endpoints = self.endpoints.iter();

@@ -1,10 +1,11 @@
-//! The commands and their bytes.
+//! Metadata commands and their encoding.
 //!
-//! Byte map: `MRCC`, version (u16, little-endian), two zero bytes, then the archived
-//! command. A change of the archived layout is a new version; `tests/cluster_golden.rs` pins it.
+//! The layout is `MRCC`, the version (u16, little-endian), two zero bytes and the archived command.
+//! Any change to the archived layout needs a new version; `tests/cluster_golden.rs` pins it.
 //!
-//! Version 2 has the layout of version 1. It is written from feature level [`LARGE_METADATA`] on, so that an earlier release stops at
-//! such a log instead of replaying it with its own limits and losing topics.
+//! Version 2 has the same layout as version 1. It is written at feature level [`LARGE_METADATA`]
+//! and above, so that an earlier release stops at such a log instead of replaying it with its own
+//! limits and losing topics.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId,
@@ -24,183 +25,186 @@ const MAGIC: [u8; 4] = *b"MRCC";
 /// The version below feature level [`LARGE_METADATA`].
 const FIRST_VERSION: u16 = 1;
 
-/// A change of the cluster.
+/// A change to the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Command {
-    /// The first command: the cluster gets its identity.
+    /// Founds the cluster. This is the first command.
     Found {
-        /// Drawn at random.
+        /// The randomly generated cluster ID.
         cluster: ClusterId,
-        /// What its brokers can do.
+        /// The initial feature level.
         level: u16,
     },
-    /// Topics that a broker brings with it. Nobody proposes it; it keeps its place, by which the others are stored.
+    /// Imports the topics of a standalone broker. No longer proposed; the variant remains because
+    /// the encoding of the others depends on its position.
     Adopt {
-        /// The broker, the only replica of everything.
+        /// The broker, which is the only replica of every partition.
         broker: BrokerId,
-        /// The leader epoch of its latest life.
+        /// The leader epoch of the broker's latest run.
         epoch: LeaderEpoch,
-        /// Its topics.
+        /// The broker's topics.
         topics: Vec<Topic>,
-        /// The first producer id that it has not given out.
+        /// The first producer ID that the broker has not allocated.
         next_producer_id: i64,
     },
-    /// A broker announces itself, and is fenced until it has caught up.
+    /// Registers a broker, which stays fenced until it has caught up.
     Register(Registration),
-    /// A broker has caught up and may serve.
+    /// Unfences a broker that has caught up.
     Unfence {
         /// The broker.
         broker: BrokerId,
-        /// The life that is meant.
+        /// The expected broker epoch.
         epoch: BrokerEpoch,
     },
-    /// A broker's lease has run out, or it has stopped.
+    /// Fences a broker that has stopped or whose lease has expired.
     Fence {
         /// The broker.
         broker: BrokerId,
-        /// The life that is meant.
+        /// The expected broker epoch.
         epoch: BrokerEpoch,
     },
-    /// A broker wants to stop: its leaderships move away. From feature level [`super::ANNOUNCED_SHUTDOWNS`] on the
-    /// first of these only says so, where there are any, for clients to go ahead ([`super::Cluster::successor`]).
+    /// Starts a controlled shutdown, which moves the broker's leaderships. From feature level
+    /// [`super::ANNOUNCED_SHUTDOWNS`], the first command only announces the shutdown if there are
+    /// leaderships to move, so that clients can switch early ([`super::Cluster::successor`]).
     BeginShutdown {
         /// The broker.
         broker: BrokerId,
-        /// The life that is meant.
+        /// The expected broker epoch.
         epoch: BrokerEpoch,
     },
-    /// A broker shall get no new replicas, or may again.
+    /// Cordons or uncordons a broker. A cordoned broker gets no new replicas.
     Cordon {
         /// The broker.
         broker: BrokerId,
-        /// Which.
+        /// Whether the broker is cordoned.
         cordoned: bool,
     },
-    /// A broker that holds nothing leaves for good.
+    /// Permanently removes a broker that holds no replicas.
     Unregister {
         /// The broker.
         broker: BrokerId,
     },
-    /// A topic is new.
+    /// Creates a topic.
     CreateTopic(NewTopic),
-    /// A topic goes.
+    /// Deletes a topic.
     DeleteTopic {
-        /// Its id.
+        /// The topic ID.
         id: TopicId,
     },
-    /// A topic gets more partitions.
+    /// Adds partitions to a topic.
     CreatePartitions {
         /// The topic.
         topic: TopicId,
-        /// How many it has.
+        /// The expected current number of partitions.
         present: u32,
-        /// The replicas of each new one, the preferred leader first.
+        /// The replicas of each new partition, preferred leader first.
         assignments: Vec<Vec<BrokerId>>,
     },
-    /// Settings change.
+    /// Changes settings.
     AlterConfigs {
-        /// Whose.
+        /// The owner of the settings.
         owner: ConfigOwner,
-        /// The changes, each name once.
+        /// The changes, with unique names.
         changes: Vec<ConfigChange>,
     },
-    /// A leader proposes in-sync sets.
+    /// Changes in-sync sets as proposed by their leader.
     AlterPartitions {
         /// The leader.
         broker: BrokerId,
-        /// Its life.
+        /// The leader's broker epoch.
         epoch: BrokerEpoch,
-        /// The sets.
+        /// The proposals.
         partitions: Vec<AlterPartition>,
     },
-    /// A partition's replicas shall be others; `None` takes back what is under way.
+    /// Reassigns a partition's replicas. A `target` of `None` cancels the reassignment in progress.
     Reassign {
         /// The partition.
         partition: LogId,
-        /// Its replicas, the preferred leader first.
+        /// The target replicas, preferred leader first.
         target: Option<Vec<BrokerId>>,
     },
-    /// Partitions shall have other leaders.
+    /// Elects new partition leaders.
     ElectLeaders {
-        /// Which.
+        /// The type of election.
         kind: ElectionKind,
         /// The partitions.
         partitions: Vec<LogId>,
     },
-    /// A broker wants a block of producer ids.
+    /// Allocates a block of producer IDs to a broker.
     AllocateProducerIds {
         /// The broker.
         broker: BrokerId,
-        /// Its life.
+        /// The broker epoch.
         epoch: BrokerEpoch,
     },
-    /// Every broker can do more.
+    /// Raises the feature level.
     SetFeatureLevel {
         /// The level.
         level: u16,
     },
-    /// A leader's logs have failed: others in sync shall lead, where there are any.
+    /// Moves leaderships whose logs have failed to other in-sync replicas, if there are any.
     ResignLeaders {
         /// The leader.
         broker: BrokerId,
-        /// Its life.
+        /// The leader's broker epoch.
         epoch: BrokerEpoch,
         /// The leaderships that it gives up.
         partitions: Vec<Resignation>,
     },
-    /// Settings change of what is known by a name. From feature level [`super::NAMED_SETTINGS`] on.
+    /// Changes the settings of a named resource. Requires feature level [`super::NAMED_SETTINGS`].
     AlterNamedConfigs {
-        /// Whose.
+        /// The owner of the settings.
         owner: NamedOwner,
-        /// The changes, each name once.
+        /// The changes, with unique names.
         changes: Vec<ConfigChange>,
     },
-    /// Access rules go, and others come, as one change. From feature level [`super::ACCESS_CONTROL`] on, as the next two.
+    /// Removes and adds ACLs atomically. This and the next two commands require feature level
+    /// [`super::ACCESS_CONTROL`].
     AlterAcls {
-        /// Those that go: the answer names what each filter has found.
+        /// Filters for the ACLs to remove. The response lists the matches of each.
         remove: Vec<AclFilter>,
-        /// Those that come. One that exists stays.
+        /// The ACLs to add. Adding an existing one has no effect.
         add: Vec<Acl>,
     },
-    /// A user's passwords change. Who has none left is no user any more.
+    /// Changes a user's credentials. Removing the last one deletes the user.
     AlterUser {
         /// The user.
         name: String,
-        /// The changes, each mechanism once.
+        /// The changes, at most one per mechanism.
         changes: Vec<CredentialChange>,
     },
-    /// Quotas change.
+    /// Changes quotas.
     AlterQuotas {
-        /// For whom they are.
+        /// The entity that the quotas apply to.
         entity: QuotaEntity,
-        /// The changes, each key once.
+        /// The changes, with unique keys.
         changes: Vec<QuotaChange>,
     },
 }
 
-/// A leadership that is given up.
+/// The resignation of one partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Resignation {
     /// The partition.
     pub log: LogId,
-    /// The epoch in which the leader leads it: a later leadership is not meant.
+    /// The leader epoch being resigned. A later leadership is not affected.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A topic that shall be.
+/// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id, drawn at random.
+    /// The randomly generated topic ID.
     pub id: TopicId,
-    /// Settings that differ from the brokers', sorted by name, each once.
+    /// Settings that override the brokers' defaults, sorted by name and unique.
     pub overrides: Vec<Override>,
     /// The replicas of each partition, the preferred leader first.
     pub assignments: Vec<Vec<BrokerId>>,
 }
 
-/// Whose settings.
+/// The owner of a set of settings.
 #[derive(
     Clone,
     Copy,
@@ -214,26 +218,26 @@ pub struct NewTopic {
     rkyv::Deserialize,
 )]
 pub enum ConfigOwner {
-    /// Of every broker that has none of its own.
+    /// The defaults for all brokers.
     AllBrokers,
-    /// Of one broker.
+    /// One broker.
     Broker(BrokerId),
-    /// Of one topic.
+    /// One topic.
     Topic(TopicId),
 }
 
-/// What has settings that were changed while the cluster runs, by its name in Kafka's requests.
+/// A resource with dynamic settings, named as in Kafka requests.
 #[derive(
     Clone, Debug, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct NamedOwner {
-    /// What it is.
+    /// The resource type.
     pub kind: NamedKind,
-    /// Its name; of a broker its id, and nothing stands for all brokers.
+    /// The resource name. For a broker this is its ID, or empty for all brokers.
     pub name: String,
 }
 
-/// What has a name and settings, beside topics.
+/// The types of named resources with settings, other than topics.
 #[derive(
     Clone,
     Copy,
@@ -249,18 +253,18 @@ pub struct NamedOwner {
 pub enum NamedKind {
     /// A broker, or all of them.
     Broker,
-    /// A subscription to clients' metrics.
+    /// A client metrics subscription.
     ClientMetrics,
-    /// A group of consumers.
+    /// A consumer group.
     Group,
 }
 
-/// A setting that changes.
+/// A change to a setting.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ConfigChange {
-    /// Its name.
+    /// The setting's name.
     pub name: String,
-    /// Its value; `None` resets it.
+    /// The new value, or `None` to reset the setting.
     pub value: Option<String>,
 }
 
@@ -269,42 +273,42 @@ pub struct ConfigChange {
 pub struct AlterPartition {
     /// The partition.
     pub log: LogId,
-    /// The leader epoch that it knows.
+    /// The expected leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition's version that it changes.
+    /// The expected partition epoch.
     pub partition_epoch: PartitionEpoch,
-    /// The in-sync set that shall be.
+    /// The proposed in-sync set.
     pub in_sync: Vec<InSyncMember>,
-    /// Whether the log is whole again after an unclean election.
+    /// The leader's recovery state after an unclean election.
     pub recovery: LeaderRecovery,
 }
 
-/// A member of a proposed in-sync set, with the life in which it fetched (KIP-903).
+/// A member of a proposed in-sync set, with the broker epoch in which it fetched (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct InSyncMember {
     /// The broker.
     pub broker: BrokerId,
-    /// Its life.
+    /// The broker epoch.
     pub epoch: BrokerEpoch,
 }
 
-/// Which leader is wanted.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ElectionKind {
-    /// The first replica.
+    /// Elects the first replica.
     Preferred,
-    /// Any that serves, even if records are lost, where there is none.
+    /// Elects any active replica of a leaderless partition, even if records are lost.
     Unclean,
 }
 
 impl Command {
-    /// The command as bytes that every release reads.
+    /// Encodes the command in the version that every release can read.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode(FIRST_VERSION)
     }
 
-    /// The command as bytes for the log of a cluster that has committed this feature level.
+    /// Encodes the command for the log of a cluster that has committed `feature_level`.
     #[must_use]
     pub fn to_bytes_at(&self, feature_level: u16) -> Vec<u8> {
         match feature_level < LARGE_METADATA {
@@ -318,10 +322,10 @@ impl Command {
         encode(MAGIC, version, &body)
     }
 
-    /// The command that these bytes are.
+    /// Decodes a command.
     ///
     /// # Errors
-    /// They are none, or damaged, or of a later version.
+    /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CommandError> {
         let body = decode(MAGIC, FIRST_VERSION, bytes);
         let body = match body.or_else(|_| decode(MAGIC, COMMAND_VERSION, bytes)) {

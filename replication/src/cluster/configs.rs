@@ -1,11 +1,12 @@
 //! Settings of topics and brokers.
 //!
-//! Which settings there are and what they may be is judged before the command is made, for
-//! versions differ in it. Here a setting is a name and a value. Two of them mean something to
-//! the state itself: `min.insync.replicas` and `unclean.leader.election.enable`.
+//! Names and values are validated before the command is built, because versions differ in what they
+//! accept. Here a setting is just a name and a value. Only `min.insync.replicas`,
+//! `unclean.leader.election.enable` and `write.caching` affect the state machine itself.
 //!
-//! For all brokers there are two: [`ConfigOwner::AllBrokers`] is what the broker that leads the metadata has in its own
-//! configuration, [`NamedOwner::all_brokers`] what somebody has set while the cluster runs. The latter wins.
+//! There are two sets of cluster-wide settings: [`ConfigOwner::AllBrokers`] comes from the quorum
+//! leader's own configuration, and [`NamedOwner::all_brokers`] is set dynamically by an operator.
+//! The latter takes precedence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +83,7 @@ impl Cluster {
         Ok(self.heed_configs(changed, &before))
     }
 
-    /// What follows from settings that the state itself heeds.
+    /// Applies the consequences of changed settings to the partitions.
     fn heed_configs(&mut self, changed: Changed, before: &Self) -> Applied {
         let topics: Vec<TopicId> = match changed {
             Changed::TopicConfigs(id) => vec![id],
@@ -98,8 +99,8 @@ impl Cluster {
         Applied::done(changes)
     }
 
-    /// Whoever was eligible by another `min.insync.replicas` may lack what is acknowledged by
-    /// the new one (R10).
+    /// Clears the eligible replicas of topics whose `min.insync.replicas` changed. They may lack
+    /// records that are acknowledged under the new value (R10).
     fn forget_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
         let minimum = |cluster: &Self, id| cluster.topic(id).map(|it| cluster.min_in_sync(it));
         let moved = topics.iter();
@@ -121,7 +122,8 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Refuses a topic without a `cleanup.policy` while brokers may be there that would take it for the default, and delete.
+    /// Rejects an empty `cleanup.policy` while older brokers may be present. They would treat it as
+    /// the default and delete records.
     pub(super) fn check_policy(&self, request: &ClusterRequest) -> Result<(), Refusal> {
         let is_empty =
             |name: &str, value: &str| name == "cleanup.policy" && value.trim().is_empty();
@@ -145,7 +147,7 @@ impl Cluster {
         }
     }
 
-    /// The command for settings that the asker has judged, where every broker understands it.
+    /// Builds the command for settings that the caller has validated, if every broker supports it.
     pub(super) fn plan_named(
         &self,
         owner: NamedOwner,
@@ -153,7 +155,8 @@ impl Cluster {
     ) -> Result<Command, Refusal> {
         check_owner(&owner)?;
         if self.feature_level < NAMED_SETTINGS {
-            // Kafka's tools say something of their own where a version is not supported.
+            // Not `UNSUPPORTED_VERSION`, because Kafka's tools would replace the message with their
+            // own.
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!(
@@ -171,7 +174,7 @@ impl Cluster {
     }
 }
 
-/// Changes of a topic's settings, with values as they are stored.
+/// Converts changes of a topic's settings to their canonical stored values.
 pub(super) fn canonical_changes(
     changes: Vec<(String, Option<String>)>,
 ) -> Result<Vec<ConfigChange>, Refusal> {
@@ -186,7 +189,7 @@ pub(super) fn canonical_changes(
 }
 
 impl NamedOwner {
-    /// All brokers.
+    /// Returns the owner of the settings of all brokers.
     #[must_use]
     pub const fn all_brokers() -> Self {
         Self {
@@ -195,7 +198,7 @@ impl NamedOwner {
         }
     }
 
-    /// One broker.
+    /// Returns the owner of one broker's settings.
     #[must_use]
     pub fn broker(id: BrokerId) -> Self {
         Self {
@@ -204,7 +207,7 @@ impl NamedOwner {
         }
     }
 
-    /// A group.
+    /// Returns the owner of a group's settings.
     #[must_use]
     pub fn group(name: &str) -> Self {
         Self {
@@ -218,7 +221,7 @@ impl NamedOwner {
     }
 }
 
-/// Checks that something can have this name.
+/// Checks that the owner's name is valid.
 pub(super) fn check_owner(owner: &NamedOwner) -> Result<(), Refusal> {
     let is_named = owner.kind == NamedKind::Broker || !owner.name.is_empty();
     if is_named && owner.name.len() <= MAX_NAME_LEN {

@@ -1,4 +1,5 @@
-//! What is different between two states, for whoever was given a snapshot instead of commands.
+//! Computes the changes between two states, for a node that received a snapshot instead of
+//! commands.
 
 use std::sync::Arc;
 
@@ -7,9 +8,9 @@ use millrace_model::{BrokerId, LogId, PartitionId};
 use super::{Changed, Cluster, ClusterTopic, ConfigOwner};
 
 impl Cluster {
-    /// What changes from this state to a later one. Whoever carries it out in this order comes
-    /// to the same as if told of every command between: a topic that was deleted and made again
-    /// under its name is first gone, then new.
+    /// Returns the changes from this state to a later one. Applying them in order has the same
+    /// result as following every command in between: a topic that was deleted and recreated under
+    /// the same name is first deleted, then created.
     #[must_use]
     pub fn changes_to(&self, later: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
@@ -70,7 +71,7 @@ impl Cluster {
         all.cloned().map(Changed::NamedConfigs).collect()
     }
 
-    /// Whether this run of a broker's process is the one that is registered.
+    /// Returns whether `incarnation` is the broker's registered incarnation.
     #[must_use]
     pub fn is_life_of(&self, id: BrokerId, incarnation: millrace_model::IncarnationId) -> bool {
         self.broker(id)

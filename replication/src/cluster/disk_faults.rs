@@ -18,10 +18,10 @@ use crate::planted::{Planted, is_planted};
 /// The value is `<broker epoch>:<fault>`.
 const DISK_FAULT_SETTING: &str = "disk.fault";
 
-/// Partitions in one command: about 30 KiB of the metadata log.
+/// Maximum number of partitions in one command, about 30 KiB of the metadata log.
 const HANDOVERS_PER_COMMAND: usize = 1000;
 
-/// What is wrong with the disk of a broker.
+/// A fault of a broker's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
     /// Writes fail for lack of space.
@@ -36,7 +36,7 @@ impl DiskFault {
     /// Every fault.
     pub const ALL: [Self; 3] = [Self::Full, Self::Hung, Self::Slow];
 
-    /// Its name in the metadata, in logs and in health reports.
+    /// Returns the name used in the metadata, logs and health reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,7 +54,7 @@ impl fmt::Display for DiskFault {
 }
 
 impl Command {
-    /// Records that a broker has this fault in this epoch, or none.
+    /// Returns the command that records or clears a broker's disk fault for this epoch.
     #[must_use]
     pub fn report_disk(broker: BrokerId, epoch: BrokerEpoch, fault: Option<DiskFault>) -> Self {
         Self::AlterConfigs {
@@ -68,7 +68,7 @@ impl Command {
 }
 
 impl Cluster {
-    /// The fault that a broker has reported in its current epoch.
+    /// Returns the fault that a broker has reported in its current epoch.
     #[must_use]
     pub fn disk_fault(&self, broker: BrokerId) -> Option<DiskFault> {
         let mut settings = self.configs(ConfigOwner::Broker(broker)).iter();
@@ -79,7 +79,8 @@ impl Cluster {
         fault.filter(|_| is_current && !is_planted(Planted::DiskFaultIgnored))
     }
 
-    /// Commands that move leaderships off brokers with a disk fault, where enough healthy replicas are in sync.
+    /// Returns the commands that move leaderships off brokers with a disk fault, for partitions
+    /// with enough healthy in-sync replicas.
     #[must_use]
     pub fn handovers(&self) -> Vec<Command> {
         let faulty = self.brokers().filter(|it| self.disk_fault(it.id).is_some());

@@ -1,16 +1,18 @@
-//! Decides whether this broker's disk has a fault, from its probe writes and from those of the other brokers.
+//! Decides whether this broker's disk has a fault, based on its own probe writes and those of the
+//! other brokers.
 //!
-//! A fault is relative: a broker has one only while at least half of the brokers are clearly better off. So when all disks are
-//! equally slow, or the volume that they share hangs, no broker is ejected.
+//! A fault is relative: a broker has one only while at least half of the brokers are clearly
+//! healthier. No broker is ejected if all disks are equally slow or a shared volume hangs.
 //!
-//! | fault | this disk | a broker is clearly better off if it has space, and its probe takes |
+//! | fault | this disk | a peer is clearly healthier if it has space and its probe takes |
 //! | --- | --- | --- |
-//! | full | a log or the probe found no space | less than [`HUNG_MS`] |
+//! | full | a log or the probe ran out of space | less than [`HUNG_MS`] |
 //! | hung | a probe has been pending for [`HUNG_MS`] | a tenth of that time or less |
 //! | slow | the median probe takes [`SLOW_MS`] for [`SLOW_FOR_MS`] | less than [`SLOW_MS`], and a fifth of that median or less |
 //!
-//! A fault ends after the disk has been healthy for a hold time, with lower thresholds than those that began it. The hold time
-//! doubles when the fault returns soon, so a disk that fails under load does not flap.
+//! A fault ends after the disk has been healthy for a hold time, measured against lower thresholds
+//! than those that started it. The hold time doubles if the fault returns soon, so that a disk that
+//! fails under load does not flap.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,28 +23,29 @@ use super::DiskFault;
 /// A write that takes this long is hung. Producers then move within five seconds.
 pub const HUNG_MS: u64 = 2_000;
 
-/// A durable write of one block takes a healthy hard disk about 10 ms.
+/// Latency threshold of a slow disk. A healthy hard disk writes one block durably in about 10 ms.
 const SLOW_MS: u64 = 40;
 
-/// A burst of writes is no fault.
+/// Minimum duration of slowness, so that a burst of writes does not count as a fault.
 const SLOW_FOR_MS: u64 = 3_000;
 
-/// Probes of which the median is taken.
+/// Number of probes over which the median is taken.
 const WINDOW: usize = 7;
 
-/// A peer's report counts for this long.
+/// Time for which a peer's report is valid.
 const REPORT_MS: u64 = 1_500;
 
-/// The first and the longest hold time.
+/// The initial and the maximum hold time.
 const HOLD_MS: (u64, u64) = (3_000, 60_000);
 
 /// A fault that returns within this time is a relapse.
 const RELAPSE_MS: u64 = 30_000;
 
-/// The most that one tick adds to a pending probe: a process that was paused has not waited for its disk.
+/// Maximum time that one tick adds to a pending probe, so that a process pause is not blamed on the
+/// disk.
 const LONGEST_TICK_MS: u64 = 250;
 
-/// What a broker reports of its disk.
+/// A broker's report on its disk.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -63,13 +66,13 @@ pub struct DiskHealth {
     peers: BTreeMap<BrokerId, (DiskReport, Timestamp)>,
     fault: Option<DiskFault>,
     slow_since: Option<Timestamp>,
-    /// When the fault was last seen.
+    /// Time at which the fault was last observed.
     faulty_at: Option<Timestamp>,
     hold_ms: u64,
 }
 
 impl DiskHealth {
-    /// A disk that has not been probed yet.
+    /// Creates the state for a disk that has not been probed yet.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self {
@@ -85,12 +88,12 @@ impl DiskHealth {
         }
     }
 
-    /// A probe write has begun.
+    /// Records that a probe write has started.
     pub fn probe_began(&mut self) {
         self.pending_ms = Some(0);
     }
 
-    /// The probe has ended after this time.
+    /// Records that the probe finished after `latency_ms`.
     pub fn probe_ended(&mut self, latency_ms: u64) {
         self.pending_ms = None;
         if self.samples.len() == WINDOW {
@@ -99,12 +102,12 @@ impl DiskHealth {
         self.samples.push_back(latency_ms);
     }
 
-    /// Another broker has reported its disk.
+    /// Records another broker's disk report.
     pub fn peer_reported(&mut self, now: Timestamp, peer: BrokerId, report: DiskReport) {
         self.peers.insert(peer, (report, now));
     }
 
-    /// Judges the disk again. `brokers` counts the unfenced brokers, this one included.
+    /// Re-evaluates the disk. `brokers` is the number of unfenced brokers, including this one.
     pub fn tick(&mut self, now: Timestamp, is_full: bool, brokers: usize) {
         let step = elapsed(self.ticked, now).min(LONGEST_TICK_MS);
         self.pending_ms = self.pending_ms.map(|pending| pending + step);
@@ -128,13 +131,13 @@ impl DiskHealth {
         (self.fault, self.faulty_at) = (Some(fault), Some(now));
     }
 
-    /// The fault, if there is one.
+    /// Returns the current fault, if any.
     #[must_use]
     pub fn fault(&self) -> Option<DiskFault> {
         self.fault
     }
 
-    /// Whether the other brokers have to be asked for their reports.
+    /// Returns whether reports from the other brokers are needed.
     #[must_use]
     pub fn needs_reports(&self) -> bool {
         self.fault.is_some()
@@ -143,7 +146,7 @@ impl DiskHealth {
             || self.median_ms() >= SLOW_MS
     }
 
-    /// What this broker reports when it is asked.
+    /// Returns this broker's report for its peers.
     #[must_use]
     pub fn report(&self) -> DiskReport {
         let latest = self.samples.back().copied().unwrap_or(0);
@@ -153,7 +156,7 @@ impl DiskHealth {
         }
     }
 
-    /// For how long the current probe has been pending.
+    /// Returns how long the current probe has been pending.
     #[must_use]
     pub fn pending_ms(&self) -> u64 {
         self.pending_ms.unwrap_or(0)
@@ -179,14 +182,15 @@ impl DiskHealth {
         }
     }
 
-    /// Whether at least half of the brokers have space and a latency that `is_better`.
+    /// Returns whether at least half of the brokers have space and a latency that satisfies
+    /// `is_better`.
     fn are_better(&self, brokers: usize, is_better: impl Fn(u64) -> bool) -> bool {
         let reports = self.peers.values().map(|(report, _)| report);
         let better = reports.filter(|it| !it.is_full && is_better(it.latency_ms));
         better.count() * 2 >= brokers.max(1)
     }
 
-    /// Probes that have not been made yet count as fast.
+    /// Returns the median probe latency. Missing samples count as zero.
     fn median_ms(&self) -> u64 {
         let mut sorted = [0; WINDOW];
         for (place, sample) in sorted.iter_mut().zip(&self.samples) {
@@ -227,7 +231,7 @@ mod tests {
             Self { health, now }
         }
 
-        /// A latency of `u64::MAX` is a probe that does not end.
+        /// Advances the time by `ms`. A latency of `u64::MAX` means a probe that never finishes.
         fn pass(&mut self, ms: u64, own: DiskReport, peers: [DiskReport; 2]) -> Option<DiskFault> {
             for _ in 0..ms / 100 {
                 if own.latency_ms == u64::MAX && self.health.pending_ms.is_none() {

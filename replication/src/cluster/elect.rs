@@ -1,8 +1,8 @@
-//! Who leads a partition, and what follows from a change of it.
+//! Partition leader election and the consequences of partition changes.
 //!
-//! Every change of a partition goes through [`Cluster::complete_change`]: the caller says what replicas
-//! and in-sync set it wants, this completes what hangs on them (a reassignment that can end,
-//! a leader that cannot stay, eligible replicas, epochs) and puts the result into the state.
+//! Every partition change goes through [`Cluster::complete_change`]. The caller supplies the
+//! desired replicas and in-sync set. That function derives the rest (completing a reassignment,
+//! replacing the leader, updating eligible replicas and epochs) and stores the result.
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 
@@ -14,18 +14,18 @@ use super::{
 use crate::metadata::Refusal;
 use crate::planted::{Planted, is_planted};
 
-/// What a change asks of the leader.
+/// The election policy for a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
-    /// Whoever leads goes on if it can.
+    /// Keep the current leader if possible.
     Stay,
-    /// The first replica leads, if it can.
+    /// Elect the first replica if possible.
     Preferred,
-    /// Any replica that serves leads, if no better one can.
+    /// Elect any active replica if there is no better candidate.
     Unclean,
 }
 
-/// What settling needs to know of the topic.
+/// The topic settings that affect elections.
 #[derive(Clone, Copy)]
 struct Rules {
     min_in_sync: usize,
@@ -33,7 +33,7 @@ struct Rules {
 }
 
 impl Cluster {
-    /// Completes a partition's change and puts it into the state. Returns what is new, if anything is.
+    /// Completes a partition change and stores it. Returns `None` if nothing changed.
     pub(super) fn complete_change(
         &mut self,
         log: LogId,
@@ -71,7 +71,7 @@ impl Cluster {
         Some(changed)
     }
 
-    /// Completes the change of every partition that `change` says something about.
+    /// Completes the change of every partition for which `change` returns a new state.
     pub(super) fn complete_changes(
         &mut self,
         wish: Wish,
@@ -88,7 +88,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Leaves the leader, or finds one (R9).
+    /// Keeps the leader or elects a new one (R9).
     fn elect(&self, next: &mut Partition, rules: Rules, wish: Wish) {
         let before = next.leader;
         let elected = self.choose(next, rules, wish);
@@ -108,11 +108,11 @@ impl Cluster {
         }
     }
 
-    /// A leader, and whether it surely has all that was acknowledged.
+    /// Returns the leader, and whether it is known to have all acknowledged records.
     fn choose(&self, next: &Partition, rules: Rules, wish: Wish) -> Option<(BrokerId, bool)> {
         let target = next.target();
         let can_lead = |broker: &BrokerId| self.is_active(*broker);
-        // Who holds the partition only until others do still leads before nobody does.
+        // A replica that is being removed is the last candidate.
         let candidates = || target.iter().chain(&next.removing).copied();
         let present = next.leader.filter(|leader| {
             next.in_sync.contains(leader) && self.serves(*leader) && next.replicas.contains(leader)
@@ -145,14 +145,14 @@ impl Cluster {
         any.map(|leader| (leader, false))
     }
 
-    /// The first replica that is in sync and may begin to lead.
+    /// Returns the first in-sync replica on an active broker.
     fn first_in_sync(&self, partition: &Partition) -> Option<BrokerId> {
         let target = partition.target();
         let mut candidates = target.iter().chain(&partition.removing).copied();
         candidates.find(|it| partition.in_sync.contains(it) && self.is_active(*it))
     }
 
-    /// Who leads a partition when its leader has stopped, which is about to.
+    /// Returns the next leader of a partition whose current leader is shutting down.
     #[must_use]
     pub fn successor(&self, log: LogId) -> Option<BrokerId> {
         let partition = self.partition(log)?;
@@ -161,7 +161,7 @@ impl Cluster {
         is_leaving.then(|| self.first_in_sync(partition)).flatten()
     }
 
-    /// Whether a broker that leads may go on.
+    /// Returns whether a broker may continue to lead.
     fn serves(&self, id: BrokerId) -> bool {
         self.broker(id)
             .is_some_and(|broker| broker.state != BrokerState::Fenced)
@@ -209,7 +209,8 @@ impl Cluster {
     }
 }
 
-/// Ends a reassignment when those to be are in sync, and enough of them (R13).
+/// Completes a reassignment once all added replicas, and enough replicas in total, are in sync
+/// (R13).
 fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
     if !next.is_reassigning() {
         return false;

@@ -1,14 +1,18 @@
-//! What tells two clusters apart that carry one id.
+//! The founding ID, which distinguishes two clusters with the same cluster ID.
 //!
-//! An id is configured, so two groups of brokers can each found a cluster under the same one. Their logs then
-//! look alike to the quorum, which compares places and terms and not what stands there. So each cluster has
-//! a [`Founding`]: drawn by the first leader, replicated like everything else, and never changed.
+//! The cluster ID is configured, so two groups of brokers can each found a cluster under the same
+//! one. The quorum cannot tell their logs apart, because it compares only indexes and terms. Each
+//! cluster therefore has a [`Founding`], which the first leader generates. It is replicated like
+//! all other metadata and never changes.
 //!
-//! It is kept as a setting of all brokers, [`FOUNDING_SETTING`]: versions that know nothing of it store and
-//! replicate it all the same. A cluster that they founded has none until a later version leads it.
+//! It is stored as the cluster-wide setting [`FOUNDING_SETTING`], so older versions store and
+//! replicate it without interpreting it. A cluster founded by an older version has none until a
+//! newer version leads it.
 //!
-//! A broker states its [`FoundingClaim`] wherever it meets another. **Invariant:** whoever has applied a founding takes
-//! no vote, no entry and no member from a broker that claims another.
+//! A broker sends its [`FoundingClaim`] whenever it contacts another.
+//!
+//! **Invariant:** a broker that has applied a founding ID accepts no vote, entry or member from a
+//! broker that claims a different one.
 
 use std::fmt;
 
@@ -17,48 +21,50 @@ use millrace_model::{BrokerId, IncarnationId};
 use super::{Cluster, ClusterTopic, Command, ConfigChange, ConfigOwner, LARGE_METADATA, Partition};
 use crate::quorum::{Body, Index};
 
-/// The setting of all brokers that holds the founding. It cannot be altered.
+/// The cluster-wide setting that holds the founding ID. It cannot be altered.
 pub const FOUNDING_SETTING: &str = "cluster.founding";
 
-/// Bytes of a [`FoundingClaim`].
+/// Encoded size of a [`FoundingClaim`] in bytes.
 pub const CLAIM_LEN: usize = 32;
 
-/// The identity of one founding: that of the run of the broker that gave it.
+/// A founding ID: the incarnation ID of the broker that assigned it.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct Founding([u8; 16]);
 
-/// What a broker knows of the founding of its cluster.
+/// A broker's knowledge of its cluster's founding ID.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct FoundingClaim {
-    /// The founding in its log.
+    /// The founding ID in the broker's log.
     pub founding: Option<Founding>,
-    /// Whether that is committed, and so cannot become another.
+    /// Whether the founding ID is committed and therefore final.
     pub is_committed: bool,
 }
 
-/// A broker's copy of the metadata, in a few numbers.
+/// A summary of a broker's copy of the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MetadataSummary {
-    /// Of which founding it is.
+    /// The broker's founding claim.
     pub claim: FoundingClaim,
-    /// The last record that is in it.
+    /// Index of the last applied command.
     pub applied: u64,
-    /// [`Cluster::fingerprint`]: copies of one founding with the same last record have the same.
+    /// The [`Cluster::fingerprint`], which is equal for copies with the same founding ID and
+    /// applied index.
     pub fingerprint: u64,
-    /// Topics in it.
+    /// The number of topics.
     pub topics: u32,
-    /// Brokers in it.
+    /// The number of brokers.
     pub brokers: u32,
-    /// Who leads the quorum, as far as the broker knows.
+    /// The quorum leader known to the broker.
     pub leader: Option<BrokerId>,
 }
 
 impl Founding {
-    /// The founding by a broker in this run. A run founds once: what it has founded stands in its data directory.
+    /// Returns the founding ID that this incarnation assigns. An incarnation founds at most one
+    /// cluster, because the result is stored in its data directory.
     #[must_use]
     pub const fn by(incarnation: IncarnationId) -> Self {
         Self(incarnation.0)
@@ -78,14 +84,15 @@ impl fmt::Display for Founding {
 }
 
 impl FoundingClaim {
-    /// Whether the two belong to clusters that can never become one.
+    /// Returns whether both claims are committed and differ, so that the clusters can never merge.
     #[must_use]
     pub fn contradicts(&self, other: &Self) -> bool {
         self.is_committed && other.is_committed && self.founding != other.founding
     }
 
-    /// Whether one of the two may not join the other's cluster: their logs name different foundings, and one of them
-    /// is there for good. It may not know yet that its own is, too: after a start, what is committed has to be learned anew.
+    /// Returns whether the two brokers must not join each other: their logs have different founding
+    /// IDs, and at least one is committed. The other may be committed too, because a restarted
+    /// broker has to learn its commit index again.
     #[must_use]
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         let differ =
@@ -93,10 +100,12 @@ impl FoundingClaim {
         differ && (self.is_committed || other.is_committed)
     }
 
-    /// Whether a node of the quorum that claims this takes a message of one that claims `sender`.
+    /// Returns whether a node with this claim accepts a quorum message from a node that claims
+    /// `sender`.
     ///
-    /// Who has applied a founding hears of others only answers, unless their log has it, too: whoever lacks what is
-    /// committed can neither lead nor be elected. Who has applied none yet hears everybody.
+    /// A node without a committed founding ID accepts everything. Otherwise it accepts all messages
+    /// from senders with the same ID, and only responses from other senders whose claim is
+    /// uncommitted. A sender that lacks a committed entry can neither lead nor be elected.
     #[must_use]
     pub fn admits(&self, sender: &Self, body: &Body) -> bool {
         if !self.is_committed || self.founding == sender.founding {
@@ -112,7 +121,7 @@ impl FoundingClaim {
         is_answer && !sender.is_committed
     }
 
-    /// The claim as bytes: the founding (16), whether there is one, whether it is settled, and zeros.
+    /// Encodes the claim: the founding ID (16 bytes), a presence flag, a committed flag, and zeros.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; CLAIM_LEN] {
         let mut bytes = [0; CLAIM_LEN];
@@ -124,7 +133,7 @@ impl FoundingClaim {
         bytes
     }
 
-    /// The claim that these bytes are. What later versions add behind it is passed over.
+    /// Decodes a claim, ignoring trailing fields that later versions may add.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; CLAIM_LEN]) -> Self {
         let (founding, rest) = bytes.split_first_chunk().expect("a claim is longer");
@@ -137,7 +146,7 @@ impl FoundingClaim {
 }
 
 impl Command {
-    /// Gives the cluster its founding.
+    /// Returns the command that sets the cluster's founding ID.
     #[must_use]
     pub fn name_founding(founding: Founding) -> Self {
         Self::AlterConfigs {
@@ -149,7 +158,8 @@ impl Command {
         }
     }
 
-    /// The founding that this command gives the cluster, if it does; `Some(None)` if it would take it away.
+    /// Returns the founding ID that this command sets, if any, or `Some(None)` if it would remove
+    /// the ID.
     #[must_use]
     pub fn named_founding(&self) -> Option<Option<Founding>> {
         let Self::AlterConfigs { owner, changes } = self else {
@@ -164,7 +174,7 @@ impl Command {
 }
 
 impl Cluster {
-    /// The founding of the cluster. One that an earlier version founded has none at first.
+    /// Returns the founding ID. A cluster founded by an older version initially has none.
     #[must_use]
     pub fn founding(&self) -> Option<Founding> {
         let settings = self.configs(ConfigOwner::AllBrokers);
@@ -172,8 +182,8 @@ impl Cluster {
         Founding::parse(&founding.value)
     }
 
-    /// A number that is the same for two copies of the metadata that say the same of brokers, topics, their settings
-    /// and partitions, and another for all others but by rare chance.
+    /// Returns a hash of the brokers, topics, topic settings and partitions. Copies of the metadata
+    /// that differ in these almost certainly have different fingerprints.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut print = Fingerprint::new();
@@ -197,7 +207,7 @@ impl Cluster {
         print.0
     }
 
-    /// This copy in a few numbers.
+    /// Returns a summary of this copy of the metadata.
     #[must_use]
     pub fn summary(&self, claim: FoundingClaim, leader: Option<BrokerId>) -> MetadataSummary {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
@@ -213,14 +223,15 @@ impl Cluster {
 }
 
 impl MetadataSummary {
-    /// The last record that is in the copy.
+    /// Returns the index of the last applied command.
     #[must_use]
     pub const fn applied(&self) -> Index {
         Index(self.applied)
     }
 }
 
-/// FNV-1a: the same in every version and on every machine, which no hasher of the standard library promises.
+/// An FNV-1a hasher. Unlike the standard library's hashers, it is stable across versions and
+/// machines.
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
@@ -343,10 +354,10 @@ mod tests {
         );
         assert!(!may(claim(Some(OTHER), true), &append));
         assert!(!may(claim(Some(OTHER), true), &answer));
-        // One of the founders that was away when the cluster was founded.
+        // An initial voter that was down when the cluster was founded.
         assert!(!may(claim(None, false), &append));
         assert!(may(claim(None, false), &answer));
-        // Who knows nothing yet learns from whoever does.
+        // A node without a committed founding ID accepts entries from one that has it.
         assert!(claim(None, false).admits(&own, &append));
         assert!(claim(Some(OTHER), false).admits(&own, &append));
         assert!(own.contradicts(&claim(Some(OTHER), true)));

@@ -1,19 +1,21 @@
-//! Who is alive: the part of the quorum's leader that watches heartbeats.
+//! Broker leases, with which the quorum leader tracks liveness from heartbeats.
 //!
-//! A broker that serves renews its lease with each heartbeat. When the leader has not heard one for
-//! the session's time, it proposes to fence the broker; when a fenced one has caught up with its
-//! own registration, to unfence it. What is proposed takes effect when it is applied, and only then.
-//! Leases are in the leader's memory only: a new leader grants everybody half a session, so that
-//! nobody is fenced for an election. It is enough, for whoever hears of a new leader beats at once, and
-//! the broker that led before is mostly the one that has died: its partitions wait for this.
+//! Each heartbeat renews a broker's lease. The leader proposes to fence a broker after a session
+//! timeout without heartbeats, and to unfence a fenced broker that has caught up with its own
+//! registration. A proposal takes effect only when it is applied.
 //!
-//! A process that ended need not be waited for: where the network says that nobody is at a broker's port
-//! any more ([`LeaseInput::Gone`]), it is fenced at once. That is believed once: a life that
-//! beats on after it is reached by heartbeats only, and then only its silence counts.
+//! Leases exist only in the leader's memory. A new leader grants every broker half a session, so
+//! that an election causes no fencing. Half is enough because brokers send a heartbeat as soon as
+//! they learn of a new leader. A longer grant would delay failover, because the previous leader is
+//! usually the broker that died.
 //!
-//! **Invariant:** a broker is proposed to be fenced only if nothing was heard of this life of it, in
-//! this term, for a whole session, or since the term began for half of one, or the network said once
-//! that it is gone.
+//! If a broker's port is reported as closed ([`LeaseInput::Gone`]), its process has exited and it
+//! is fenced at once. Such a report is trusted once per broker epoch: if heartbeats continue
+//! afterwards, only a timeout can fence the broker again.
+//!
+//! **Invariant:** fencing is proposed only if no heartbeat for this broker epoch arrived in this
+//! term for a whole session, or for half a session since the term began, or if the broker's port
+//! was reported as closed for the first time.
 
 use std::collections::BTreeMap;
 
@@ -22,69 +24,69 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use super::{BrokerState, Cluster, Command};
 use crate::quorum::Index;
 
-/// How long producers of a broker that is about to stop have, to finish there and go to its successors. Who takes longer is
-/// refused, and goes then.
+/// Time that producers get to switch from a broker that is shutting down to its successors. Slower
+/// producers get an error and switch then.
 const ANNOUNCEMENT_MS: u64 = 15;
 
-/// How patient the leader is; the same on every broker.
+/// Lease settings, which are the same on every broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseSettings {
-    /// `broker.session.timeout.ms`. Brokers beat several times in it.
+    /// `broker.session.timeout.ms`. Brokers send several heartbeats per session.
     pub session_timeout_ms: u64,
 }
 
 impl Default for LeaseSettings {
     fn default() -> Self {
         Self {
-            // A partition whose leader died waits for this and one commit: within a second. A
-            // broker that was only slow loses little, for its leaders move to replicas in sync.
+            // Failover takes this plus one commit, so it stays below a second. Fencing a merely
+            // slow broker costs little, because its leaderships move to in-sync replicas.
             session_timeout_ms: 900,
         }
     }
 }
 
-/// A broker says that it is alive.
+/// A broker's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The broker.
     pub broker: BrokerId,
-    /// Its life.
+    /// The broker epoch.
     pub epoch: BrokerEpoch,
-    /// The metadata that it has applied.
+    /// Index of the last metadata entry that the broker has applied.
     pub applied: Index,
-    /// Whether it wants to stop.
+    /// Whether the broker wants to shut down.
     pub wants_to_stop: bool,
 }
 
-/// What happened.
+/// An input to the lease state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseInput {
-    /// This node leads the quorum from now on, and has applied what came before.
+    /// This node has become the quorum leader and has applied all earlier entries.
     Lead,
-    /// It leads no more.
+    /// This node is no longer the leader.
     Resign,
     /// A broker's heartbeat.
     Heartbeat(Heartbeat),
-    /// The network says that nobody is at this broker's port: its process has ended.
+    /// The broker's port is closed, so its process has exited.
     Gone(BrokerId),
     /// Time passed.
     Tick,
 }
 
-/// What to do.
+/// An effect of the lease state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseEffect {
-    /// Propose this. It may get lost; it is asked for again.
+    /// Propose this command. If it is lost, it is requested again.
     Propose(Command),
-    /// Answer a heartbeat.
+    /// Respond to a heartbeat.
     Answer {
-        /// Whose.
+        /// The broker that sent the heartbeat.
         broker: BrokerId,
-        /// [`ErrorCode::None`], or why the heartbeat does not count.
+        /// [`ErrorCode::None`], or the reason why the heartbeat was rejected.
         code: ErrorCode,
-        /// Whether it must not serve.
+        /// Whether the broker is fenced.
         fenced: bool,
-        /// Whether it wanted to stop and nothing depends on it any more.
+        /// Whether the broker asked to shut down and may now do so.
         may_stop: bool,
     },
 }
@@ -93,10 +95,10 @@ pub enum LeaseEffect {
 struct Lease {
     epoch: BrokerEpoch,
     until: Timestamp,
-    /// What was proposed last, and until when it may still be on its way.
+    /// The last proposal. It is not repeated before `patient_until`, because it may be in flight.
     asked: Option<Ask>,
     patient_until: Timestamp,
-    /// Since when it is known that it is about to stop.
+    /// The time at which the broker's shutdown was announced.
     leaving_since: Option<Timestamp>,
 }
 
@@ -118,27 +120,28 @@ impl Ask {
     }
 }
 
-/// The network's word that a broker is gone.
+/// A report that a broker's port is closed.
 #[derive(Clone, Copy, Debug)]
 struct Report {
-    /// Of which life.
+    /// The broker epoch at the time of the report.
     epoch: BrokerEpoch,
-    /// Heartbeats until then may have been on their way when it ended, and do not count.
+    /// Heartbeats before this time are ignored, because they may have been in flight when the
+    /// process exited.
     believed_until: Timestamp,
 }
 
-/// The leases of a leader. Empty in everybody else.
+/// The quorum leader's broker leases. Empty on other nodes.
 #[derive(Debug)]
 pub struct Leases {
     settings: LeaseSettings,
     leads: bool,
     leases: BTreeMap<BrokerId, Lease>,
-    /// Of lives that may still be proposed to be fenced, or beat on.
+    /// Closed-port reports for broker epochs that are still registered.
     reports: BTreeMap<BrokerId, Report>,
 }
 
 impl Leases {
-    /// Those of a node that does not lead.
+    /// Creates the state of a node that is not the leader.
     #[must_use]
     pub fn new(settings: LeaseSettings) -> Self {
         Self {
@@ -149,7 +152,7 @@ impl Leases {
         }
     }
 
-    /// Takes one input, with the state as it is applied here.
+    /// Handles one input. `cluster` is this node's applied state.
     pub fn handle(
         &mut self,
         now: Timestamp,
@@ -177,7 +180,7 @@ impl Leases {
         }
     }
 
-    /// When the next lease runs out.
+    /// Returns the time at which the next lease expires.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
         let due = |lease: &Lease| lease.until.max(lease.patient_until);
@@ -278,9 +281,9 @@ impl Leases {
         }
     }
 
-    /// Begins leases of those that serve, and ends those of who is gone, another, or fenced and
-    /// silent. One that is fenced and beats keeps its lease, so that what was proposed for it is
-    /// remembered.
+    /// Creates leases for unfenced brokers, and drops those of brokers that are unregistered, have
+    /// a new epoch, or are fenced and silent. A fenced broker that sends heartbeats keeps its
+    /// lease, which records its last proposal.
     fn meet(&mut self, now: Timestamp, cluster: &Cluster) {
         let serves = |broker: &super::Broker| broker.state != BrokerState::Fenced;
         self.leases.retain(|broker, lease| {

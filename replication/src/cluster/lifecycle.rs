@@ -1,4 +1,4 @@
-//! The lives of brokers: registered, serving, fenced, going away, gone (R11).
+//! The broker lifecycle: registration, unfencing, fencing, shutdown and removal (R11).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl Cluster {
         }
     }
 
-    /// A broker announces itself. The same process may do so again and keeps its epoch; another
-    /// one gets a new epoch when the earlier one is fenced.
+    /// Registers a broker. The same incarnation may register again and keeps its epoch. A new
+    /// incarnation gets a new epoch once the previous one is fenced.
     pub(super) fn register(
         &mut self,
         index: Index,
@@ -65,8 +65,10 @@ impl Cluster {
         Ok(Applied { answer, changes })
     }
 
-    /// What an earlier life leaves: nothing in sync; after an unclean stop it is eligible only where everything was durable before it
-    /// was acknowledged; and without its logs it is nobody's last leader, as long as others have some.
+    /// Resets the partition state of a broker's previous incarnation. The broker leaves all in-sync
+    /// sets. After an unclean shutdown it stays eligible only for topics whose records are durable
+    /// before they are acknowledged. If it has lost its logs, it also stops being the last known
+    /// leader of partitions that have other replicas.
     fn begin_life(&mut self, registration: &Registration) -> Vec<Changed> {
         let id = registration.id;
         let was_clean = |known: &Broker| registration.clean_from == Some(known.epoch);
@@ -154,7 +156,7 @@ impl Cluster {
         }
         let mut changes = self.enter_state(broker, BrokerState::Active);
         if !changes.is_empty() {
-            // Who waits for a leader may find one now.
+            // Leaderless partitions may now have a candidate.
             changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
                 partition.leader.is_none().then(|| partition.clone())
             }));
@@ -192,7 +194,8 @@ impl Cluster {
             .filter(|known| known.state == BrokerState::Active)
             .map(|known| known.id)
             .collect();
-        // It leaves where somebody else can lead; elsewhere it goes on until it is gone.
+        // Leave the in-sync sets in which another replica can lead. Elsewhere the broker stays
+        // until it is fenced.
         changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
             let others = without(&partition.in_sync, &[broker]);
             let is_in = others.len() < partition.in_sync.len();
@@ -205,7 +208,7 @@ impl Cluster {
         Ok(Applied::done(changes))
     }
 
-    /// Whether a broker that is going away leads nothing any more that others could lead.
+    /// Returns whether a broker no longer leads any partition that another replica could lead.
     #[must_use]
     pub fn may_stop(&self, broker: BrokerId) -> bool {
         let leads = |partition: &Partition| {
@@ -255,7 +258,7 @@ impl Cluster {
         Ok(Applied::done(vec![Changed::BrokerGone(broker)]))
     }
 
-    /// Of how many partitions a broker is a replica.
+    /// Returns the number of partitions that have a replica on this broker.
     #[must_use]
     pub fn replicas_of(&self, broker: BrokerId) -> usize {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
@@ -291,10 +294,11 @@ impl Cluster {
         }))
     }
 
-    /// Whether the cluster could work at this feature level.
+    /// Checks that the cluster can move to this feature level.
     ///
     /// # Errors
-    /// `FEATURE_UPDATE_FAILED`: a broker cannot, or the level is below the present one.
+    /// `FEATURE_UPDATE_FAILED` if a broker does not support the level or it is below the current
+    /// one.
     pub fn check_feature_level(&self, level: u16) -> Result<(), Refusal> {
         let cannot = self
             .brokers()
@@ -332,7 +336,7 @@ impl Cluster {
         vec![Changed::Broker(broker)]
     }
 
-    /// Takes a broker that does not serve out of every in-sync set, and out of every lead.
+    /// Removes an inactive broker from all in-sync sets and leaderships.
     fn leave_in_sync_sets(&mut self, broker: BrokerId) -> Vec<Changed> {
         self.complete_changes(Wish::Stay, |_, partition| {
             let is_in = partition.in_sync.contains(&broker);

@@ -38,8 +38,9 @@ const LARGE: Limits = Limits {
 };
 
 impl Cluster {
-    /// A copy at feature level [`LARGE_METADATA`], if the cluster is below it and every registered broker supports it.
-    /// Below [`NAMED_SETTINGS`] only an operator raises the level.
+    /// Returns a copy at feature level [`LARGE_METADATA`], if the cluster is below it and every
+    /// registered broker supports it. Below [`NAMED_SETTINGS`], only an operator can raise the
+    /// level.
     #[must_use]
     pub fn with_large_limits(&self) -> Option<Self> {
         let can_rise = (NAMED_SETTINGS..LARGE_METADATA).contains(&self.feature_level)
@@ -82,7 +83,7 @@ impl Cluster {
         self.check_limit(len, what, |it| it.setting_len, ErrorCode::InvalidConfig)
     }
 
-    /// Checks that `next` is in order and within the limits, if it replaces `present`.
+    /// Checks that `next` is sorted and stays within the limits when it replaces `present`.
     pub(super) fn check_overrides(
         &self,
         present: &[Override],
@@ -133,7 +134,7 @@ impl Cluster {
     }
 }
 
-/// The bytes that settings count against [`MAX_SETTINGS_LEN`].
+/// Returns the bytes that these settings count against [`MAX_SETTINGS_LEN`].
 pub(super) fn settings_len(overrides: &[Override]) -> u64 {
     let len = |entry: &Override| (entry.name.len() + entry.value.len()) as u64;
     overrides.iter().map(len).sum()

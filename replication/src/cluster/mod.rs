@@ -1,38 +1,42 @@
-//! The metadata of a cluster of brokers, as a replicated state machine.
+//! The cluster metadata as a replicated state machine.
 //!
-//! The quorum ([`crate::quorum`]) orders [`Command`]s; every broker applies each of them with
-//! [`Cluster::apply`] and comes to the same state. What a command does, or why it is refused,
-//! depends on nothing but the state and the command: no clock, no configuration of a broker,
-//! no list of what this version happens to know. So a refusal is as deterministic as a
-//! success, and whoever proposed the command learns the same answer that every copy computed.
+//! The quorum ([`crate::quorum`]) orders [`Command`]s, and every broker applies them with
+//! [`Cluster::apply`] to reach the same state. A command's effect, or the reason for its rejection,
+//! depends only on the state and the command: not on a clock, a broker's configuration or its
+//! version. Rejections are therefore deterministic too, and the proposer receives the same result
+//! that every broker computed.
 //!
-//! What is a matter of judgement stays outside and arrives as a command that states the
-//! outcome: which brokers get a new topic's replicas ([`place`](Cluster::place)), whose lease has run out
-//! ([`Leases`]), which leaders move back ([`Cluster::unbalanced_leaders`]), who votes ([`Voters`]), which settings
-//! exist ([`Cluster::plan`]). `apply` checks only that the outcome is possible now. So a later version
-//! may judge otherwise beside an earlier one. What `apply` itself does with a command is fixed by the
-//! *feature level*: another meaning is another command, sent only when every broker knows it.
+//! Policy decisions are made outside `apply` and arrive as commands that state the outcome: replica
+//! placement ([`place`](Cluster::place)), lease expiry ([`Leases`]), leader balancing
+//! ([`Cluster::unbalanced_leaders`]), voter selection ([`Voters`]) and validation of settings
+//! ([`Cluster::plan`]). `apply` checks only that the outcome is valid for the current state, so
+//! versions with different policies can run side by side. The behavior of `apply` itself is fixed
+//! by the *feature level*: new behavior needs a new command, which is sent only when every broker
+//! supports it.
 //!
-//! # The rules of a partition
-//! They are Kafka's, with the eligible leaders of KIP-966:
+//! # Partition rules
+//! The rules are Kafka's, with the eligible leader replicas of KIP-966:
 //! - The in-sync set and the leader change only here. A leader's proposal is a compare-and-set on
-//!   leader epoch, partition epoch and the brokers' epochs (`alter.rs`).
-//! - Leaders come from the in-sync set, in the order of the replicas; when it is empty, from the
-//!   eligible ones; then the last known leader; then, only where the topic says so, from any
-//!   replica (`elect.rs`).
+//!   the leader epoch, the partition epoch and the broker epochs (`alter.rs`).
+//! - The leader is elected from the in-sync set, in replica order. If that is empty, the candidates
+//!   are the eligible replicas, then the last known leader, and finally any replica if the topic
+//!   allows unclean elections (`elect.rs`).
 //! - A replica that leaves the in-sync set while the set is below `min.insync.replicas` stays
-//!   eligible, for it holds all that was acknowledged, until the set is large enough again, or it comes back
-//!   from an unclean stop to a topic with `write.caching`, or without its logs. (Kafka has its records in the page cache, and trusts
-//!   no unclean stop.)
+//!   eligible, because it holds all acknowledged records. This ends when the set is large enough
+//!   again, or when the broker returns without its logs or, for a topic with `write.caching`, from
+//!   an unclean shutdown. (Kafka acknowledges from the page cache and therefore distrusts every
+//!   unclean shutdown.)
 //!
-//! **Invariant:** in-sync and eligible replicas are replicas, and none is both; the leader is in sync.
-//! **Invariant:** partition epochs grow by one with every change of a partition; leader epochs grow
-//! when the leader changes or a replica goes.
-//! **Invariant:** a refused command changes nothing.
-//! **Invariant:** no topic id, broker epoch or producer id is given out twice.
+//! **Invariant:** in-sync and eligible replicas are disjoint subsets of the replicas, and the
+//! leader is in sync.
+//! **Invariant:** the partition epoch increases by one with every change of a partition. The leader
+//! epoch increases when the leader changes or a replica is removed.
+//! **Invariant:** a rejected command changes nothing.
+//! **Invariant:** no topic ID, broker epoch or producer ID is assigned twice.
 //!
-//! A `Cluster` is cheap to clone: its parts are shared, and a command copies only what it changes. So each shard holds an
-//! image of its own, and is told by [`Changed`] what is new in the next one.
+//! A `Cluster` is cheap to clone: its parts are shared, and a command copies only what it changes.
+//! Each shard therefore holds its own image and learns from [`Changed`] what differs in the next
+//! one.
 
 mod access;
 mod alter;
@@ -96,61 +100,65 @@ use crate::quorum::Index;
 use access::Access;
 use tally::Tally;
 
-/// What this version of Millrace can do, as feature levels.
+/// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
     most: LARGE_METADATA,
 };
 
-/// Where a new cluster begins: as long as nobody asks for what came later, brokers of the version before can take its place.
+/// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
+/// to the previous version.
 pub const FOUNDING_LEVEL: u16 = NAMED_SETTINGS;
 
-/// From this feature level on a broker that stops is known to, before its leaderships move: [`Command::BeginShutdown`]
-/// comes twice.
+/// The feature level at which a shutdown is announced before the leaderships move, so that
+/// [`Command::BeginShutdown`] is applied twice.
 pub const ANNOUNCED_SHUTDOWNS: u16 = 2;
 
-/// From this feature level on an unclean stop costs a broker its place among the eligible leaders only where records are acknowledged
-/// from memory; and one that has lost its logs leads nothing that others have, too.
+/// The feature level at which an unclean shutdown costs a broker its eligibility only for topics
+/// that acknowledge from memory, and a broker that has lost its logs leads no partition that has
+/// other replicas.
 pub const DURABLE_RESTARTS: u16 = 2;
 
-/// From this feature level on an in-sync set that is proposed as it is already gives its partition another version, so that what
-/// may still be on its way is never carried out: so a leader takes a proposal back.
+/// The feature level at which proposing the current in-sync set bumps the partition epoch. A leader
+/// uses this to withdraw a proposal, because it fences any attempt still in flight.
 pub const WITHDRAWN_PROPOSALS: u16 = 2;
 
-/// From this feature level on brokers, groups and subscriptions to clients' metrics have settings that change while the cluster runs,
-/// and a topic may be without a `cleanup.policy`.
+/// The feature level that adds dynamic settings for brokers, groups and client metrics
+/// subscriptions, and allows an empty `cleanup.policy`.
 pub const NAMED_SETTINGS: u16 = 3;
 
-/// From this feature level on there are users with passwords, access control lists and quotas.
+/// The feature level that adds users with passwords, ACLs and quotas.
 pub const ACCESS_CONTROL: u16 = 4;
 
-/// From this feature level on there are transactions.
+/// The feature level that adds transactions.
 pub const TRANSACTIONS: u16 = 5;
 
-/// From this feature level on there may be more than 10,000 topics, 10,000 partitions in a topic and 100,000 in all, and settings
-/// longer than 1,024 bytes (`limits.rs`). The controller raises the level when a request first needs it.
+/// The feature level that allows more than 10,000 topics, 10,000 partitions per topic and 100,000
+/// in total, and settings longer than 1,024 bytes (`limits.rs`). The controller raises the level
+/// when a request first needs it.
 pub const LARGE_METADATA: u16 = 6;
 
-/// Groups, subscriptions and brokers that have settings of their own: some MB in each snapshot.
+/// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
+/// in each snapshot.
 pub const MAX_NAMED_OWNERS: usize = 10_000;
 
-/// From this feature level on a record batch may be as long as the longest request, and not only
-/// [`millrace_model::SHORT_BATCH_LEN`].
+/// The feature level that allows a record batch to exceed [`millrace_model::SHORT_BATCH_LEN`], up
+/// to the maximum request size.
 pub const LONG_FRAMES: u16 = 3;
 
-/// Replicas of one partition: more would not make it safer.
+/// Maximum number of replicas per partition. More would add no safety.
 pub const MAX_REPLICAS: usize = 32;
 
-/// Where a broker can be reached: a listener for each kind of client and network.
+/// Maximum number of endpoints per broker: enough for one listener per kind of client and network.
 pub const MAX_ENDPOINTS: usize = 16;
 
-/// Bytes of a host name (DNS), a listener's name or a rack.
+/// Maximum length in bytes of a host name (as in DNS), a listener name or a rack.
 pub const MAX_NAME_LEN: usize = 255;
 
-/// Settings of one topic or broker.
+/// Maximum number of settings per topic or broker.
 pub const MAX_OVERRIDES: usize = 256;
 
-/// The state.
+/// The cluster metadata: brokers, topics, partitions, settings and access control.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     id: Option<ClusterId>,
@@ -168,13 +176,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Carries out the command that the log has at `index`.
+    /// Applies the command at log index `index`.
     ///
     /// # Errors
-    /// The command is refused, at every broker alike, and changes nothing.
+    /// The reason for the rejection, which is the same on every broker. A rejected command changes
+    /// nothing.
     ///
     /// # Panics
-    /// If `index` is not above that of the command before.
+    /// If `index` is not greater than that of the previous command.
     pub fn apply(&mut self, index: Index, command: &Command) -> Result<Applied, Refusal> {
         assert!(index > self.applied, "commands are applied in order, once");
         self.applied = index;
@@ -228,66 +237,66 @@ impl Cluster {
         }
     }
 
-    /// Its identity, once it is founded.
+    /// Returns the cluster ID, once the cluster is founded.
     #[must_use]
     pub fn id(&self) -> Option<ClusterId> {
         self.id
     }
 
-    /// What every broker can do and so may be used.
+    /// Returns the feature level, which every broker supports.
     #[must_use]
     pub fn feature_level(&self) -> u16 {
         self.feature_level
     }
 
-    /// The last command that was applied.
+    /// Returns the index of the last applied command.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The registered brokers.
+    /// Returns the registered brokers.
     pub fn brokers(&self) -> impl ExactSizeIterator<Item = &Broker> {
         self.brokers.values()
     }
 
-    /// A registered broker.
+    /// Returns a registered broker.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.brokers.get(&id)
     }
 
-    /// Every topic, by name.
+    /// Returns all topics, ordered by name.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &ClusterTopic> {
         self.names.by_name.values().map(|it| &*self.topics[&it.id])
     }
 
-    /// The topics whose names sort after `name`, by name.
+    /// Returns the topics whose names sort after `name`, ordered by name.
     pub fn topics_after<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterTopic> {
         let names = self.names.by_name.iter_from(name);
         let later = names.skip_while(move |(first, _)| *first == name);
         later.map(|(_, it)| &*self.topics[&it.id])
     }
 
-    /// The names, ids and sizes of all topics.
+    /// Returns the names, IDs and partition counts of all topics.
     #[must_use]
     pub fn topics_image(&self) -> &TopicsImage {
         &self.names
     }
 
-    /// The topic of this id.
+    /// Returns the topic with this ID.
     #[must_use]
     pub fn topic(&self, id: TopicId) -> Option<&ClusterTopic> {
         self.topics.get(&id).map(|topic| &**topic)
     }
 
-    /// The topic of this name.
+    /// Returns the topic with this name.
     #[must_use]
     pub fn topic_named(&self, name: &str) -> Option<&ClusterTopic> {
         self.topic(self.names.by_name.get(name)?.id)
     }
 
-    /// A partition.
+    /// Returns the state of a partition.
     #[must_use]
     pub fn partition(&self, log: LogId) -> Option<&Partition> {
         let partition = usize::try_from(log.partition.0).ok()?;
@@ -298,19 +307,19 @@ impl Cluster {
             .map(|partition| &**partition)
     }
 
-    /// Partitions of all topics.
+    /// Returns the total number of partitions.
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.partitions
     }
 
-    /// The first producer id that was never given out.
+    /// Returns the first producer ID that has not been allocated.
     #[must_use]
     pub fn next_producer_id(&self) -> ProducerId {
         ProducerId(self.next_producer_id)
     }
 
-    /// The settings of brokers: one's own, or those of all.
+    /// Returns the settings of a topic, a broker or all brokers.
     #[must_use]
     pub fn configs(&self, owner: ConfigOwner) -> &[Override] {
         match owner {
@@ -319,25 +328,25 @@ impl Cluster {
         }
     }
 
-    /// The settings that somebody has set for this while the cluster runs, by name.
+    /// Returns the dynamic settings of a named resource, ordered by name.
     #[must_use]
     pub fn named_configs(&self, owner: &NamedOwner) -> &[Override] {
         self.named_configs.get(owner).map_or(&[], Vec::as_slice)
     }
 
-    /// Everything that has such settings.
+    /// Returns the named resources that have dynamic settings.
     pub fn named_owners(&self) -> impl Iterator<Item = &NamedOwner> {
         self.named_configs.keys()
     }
 
-    /// Whether a broker can take up leadership or join an in-sync set.
+    /// Returns whether a broker can become a leader or join an in-sync set.
     #[must_use]
     pub fn is_active(&self, id: BrokerId) -> bool {
         self.broker(id)
             .is_some_and(|broker| broker.state == BrokerState::Active)
     }
 
-    /// `min.insync.replicas` of a topic.
+    /// Returns a topic's effective `min.insync.replicas`.
     #[must_use]
     pub fn min_in_sync(&self, topic: &ClusterTopic) -> usize {
         let value = self.setting(topic, "min.insync.replicas");
@@ -347,13 +356,14 @@ impl Cluster {
             .max(1)
     }
 
-    /// `unclean.leader.election.enable` of a topic.
+    /// Returns a topic's effective `unclean.leader.election.enable`.
     #[must_use]
     pub fn allows_unclean_leader(&self, topic: &ClusterTopic) -> bool {
         self.setting(topic, "unclean.leader.election.enable") == Some("true")
     }
 
-    /// `write.caching` of a topic: whether a record may be acknowledged before it is durable.
+    /// Returns a topic's effective `write.caching`, which allows acknowledging a record before it
+    /// is durable.
     fn caches_writes(&self, topic: &ClusterTopic) -> bool {
         self.setting(topic, "write.caching") == Some("true")
     }

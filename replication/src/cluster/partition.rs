@@ -1,4 +1,4 @@
-//! A topic's partitions and who holds them.
+//! Topics, their partitions and the replica state of each.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use crate::metadata::Override;
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterTopic {
-    /// Its name, unique among the topics that exist.
+    /// The name, unique among existing topics.
     pub name: Arc<str>,
-    /// Its id, unique for ever.
+    /// The topic ID, which is never reused.
     pub id: TopicId,
-    /// Settings that differ from the brokers', sorted by name, each once.
+    /// Settings that override the brokers' defaults, sorted by name and unique.
     pub overrides: Vec<Override>,
-    /// Its partitions, in order.
+    /// The partitions, in order.
     pub partitions: Vec<Arc<Partition>>,
 }
 
@@ -25,7 +25,7 @@ impl ClusterTopic {
         u32::try_from(self.partitions.len()).expect("it is within the limit")
     }
 
-    /// Each partition with its log's identity.
+    /// Returns each partition with its log ID.
     pub fn logs(&self) -> impl Iterator<Item = (LogId, &Partition)> {
         (0..).zip(&self.partitions).map(|(number, partition)| {
             let log = LogId {
@@ -37,15 +37,15 @@ impl ClusterTopic {
     }
 }
 
-/// Whether a leader that was elected uncleanly has made its log whole.
+/// The recovery state of a leader after an unclean election.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub enum LeaderRecovery {
-    /// It is whole.
+    /// The leader's log is recovered.
     #[default]
     Recovered,
-    /// The leader has not said so yet: nobody else may be in sync with it.
+    /// The leader has not reported recovery yet, so no other replica may join the in-sync set.
     Recovering,
 }
 
@@ -54,62 +54,63 @@ pub enum LeaderRecovery {
     Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct Partition {
-    /// Who holds it, the preferred leader first. While replicas change: those to be, then those to go.
+    /// The replicas, preferred leader first. During a reassignment, the target replicas precede
+    /// those being removed.
     pub replicas: Vec<BrokerId>,
     /// The in-sync set, in the order of the replicas.
     pub in_sync: Vec<BrokerId>,
-    /// Replicas out of sync that hold all that was acknowledged (KIP-966).
+    /// Out-of-sync replicas that hold all acknowledged records (KIP-966).
     pub eligible: Vec<BrokerId>,
-    /// Who led last, while nobody does.
+    /// The last known leader, while the partition has none.
     pub last_leader: Option<BrokerId>,
-    /// Who leads.
+    /// The leader.
     pub leader: Option<BrokerId>,
-    /// The term of its leadership.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The version of this state.
     pub partition_epoch: PartitionEpoch,
     /// Replicas that are being added.
     pub adding: Vec<BrokerId>,
-    /// Replicas that go when those are in sync.
+    /// Replicas that are removed once the added ones are in sync.
     pub removing: Vec<BrokerId>,
-    /// What the leader is doing.
+    /// The leader's recovery state.
     pub recovery: LeaderRecovery,
 }
 
-/// Why a partition's state cannot be.
+/// A violated invariant of a partition's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionFault {
-    /// None, too many, or one twice.
+    /// The replica list is empty, too long or has a duplicate.
     #[error("a partition has 1 to {MAX_REPLICAS} replicas, each once")]
     Replicas,
-    /// In sync, eligible, or being added or removed, but no replica.
+    /// A broker is in sync, eligible, or being added or removed, but is not a replica.
     #[error("broker {0} is no replica")]
     NoReplica(BrokerId),
-    /// Twice in a list, or in two that exclude each other.
+    /// A broker appears twice in a list, or in two mutually exclusive lists.
     #[error("broker {0} is there twice")]
     Twice(BrokerId),
-    /// A leader that is not in sync.
+    /// The leader is not in sync.
     #[error("leader {0} is not in sync")]
     Leader(BrokerId),
 }
 
 impl Partition {
-    /// The replicas that are to be when what is under way is done.
+    /// Returns the replicas that remain once any reassignment completes.
     #[must_use]
     pub fn target(&self) -> Vec<BrokerId> {
         without(&self.replicas, &self.removing)
     }
 
-    /// Whether its replicas are changing.
+    /// Returns whether a reassignment is in progress.
     #[must_use]
     pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// Checks what must always hold.
+    /// Checks the invariants.
     ///
     /// # Errors
-    /// The first thing that does not.
+    /// The first violation found.
     pub fn check(&self) -> Result<(), PartitionFault> {
         if self.replicas.is_empty() || self.replicas.len() > MAX_REPLICAS {
             return Err(PartitionFault::Replicas);
@@ -137,7 +138,7 @@ impl Partition {
     }
 }
 
-/// Checks that no broker is there twice.
+/// Checks that the list has no duplicates.
 pub(super) fn once(list: &[BrokerId]) -> Result<(), PartitionFault> {
     for (at, broker) in list.iter().enumerate() {
         if list[..at].contains(broker) {
@@ -147,13 +148,13 @@ pub(super) fn once(list: &[BrokerId]) -> Result<(), PartitionFault> {
     Ok(())
 }
 
-/// The list without these.
+/// Returns the brokers of `list` that are not in `these`.
 pub(super) fn without(list: &[BrokerId], these: &[BrokerId]) -> Vec<BrokerId> {
     let kept = list.iter().filter(|broker| !these.contains(broker));
     kept.copied().collect()
 }
 
-/// Those of the list that are among these.
+/// Returns the brokers of `list` that are also in `these`.
 pub(super) fn among(list: &[BrokerId], these: &[BrokerId]) -> Vec<BrokerId> {
     let kept = list.iter().filter(|broker| these.contains(broker));
     kept.copied().collect()

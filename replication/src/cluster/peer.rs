@@ -1,10 +1,9 @@
-//! What the controllers of two brokers say to each other beside the quorum's messages: changes
-//! that the one asks of the other, which leads; heartbeats; how the quorum stands; to who knows
-//! nobody else, who there is; and of which founding each one's metadata is.
+//! Requests between controllers, apart from quorum messages: forwarded changes, heartbeats, quorum
+//! status, broker discovery and metadata comparisons.
 //!
-//! Byte map: `MRCA` (a request) or `MRCB` (an answer), version (u16, little-endian), two zero
-//! bytes, then the archived body. Error codes travel as Kafka's numbers, so that a code that a
-//! later version adds is an unknown one to an earlier, not damage. `tests/golden_files.rs` pins it.
+//! The layout is `MRCA` (request) or `MRCB` (response), the version (u16, little-endian), two zero
+//! bytes and the archived body. Error codes are sent as Kafka's numbers, so that an older version
+//! reads a new code as unknown instead of as damage. `tests/golden_files.rs` pins the layout.
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, ProducerId};
 use rkyv::rancor;
@@ -20,115 +19,115 @@ const REQUEST_MAGIC: [u8; 4] = *b"MRCA";
 const ANSWER_MAGIC: [u8; 4] = *b"MRCB";
 const VERSION: u16 = 1;
 
-/// Brokers that an introduction names: as many as there may be.
+/// Maximum number of brokers in an introduction, which equals the broker limit.
 pub const MAX_ACQUAINTANCES: usize = MAX_BROKERS;
 
-/// A change that is asked for.
+/// A requested metadata change.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Ask {
-    /// One that the leader judges on its own state.
+    /// A request that the leader plans against its own state.
     Request(ClusterRequest),
-    /// Exactly this.
+    /// A command to propose as is.
     Command(Command),
-    /// Another voter of the quorum, or one less.
+    /// The addition or removal of a voter.
     Voters(VoterChange),
 }
 
-/// A broker and where it is reached.
+/// A broker and its address.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Acquaintance {
     /// The broker.
     pub broker: BrokerId,
-    /// Host name or address of its QUIC listener.
+    /// Host name or address of the QUIC listener.
     pub host: String,
-    /// That listener's port.
+    /// Port of the QUIC listener.
     pub port: u16,
-    /// Its cores.
+    /// The number of shards.
     pub shards: u8,
 }
 
-/// Who there is, as far as a broker knows.
+/// The leader and the brokers known to a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
-    /// Who leads the quorum.
+    /// The quorum leader.
     pub leader: Option<BrokerId>,
     /// The brokers of the cluster, at most [`MAX_ACQUAINTANCES`].
     pub brokers: Vec<Acquaintance>,
 }
 
-/// What a broker reports to one that doubts its own disk or its lease.
+/// A broker's report to a peer whose own disk or lease is in doubt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PeerCondition {
-    /// The disk of the broker that answers.
+    /// The responding broker's disk report.
     pub disk: DiskReport,
-    /// The last entry of the metadata log that it has applied.
+    /// Index of the last metadata entry that the responding broker has applied.
     pub applied: u64,
-    /// Whether the broker that asks is fenced as of that entry.
+    /// Whether the requesting broker is fenced as of that entry.
     pub is_asker_fenced: bool,
 }
 
-/// What one controller asks of another.
+/// A request from one controller to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// A change.
+    /// A metadata change.
     Ask {
-        /// What.
+        /// The change.
         ask: Ask,
-        /// It was asked before, and nobody knows whether it was done.
+        /// Whether this retries an attempt whose outcome is unknown.
         again: bool,
     },
-    /// The sender is alive.
+    /// A broker heartbeat.
     Heartbeat(Heartbeat),
-    /// How the quorum stands.
+    /// Requests the quorum status.
     Status,
-    /// Who there is: asked by who does not hear the quorum's leader.
+    /// Requests the leader and the broker addresses. Sent by a broker that has no contact with the
+    /// leader.
     Introduce,
-    /// How the sender's metadata is, and how that of the other is. Versions that know no founding refuse it as damaged.
+    /// Exchanges metadata summaries. Versions without founding IDs reject it as damaged.
     Compare(MetadataSummary),
-    /// Asks for a [`PeerCondition`]. Earlier versions refuse it as damaged.
+    /// Requests a [`PeerCondition`]. Older versions reject it as damaged.
     Condition,
 }
 
-/// What it is told.
+/// A controller's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// What became of the change.
+    /// The outcome of a change.
     Outcome {
-        /// Where it stands in the log: who has applied up to here sees it.
+        /// The log index from which the change is visible.
         at: Index,
-        /// The answer, or why it is refused.
+        /// The result, or the reason for the rejection.
         outcome: Result<Answer, Refusal>,
     },
-    /// The heartbeat was taken.
+    /// The response to a heartbeat.
     Heartbeat {
-        /// [`ErrorCode::None`], or why it does not count.
+        /// [`ErrorCode::None`], or the reason why the heartbeat was rejected.
         code: ErrorCode,
-        /// Whether the sender must not serve.
+        /// Whether the sender is fenced.
         fenced: bool,
-        /// Whether it wanted to stop and may.
+        /// Whether the sender asked to shut down and may now do so.
         may_stop: bool,
     },
-    /// How the quorum stands. Only its leader knows; others refuse with
-    /// [`ErrorCode::NotController`].
+    /// The quorum status. Nodes other than the leader respond with [`ErrorCode::NotController`].
     Status(QuorumReport),
-    /// Who there is.
+    /// The leader and the broker addresses.
     Introduction(Introduction),
-    /// How the metadata is.
+    /// The responding broker's metadata summary.
     Compared(MetadataSummary),
-    /// The answer to [`PeerRequest::Condition`].
+    /// The response to [`PeerRequest::Condition`].
     Condition(PeerCondition),
 }
 
-/// Why bytes are no request or answer.
+/// An error from decoding a request or response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerCodecError {
-    /// They do not start as one.
+    /// The magic is wrong.
     #[error("these bytes are no request or answer of a controller")]
     Magic,
-    /// A later version of Millrace sent them.
+    /// A later version of Millrace sent the message.
     #[error("a controller's message of version {0}, but this broker knows up to {VERSION}")]
     Version(u16),
-    /// The archive does not hold.
+    /// The archive fails validation.
     #[error("a damaged message of a controller: {0}")]
     Damaged(String),
 }
@@ -147,7 +146,7 @@ enum RequestBody {
     },
     Status,
     Introduce,
-    /// In a box, so that those before it keep their layout.
+    /// Boxed so that the earlier variants keep their layout.
     Compare(Box<MetadataSummary>),
     Condition,
 }
@@ -180,7 +179,7 @@ enum AnswerBody {
         fenced: bool,
         may_stop: bool,
     },
-    /// In a box, so that those before it keep their layout.
+    /// Boxed so that the earlier variants keep their layout.
     Status(Box<QuorumReport>),
     Introduction {
         leader: Option<BrokerId>,
@@ -195,7 +194,7 @@ enum AnswerBody {
 }
 
 impl PeerRequest {
-    /// The request as bytes.
+    /// Encodes the request.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = match self.clone() {
@@ -220,10 +219,10 @@ impl PeerRequest {
         encode(REQUEST_MAGIC, VERSION, &body)
     }
 
-    /// The request that these bytes are.
+    /// Decodes a request.
     ///
     /// # Errors
-    /// They are none, or damaged, or of a later version.
+    /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PeerCodecError> {
         let body = decode(REQUEST_MAGIC, VERSION, bytes)?;
         let body = rkyv::from_bytes::<RequestBody, rancor::Error>(&body)?;
@@ -249,7 +248,7 @@ impl PeerRequest {
 }
 
 impl PeerAnswer {
-    /// The answer as bytes.
+    /// Encodes the response.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = match self.clone() {
@@ -274,10 +273,10 @@ impl PeerAnswer {
         encode(ANSWER_MAGIC, VERSION, &body)
     }
 
-    /// The answer that these bytes are.
+    /// Decodes a response.
     ///
     /// # Errors
-    /// They are none, or damaged, or of a later version.
+    /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PeerCodecError> {
         let body = decode(ANSWER_MAGIC, VERSION, bytes)?;
         let body = rkyv::from_bytes::<AnswerBody, rancor::Error>(&body)?;

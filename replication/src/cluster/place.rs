@@ -1,18 +1,19 @@
-//! Which brokers get a new partition's replicas.
+//! Replica placement for new partitions.
 //!
-//! Each partition in turn takes for its preferred leader the broker that leads least of this topic for its
-//! number of cores, then the one that leads least of all; and for the others those that hold least likewise, in racks
-//! that the partition is not yet in, as long as there are any. Ties go round from a start that differs with the topic.
+//! Partitions are placed one at a time. The preferred leader is the broker that leads the fewest
+//! partitions of this topic per core, and then the fewest overall. The other replicas go to the
+//! brokers with the fewest replicas by the same measure, in racks that the partition does not use
+//! yet, if there are any. Ties rotate from a starting point that depends on the topic.
 //!
-//! A broker that is away for the moment gets replicas where those that run are too few: a topic can be made
-//! while a broker starts anew. It is preferred to lead its share of them, for when it is back.
+//! An offline broker gets replicas if too few brokers are running, so that a topic can be created
+//! during a restart. It is also made the preferred leader of its share, for when it returns.
 
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 
 use super::{Cluster, MAX_REPLICAS, refuse};
 use crate::metadata::Refusal;
 
-/// What a broker has by now.
+/// A broker's current load.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
     pub(super) broker: BrokerId,
@@ -21,19 +22,19 @@ pub(super) struct Load {
     pub(super) is_active: bool,
     pub(super) leaders: u64,
     pub(super) replicas: u64,
-    /// Of those that are being placed.
+    /// The counts for the topic being placed.
     own_leaders: u64,
     own_replicas: u64,
 }
 
-/// Loads are compared per core, in steps fine enough for any number of cores.
+/// Fixed-point scale for comparing loads per core, fine enough for any number of cores.
 pub(super) const SCALE: u64 = 1 << 16;
 
 impl Cluster {
-    /// Replicas for `count` new partitions, the preferred leader of each first.
+    /// Chooses the replicas of `count` new partitions, preferred leader first.
     ///
     /// # Errors
-    /// There are fewer brokers to choose from than replicas.
+    /// `INVALID_REPLICATION_FACTOR` if there are too few brokers or the factor is out of range.
     pub fn place(
         &self,
         topic: TopicId,
@@ -54,14 +55,14 @@ impl Cluster {
         let start = topic.0.iter().map(|byte| usize::from(*byte)).sum::<usize>() % loads.len();
         loads.rotate_left(start);
         let place = |_| {
-            // So that equal brokers take turns.
+            // Rotate, so that equally loaded brokers take turns.
             loads.rotate_left(1);
             place_one(&mut loads, replication, &[])
         };
         Ok((0..count).map(place).collect())
     }
 
-    /// The brokers that can get replicas, with what each has.
+    /// Returns the loads of the brokers that can receive replicas.
     pub(super) fn loads(&self) -> Vec<Load> {
         let candidates = || self.brokers().filter(|broker| !broker.cordoned);
         let is_well = |id| self.is_active(id) && self.disk_fault(id).is_none();
@@ -82,20 +83,22 @@ impl Cluster {
     }
 }
 
-/// Who of those that run could hold a partition besides these replicas; it counts as one of them from now on.
+/// Chooses an active broker to hold a replica in addition to `staying`, and counts that replica in
+/// `loads`.
 pub(super) fn replacement(loads: &mut [Load], staying: &[BrokerId]) -> Option<BrokerId> {
     let is_free = |load: &Load| load.is_active && !staying.contains(&load.broker);
     if !loads.iter().any(is_free) {
         return None;
     }
     for load in loads.iter_mut() {
-        // This is a partition by itself, not one of a topic that is being placed.
+        // This partition is placed on its own, not as part of a new topic.
         (load.own_leaders, load.own_replicas) = (0, 0);
     }
     place_one(loads, staying.len() + 1, staying).last().copied()
 }
 
-/// Whether a broker is still preferred for fewer partitions than another, by their cores, with one more.
+/// Returns whether `one`, given one more partition, would still be the preferred leader of fewer
+/// partitions per core than `other`.
 pub(super) fn leads_less(loads: &[Load], one: BrokerId, other: BrokerId) -> bool {
     let find = |broker| loads.iter().find(|load| load.broker == broker);
     let (Some(one), Some(other)) = (find(one), find(other)) else {
@@ -104,7 +107,7 @@ pub(super) fn leads_less(loads: &[Load], one: BrokerId, other: BrokerId) -> bool
     (one.leaders + 1) * other.shards < other.leaders * one.shards
 }
 
-/// One partition's replicas, behind those that it has.
+/// Extends `present` to `replication` replicas for one partition.
 fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Vec<BrokerId> {
     let mut chosen = present.to_vec();
     while chosen.len() < replication {
@@ -115,7 +118,7 @@ fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Ve
             .collect();
         let is_first = chosen.is_empty();
         let burden = |load: &&mut Load| {
-            // A broker without a rack is a rack of its own.
+            // A broker without a rack counts as a separate rack.
             let shared = racks
                 .iter()
                 .filter(|rack| rack.is_some() && **rack == load.rack);
@@ -143,7 +146,8 @@ fn place_one(loads: &mut [Load], replication: usize, present: &[BrokerId]) -> Ve
     chosen
 }
 
-/// The one that leads least; among those that run it is the one that was chosen first.
+/// Moves the broker that leads the least to the front. If all are active, that is the one chosen
+/// first.
 fn put_leader_first(loads: &mut [Load], chosen: &mut [BrokerId]) {
     let burden = |broker: BrokerId| {
         let load = loads.iter().find(|load| load.broker == broker)?;

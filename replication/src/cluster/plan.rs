@@ -1,9 +1,9 @@
-//! From what a client asks to the command that does it.
+//! Turns client requests into commands.
 //!
-//! Everything that a version judges by what it happens to know is judged here, before the
-//! command is made: names, settings, where replicas go. The command may still be refused when it is
-//! applied: because the state has moved on, or for what every version refuses. So whoever only wants to know whether
-//! a request would be carried out has it carried out on a copy ([`Cluster::rehearse`]).
+//! Everything that depends on the broker's version is decided here, before the command is built:
+//! valid names, valid settings and replica placement. The command can still be rejected when it is
+//! applied, because the state has changed or by a check that all versions share. To validate a
+//! request without executing it, [`Cluster::rehearse`] therefore applies it to a copy.
 
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicName, is_internal_topic};
 
@@ -15,88 +15,88 @@ use super::{
 };
 use crate::metadata::{Override, Refusal, merge_overrides, refuse_internal};
 
-/// What a client, or the broker itself, asks for.
+/// A request from a client or from the broker itself.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ClusterRequest {
-    /// A new topic.
+    /// Creates a topic.
     CreateTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its id, which the asker draws at random.
+        /// The topic ID, generated randomly by the caller.
         id: TopicId,
         /// Number of partitions.
         partitions: u32,
-        /// Replicas of each.
+        /// The replication factor.
         replication: usize,
-        /// Settings by Kafka's names and their values.
+        /// Settings, as pairs of Kafka name and value.
         overrides: Vec<(String, String)>,
-        /// Whether it is the broker that asks, for a topic of its own.
+        /// Whether the broker is creating an internal topic.
         internal: bool,
     },
-    /// A new topic whose replicas the client has chosen.
+    /// Creates a topic with an explicit replica assignment.
     CreateAssignedTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its id, which the asker draws at random.
+        /// The topic ID, generated randomly by the caller.
         id: TopicId,
         /// The replicas of each partition, the preferred leader first.
         assignments: Vec<Vec<BrokerId>>,
-        /// Settings by Kafka's names and their values.
+        /// Settings, as pairs of Kafka name and value.
         overrides: Vec<(String, String)>,
     },
-    /// A topic and its data shall go.
+    /// Deletes a topic and its data.
     DeleteTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
     },
-    /// A topic shall have more partitions.
+    /// Adds partitions to a topic.
     CreatePartitions {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many it shall have.
+        /// The new total number of partitions.
         total: u32,
-        /// The replicas of each new one, if the client has chosen them.
+        /// The replicas of each new partition, if the client has chosen them.
         assignments: Option<Vec<Vec<BrokerId>>>,
     },
-    /// A topic shall have other settings.
+    /// Changes a topic's settings.
     AlterTopicConfigs {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// Settings to set, or with `None` to reset.
         changes: Vec<(String, Option<String>)>,
     },
-    /// What is known by a name shall have other settings, which the asker has judged.
+    /// Changes the settings of a named resource. The caller has validated them.
     AlterNamedConfigs {
-        /// Whose.
+        /// The owner of the settings.
         owner: NamedOwner,
         /// Settings to set, or with `None` to reset.
         changes: Vec<(String, Option<String>)>,
     },
-    /// Access rules shall go, and others come, as one change.
+    /// Removes and adds ACLs atomically.
     AlterAcls {
-        /// Those that shall go.
+        /// Filters for the ACLs to remove.
         remove: Vec<AclFilter>,
-        /// Those that shall be, which the asker has judged.
+        /// The ACLs to add, validated by the caller.
         add: Vec<Acl>,
     },
-    /// A user shall have other passwords, which the asker has judged.
+    /// Changes a user's credentials. The caller has validated them.
     AlterUser {
         /// The user.
         name: String,
-        /// The changes, each mechanism once.
+        /// The changes, at most one per mechanism.
         changes: Vec<CredentialChange>,
     },
-    /// Somebody shall have other quotas, which the asker has judged.
+    /// Changes an entity's quotas. The caller has validated them.
     AlterQuotas {
-        /// Who.
+        /// The entity.
         entity: QuotaEntity,
-        /// The changes, each key once.
+        /// The changes, with unique keys.
         changes: Vec<QuotaChange>,
     },
 }
 
 impl ClusterRequest {
-    /// Whether it is subject to the limits that [`super::LARGE_METADATA`] raises.
+    /// Returns whether the request is subject to the limits that [`super::LARGE_METADATA`] raises.
     #[must_use]
     pub const fn has_limits(&self) -> bool {
         matches!(
@@ -111,10 +111,11 @@ impl ClusterRequest {
 }
 
 impl Cluster {
-    /// The command that does what is asked.
+    /// Builds the command for a request.
     ///
     /// # Errors
-    /// What the asker is told: names, limits, settings, things that exist or do not.
+    /// A name or setting is invalid, a limit is exceeded, or a resource already exists or does not
+    /// exist.
     pub fn plan(&self, request: ClusterRequest) -> Result<Command, Refusal> {
         self.check_policy(&request)?;
         match request {
@@ -174,12 +175,13 @@ impl Cluster {
         }
     }
 
-    /// Whether a request would be carried out now. The higher limits apply if the controller can raise the feature level.
+    /// Checks whether a request would succeed now. The higher limits apply if the controller can
+    /// raise the feature level.
     ///
     /// # Errors
-    /// As [`Self::plan`], and then [`Self::apply`].
+    /// Those of [`Self::plan`] and [`Self::apply`].
     pub fn rehearse(&self, request: ClusterRequest) -> Result<(), Refusal> {
-        // A copy shares what it does not change.
+        // Cloning is cheap because unchanged parts are shared.
         let mut copy = self.clone();
         let command = match (self.plan(request.clone()), self.with_large_limits()) {
             (Err(_), Some(raised)) if request.has_limits() => {
@@ -191,10 +193,10 @@ impl Cluster {
         copy.apply(self.applied.next(), &command).map(drop)
     }
 
-    /// Whether a client may make a topic of this name.
+    /// Checks that a client may create a topic with this name.
     ///
     /// # Errors
-    /// The name is illegal or taken, or differs from another only in dots and underscores.
+    /// The name is invalid or taken, or differs from another only in dots and underscores.
     pub fn check_new_name(&self, name: &str) -> Result<(), Refusal> {
         self.check_name(name, false)
     }
@@ -301,7 +303,7 @@ impl Cluster {
         }))
     }
 
-    /// A topic's overrides after these changes, legal and within the limits.
+    /// Returns a topic's overrides after `changes`, checked for validity and limits.
     fn merged(
         &self,
         present: &[Override],
@@ -382,7 +384,7 @@ mod tests {
     #[test]
     fn names_collide_for_those_who_come_later_only() {
         let mut state = cluster();
-        // As an earlier version let them be made.
+        // An earlier version allowed such names.
         for name in ["a.b_c", "a_b_c."] {
             let command = state.plan(assigned(name, &[1])).unwrap();
             state.apply(state.applied().next(), &command).unwrap();

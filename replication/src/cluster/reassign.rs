@@ -1,8 +1,8 @@
-//! Replicas move: grow, catch up, shrink (R13).
+//! Partition reassignment: add replicas, let them catch up, then remove the old ones (R13).
 //!
-//! At first the partition has the replicas that it had and those that it shall have. Those that are
-//! added fetch and enter the in-sync set as any follower does; the change that brings in the last
-//! of them also takes out those that go (`elect.rs`).
+//! The partition first has both the old and the new replicas. Added replicas fetch and join the
+//! in-sync set like any follower. The change that admits the last of them also removes the old
+//! replicas (`elect.rs`).
 
 use millrace_model::{BrokerId, ErrorCode, LogId};
 
@@ -37,7 +37,7 @@ impl Cluster {
                 );
             }
         };
-        // A replica that is added first must not count as in sync from an earlier time.
+        // A newly added replica must not count as in sync from an earlier assignment.
         let remaining = among(&next.in_sync, &next.replicas);
         if remaining.is_empty() && !partition.in_sync.is_empty() {
             return refuse(
@@ -56,7 +56,7 @@ impl Cluster {
         Ok(Applied::done(changed.into_iter().collect()))
     }
 
-    /// A partition's name for people.
+    /// Returns a partition's display name.
     pub(super) fn title(&self, log: LogId) -> String {
         match self.topic(log.topic) {
             Some(topic) => format!("{}-{}", topic.name, log.partition),
@@ -77,7 +77,7 @@ impl Cluster {
     }
 }
 
-/// The partition on its way to these replicas.
+/// Returns the partition with a reassignment to `target` started.
 fn towards(partition: &Partition, target: &[BrokerId]) -> Partition {
     let origin = without(&partition.replicas, &partition.adding);
     let removing = without(&origin, target);
@@ -92,7 +92,7 @@ fn towards(partition: &Partition, target: &[BrokerId]) -> Partition {
     keep_to_replicas(next)
 }
 
-/// The partition as it was before its replicas began to change.
+/// Returns the partition with its reassignment cancelled.
 fn back(partition: &Partition) -> Partition {
     let next = Partition {
         replicas: without(&partition.replicas, &partition.adding),

@@ -1,11 +1,13 @@
-//! The whole state as bytes.
+//! Snapshot encoding of the cluster state.
 //!
-//! Byte map as of a command, with the magic `MRCS`. The checksum is the business of the file
-//! that holds it. Version 2 has the settings of [`NamedOwner`]s before the rest, version 3 users, access rules and quotas before
-//! that. Each is written only where there are any, so that brokers of earlier versions read the snapshots of a cluster that has none.
-//! Version 4 has the layout of version 3, and is written from feature level [`LARGE_METADATA`] on.
-//! What is decoded is checked as if it came from a stranger: a snapshot that
-//! was cut, mixed or made up is refused, never half believed.
+//! The layout is that of a command, with the magic `MRCS`. The file that holds the snapshot
+//! provides the checksum. Version 2 prepends the settings of [`NamedOwner`]s, and version 3
+//! prepends users, ACLs and quotas to that. Each version is written only if such data exists, so
+//! that older brokers can read the snapshots of a cluster without it. Version 4 has the layout of
+//! version 3 and is written at feature level [`LARGE_METADATA`] and above.
+//!
+//! Decoding treats a snapshot as untrusted input: a truncated, mixed or forged one is rejected as a
+//! whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +27,13 @@ use crate::quorum::Index;
 const MAGIC: [u8; 4] = *b"MRCS";
 const VERSION: u16 = 4;
 
-/// Within the limits below [`LARGE_METADATA`].
+/// The version for a state within the limits that apply below [`LARGE_METADATA`].
 const SMALL: u16 = 3;
 
-/// Without users, access rules and quotas.
+/// The version without users, ACLs and quotas.
 const OPEN: u16 = 2;
 
-/// Without settings of what is known by a name.
+/// The version that also lacks the settings of named resources.
 const UNNAMED: u16 = 1;
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -78,32 +80,32 @@ struct TopicImage {
     partitions: Vec<Partition>,
 }
 
-/// Why bytes are no snapshot.
+/// An error from decoding a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSnapshotError {
-    /// They do not start as one.
+    /// The magic is wrong.
     #[error("a snapshot of the cluster's metadata starts with MRCS")]
     Magic,
-    /// A later version of Millrace wrote them.
+    /// A later version of Millrace wrote the snapshot.
     #[error(
         "cluster snapshot of version {0}, but this broker knows up to {VERSION}; run the version that wrote it or a later one"
     )]
     Version(u16),
-    /// The archive does not hold.
+    /// The snapshot fails validation.
     #[error("damaged cluster snapshot: {0}")]
     Damaged(String),
-    /// A partition that cannot be.
+    /// A partition's state is invalid.
     #[error("damaged cluster snapshot: a partition of `{topic}`: {fault}")]
     Partition {
-        /// Its topic.
+        /// The partition's topic.
         topic: String,
-        /// Why.
+        /// The violated invariant.
         fault: PartitionFault,
     },
 }
 
 impl Cluster {
-    /// The state as bytes.
+    /// Encodes the state as a snapshot.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let image = Image {
@@ -147,10 +149,10 @@ impl Cluster {
         encode(MAGIC, if is_large { VERSION } else { SMALL }, &body)
     }
 
-    /// The state that these bytes are.
+    /// Decodes and validates a snapshot.
     ///
     /// # Errors
-    /// They are none, or damaged, or of a later version.
+    /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, ClusterSnapshotError> {
         let body = decode(MAGIC, VERSION, bytes).or_else(|_| decode(MAGIC, SMALL, bytes));
         let GuardedImage { access, rest } = match body {
@@ -222,7 +224,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The total of all settings is not checked: it has no limit below [`LARGE_METADATA`].
+    /// Validates stored settings. Their total size is not checked, because it has no limit below
+    /// [`LARGE_METADATA`].
     fn check_stored(&self, overrides: &[Override]) -> Result<(), ClusterSnapshotError> {
         let checked = self.check_overrides(overrides, overrides);
         checked.map_err(|refusal| damaged(refusal.message))
@@ -234,7 +237,7 @@ impl Cluster {
     }
 }
 
-/// An image of an earlier version.
+/// Decodes a snapshot of version 1 or 2.
 fn open(bytes: &[u8], version: u16) -> Result<GuardedImage, ClusterSnapshotError> {
     let body = decode(MAGIC, version, bytes).map_err(|_| ClusterSnapshotError::Magic)?;
     let rest = match version {

@@ -33,17 +33,17 @@ pub(super) struct Tally {
     checksum: u64,
 }
 
-/// What one broker has, once all reassignments are complete.
+/// One broker's load once all reassignments are complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Share {
-    /// Partitions of which it is the preferred leader.
+    /// Number of partitions whose preferred leader is this broker.
     pub(super) leaders: u64,
-    /// How many of these it could lead and does not.
+    /// Number of those that it could lead but does not.
     pub(super) displaced: u64,
     pub(super) replicas: u64,
 }
 
-/// Whether something enters or leaves the tally.
+/// Whether an item is added to or removed from the tally.
 #[derive(Clone, Copy)]
 enum Step {
     Add,
@@ -112,13 +112,13 @@ impl Cluster {
         self.tally.settings_len -= settings_len(&previous.unwrap_or_default());
     }
 
-    /// The topics that set `follower.replication.throttled.replicas`.
+    /// Returns the topics that set `follower.replication.throttled.replicas`.
     pub fn throttled_topics(&self) -> impl Iterator<Item = &ClusterTopic> {
         let ids = self.tally.throttled.keys();
         ids.filter_map(|id| self.topic(*id))
     }
 
-    /// The partitions whose replicas are changing, by topic id.
+    /// Returns the partitions that are being reassigned, ordered by topic ID.
     pub(super) fn reassigning(&self) -> impl Iterator<Item = (LogId, &Partition)> {
         let logs = self.tally.reassigning.keys();
         logs.filter_map(|log| Some((*log, self.partition(*log)?)))
@@ -130,7 +130,7 @@ impl Tally {
         self.shares.get(&broker).copied().unwrap_or_default()
     }
 
-    /// The partitions that this broker is preferred for and could lead, but does not.
+    /// Returns the partitions that this broker could lead as their preferred leader, but does not.
     pub(super) fn displaced(&self, broker: BrokerId) -> impl Iterator<Item = LogId> {
         let keys = self.displaced.iter_from(&(broker, LogId::default()));
         keys.map_while(move |((preferred, log), ())| (*preferred == broker).then_some(*log))
@@ -140,7 +140,8 @@ impl Tally {
         self.leaderless.keys().copied()
     }
 
-    /// The first name of a topic that differs from `name` at most in `.` and `_`, if `name` has either.
+    /// Returns the first topic name that differs from `name` at most in `.` and `_`, if `name`
+    /// contains either.
     pub(super) fn colliding(&self, name: &str) -> Option<&str> {
         let first = MetricName(name.replace('_', ".").into());
         let (found, ()) = self.metric_names.iter_from(&first).next()?;
@@ -215,7 +216,7 @@ impl Tally {
 }
 
 impl Step {
-    /// Wraps around, as the checksum needs.
+    /// Adds or subtracts `amount`, wrapping around as the checksum requires.
     fn count(self, sum: &mut u64, amount: u64) {
         *sum = match self {
             Self::Add => sum.wrapping_add(amount),

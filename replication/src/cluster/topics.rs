@@ -1,4 +1,4 @@
-//! Topics come, grow and go.
+//! Creates, expands and deletes topics.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::{Applied, Changed, Cluster, ClusterTopic, MAX_REPLICAS, NewTopic, Par
 use crate::metadata::{Override, Refusal, Topic};
 
 impl Cluster {
-    /// What a broker that was alone brings with it, once, before it has anything else.
+    /// Imports the topics of a standalone broker. Allowed only while the cluster has no topics or
+    /// producer IDs.
     pub(super) fn adopt(
         &mut self,
         broker: BrokerId,
@@ -28,7 +29,7 @@ impl Cluster {
                 format!("broker {broker} is not active"),
             );
         }
-        // Applied to a copy: it is all or nothing.
+        // Apply to a copy, so that the change is atomic.
         let mut grown = self.clone();
         let mut changes = Vec::new();
         for topic in topics {

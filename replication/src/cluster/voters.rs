@@ -1,31 +1,32 @@
-//! Who of the brokers keeps the metadata: the judgement of the quorum's leader.
+//! The quorum leader's policy for choosing voters.
 //!
-//! The quorum ([`crate::quorum`]) changes its members one at a time and sees to it that no change costs
-//! the majority. Which change is good is decided here, from the state and from what the leader
-//! hears of the members: every broker learns; as many of them vote as are wanted; who is on the
-//! way out votes no more.
+//! The quorum ([`crate::quorum`]) changes its membership one step at a time and ensures that no
+//! change loses the majority. This module chooses the changes, based on the cluster state and the
+//! leader's view of the members: every broker is at least a learner, the target number of them
+//! vote, and departing brokers stop voting.
 //!
 //! # Rules
-//! 1. A broker that serves is a member; a learner that is struck off is none.
-//! 2. A voter is *leaving* when its broker is being decommissioned (cordoned), or is not
-//!    registered and has been silent for [`UNREGISTERED_MS`]. It is replaced, and then votes no more. Who
-//!    cannot be replaced leaves all the same: that is what was asked for.
-//! 3. A voter is *lost* when it is registered and has been silent for
-//!    [`VoterSettings::replace_after_ms`]. It is replaced by a learner that stands by, and stays a voter
-//!    where none does: to take its vote without another in its place gains nothing. It costs
-//!    little to come back as a learner, so this need not wait as long as moving data would
-//!    (CockroachDB waits 5 minutes before it does that, Redpanda 15).
-//! 4. There are fewer voters than wanted: the best learner votes. As many are wanted as the
-//!    target says, or the largest odd number that there are brokers for: a second voter beside one only
-//!    makes one more broker whose loss stops the metadata.
-//! 5. More voters than wanted are left alone: a person has made them so.
-//! 6. A leader that is leaving gives up its lead first, to a voter that stays.
+//! 1. Every active broker is a member. An unregistered learner is removed.
+//! 2. A voter is *leaving* if its broker is being decommissioned (cordoned), or is unregistered and
+//!    has been silent for [`UNREGISTERED_MS`]. It is replaced and then stops voting. It stops even
+//!    if there is no replacement, because that was requested.
+//! 3. A voter is *lost* if it is registered and has been silent for
+//!    [`VoterSettings::replace_after_ms`]. It is replaced by an available learner, and otherwise
+//!    stays a voter, because removing it without a replacement gains nothing. Returning as a
+//!    learner is cheap, so the timeout need not be as long as one for moving data.
+//! 4. If there are too few voters, the best learner is promoted. The desired number is the target,
+//!    or the largest odd number that the brokers allow: a second voter only adds another broker
+//!    whose loss blocks the metadata.
+//! 5. Surplus voters are left alone, because an operator added them.
+//! 6. A leaving leader first transfers leadership to a voter that stays.
 //!
-//! A broker that was told not to vote is not chosen again while the same leader leads, unless all who vote are
-//! leaving; for good it is kept out by decommissioning it.
+//! A broker that an operator removed as a voter is not chosen again under the same leader, unless
+//! all voters are leaving. Decommissioning the broker excludes it permanently.
 //!
-//! **Invariant:** one step at a time, and none while a change of the members is under way.
-//! **Invariant:** only who is registered, serves, is heard and has caught up becomes a voter.
+//! **Invariant:** steps are taken one at a time, and never while a membership change is in
+//! progress.
+//! **Invariant:** only a broker that is registered, active, responsive and caught up becomes a
+//! voter.
 
 use std::collections::BTreeSet;
 
@@ -38,60 +39,60 @@ use crate::quorum::{
     MAX_MEMBERS, MAX_PROMOTION_LAG, MembershipChange, PeerStatus, QuorumStatus, RoleName,
 };
 
-/// How long a voter that no broker is registered for may be silent. A cluster that is being started
-/// has such voters: brokers that have not been started yet.
+/// Time for which an unregistered voter may be silent. A new cluster has such voters until all its
+/// brokers have started.
 pub const UNREGISTERED_MS: u64 = 60_000;
 
-/// A member that was heard of within this time is alive: a few of the leader's heartbeats.
+/// A member counts as alive if it responded within this time, which covers a few leader heartbeats.
 pub const VOTER_ALIVE_MS: u64 = 1_000;
 
-/// How many voters there shall be, and how patient their leader is.
+/// Settings for the automatic management of voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterSettings {
-    /// Voters that the cluster makes by itself: odd, or 0 to leave the voters to people.
+    /// The target number of voters: an odd number, or 0 to manage voters manually.
     pub target: usize,
-    /// Silence after which a registered voter is replaced; 0 for never.
+    /// Time of silence after which a registered voter is replaced, or 0 for never.
     pub replace_after_ms: u64,
 }
 
 impl Default for VoterSettings {
     fn default() -> Self {
         Self {
-            // One of them may be lost. More cost every change a further disk.
+            // Tolerates the loss of one voter. More voters add disk writes to every change.
             target: 3,
             replace_after_ms: 5 * 60 * 1_000,
         }
     }
 }
 
-/// What a person asks for.
+/// A voter change requested by an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum VoterChange {
-    /// A broker shall vote.
+    /// Makes a broker a voter.
     Add(BrokerId),
-    /// A broker shall vote no more.
+    /// Removes a broker from the voters.
     Remove(BrokerId),
 }
 
-/// What the leader shall do next.
+/// The leader's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterStep {
-    /// Change the members.
+    /// Change the membership.
     Change(MembershipChange),
-    /// Let this voter lead.
+    /// Transfer leadership to this voter.
     HandOver(BrokerId),
 }
 
-/// The judgement of a leader.
+/// Decides the leader's changes to the voters.
 #[derive(Debug)]
 pub struct Voters {
     settings: VoterSettings,
-    /// Who was told not to vote.
+    /// Brokers that an operator has removed as voters.
     kept_out: BTreeSet<BrokerId>,
 }
 
 impl Voters {
-    /// That of a node that has not led yet.
+    /// Creates the state of a node that has not been the leader yet.
     #[must_use]
     pub fn new(settings: VoterSettings) -> Self {
         Self {
@@ -100,17 +101,17 @@ impl Voters {
         }
     }
 
-    /// From now on these settings hold.
+    /// Applies new settings.
     pub fn configure(&mut self, settings: VoterSettings) {
         self.settings = settings;
     }
 
-    /// A term begins.
+    /// Resets the state at the start of this node's term.
     pub fn lead(&mut self) {
         self.kept_out.clear();
     }
 
-    /// What to do next by the rules, if anything.
+    /// Returns the next step that the rules call for, if any.
     #[must_use]
     pub fn next_step(
         &self,
@@ -133,12 +134,12 @@ impl Voters {
         })
     }
 
-    /// What a person asks for, as a step of the leader, or why it cannot be. A step that is not
-    /// the change itself is to be done before the change is asked for again.
+    /// Converts an operator's request to the leader's next step. If that step is a leadership
+    /// transfer, the caller must repeat the request afterwards.
     ///
     /// # Errors
-    /// Why not. What the quorum itself refuses (a change under way, a learner that lags, a majority that
-    /// would be away) is not looked for here.
+    /// The reason why the change is not allowed. The quorum's own checks (a change in progress, a
+    /// lagging learner, an unavailable majority) are not repeated here.
     pub fn judge(
         &mut self,
         now: Timestamp,
@@ -174,7 +175,7 @@ impl Voters {
         let shares_rack = |id: &BrokerId| view.rack(*id).is_some_and(|rack| racks.contains(&rack));
         let learners = view.status.membership.learners.iter().copied();
         let able = learners.filter(|id| view.can_vote(*id));
-        // Somebody has to vote when all who do are leaving.
+        // If all voters are leaving, even an excluded broker must vote.
         let may = |id: &BrokerId| staying.is_empty() || !self.kept_out.contains(id);
         let able: Vec<BrokerId> = able.filter(may).collect();
         let wanted = odd(self.settings.target.min(staying.len() + able.len()));
@@ -190,7 +191,7 @@ impl Voters {
         let voters = || view.status.membership.voters.iter().copied();
         let me = view.leader();
         let leaving = voters().filter(|id| view.is_leaving(*id));
-        // The leader last: whoever leads next would have to begin anew.
+        // Remove the leader last, because a new leader would have to start over.
         if let Some(id) = leaving.min_by_key(|id| (Some(*id) == me, *id)) {
             return match Some(id) == me {
                 true => view
@@ -219,7 +220,7 @@ impl Voters {
     }
 }
 
-/// The largest odd number up to `count`; of none, none.
+/// Returns the largest odd number up to `count`, or 0 for 0.
 fn odd(count: usize) -> usize {
     match count {
         0 => 0,
@@ -227,7 +228,7 @@ fn odd(count: usize) -> usize {
     }
 }
 
-/// What the leader knows.
+/// The leader's view of the cluster and the quorum.
 struct View<'a> {
     now: Timestamp,
     cluster: &'a Cluster,
@@ -289,7 +290,7 @@ impl View<'_> {
         }
     }
 
-    /// How a voter stops voting: who is of the cluster goes on learning.
+    /// Returns the change that ends a voter's vote. A registered broker stays a learner.
     fn off(&self, voter: BrokerId) -> MembershipChange {
         match self.cluster.broker(voter) {
             Some(_) => MembershipChange::Demote(voter),
@@ -297,7 +298,7 @@ impl View<'_> {
         }
     }
 
-    /// Who leads after this node: of the other voters that are alive the one that has come furthest.
+    /// Returns the next leader: the most up-to-date of the other live voters.
     fn heir(&self, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let voters = self.status.membership.voters.iter().copied();
         let others = voters.filter(|id| Some(*id) != self.leader() && may(*id));

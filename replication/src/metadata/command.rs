@@ -1,6 +1,8 @@
-//! What commands, snapshots and messages of the cluster share: settings, errors, and the prefix of their bytes.
+//! Types shared by the cluster's commands, snapshots and messages: settings, errors and the
+//! encoding prefix.
 //!
-//! Byte map: four bytes of magic, version (u16, little-endian), two zero bytes, then the archive.
+//! The layout is a four-byte magic, the version (u16, little-endian), two zero bytes and the
+//! archive.
 
 use rkyv::util::AlignedVec;
 
@@ -11,37 +13,37 @@ const PREFIX_LEN: usize = 8;
 /// A setting of a topic that differs from the broker's default.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Override {
-    /// Kafka's name.
+    /// The setting's name in Kafka.
     pub name: String,
     /// The value.
     pub value: String,
 }
 
-/// Why bytes are no command.
+/// An error from decoding a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// They do not start as one.
+    /// The magic is wrong.
     #[error("a metadata command starts with MRMC")]
     Magic,
-    /// A later version of Millrace wrote them.
+    /// A later version of Millrace wrote the command.
     #[error(
         "metadata command of version {0}, but this broker knows up to {VERSION}; run the version that wrote it or a later one"
     )]
     Version(u16),
-    /// The archive does not hold.
+    /// The archive fails validation.
     #[error("damaged metadata command: {0}")]
     Damaged(String),
 }
 
-/// What is wrong before the archive.
+/// An error in the prefix before the archive.
 pub(crate) enum PrefixError {
-    /// Another magic, or too short.
+    /// The magic is wrong or the input is too short.
     Magic,
-    /// Another version.
+    /// The version is not the expected one.
     Version(u16),
 }
 
-/// Puts magic and version before an archive.
+/// Prepends the magic and version to an archive.
 pub(crate) fn encode(magic: [u8; 4], version: u16, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(PREFIX_LEN + body.len());
     bytes.extend_from_slice(&magic);
@@ -51,7 +53,7 @@ pub(crate) fn encode(magic: [u8; 4], version: u16, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Takes magic and version off; the archive comes back aligned.
+/// Checks and strips the magic and version, and returns an aligned copy of the archive.
 pub(crate) fn decode(
     magic: [u8; 4],
     version: u16,

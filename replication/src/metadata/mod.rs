@@ -1,4 +1,4 @@
-//! What all of the metadata is made of: topics, their settings, limits, refusals, and the prefix of stored bytes.
+//! Basic metadata types: topics, settings, limits, request errors and the encoding prefix.
 
 mod command;
 mod limits;
@@ -17,9 +17,9 @@ pub use limits::{
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Topic {
-    /// Its name, unique among the topics that exist.
+    /// The name, unique among existing topics.
     pub name: String,
-    /// Its id, unique for ever.
+    /// The topic ID, which is never reused.
     pub id: TopicId,
     /// Number of partitions, which only grows.
     pub partitions: u32,
@@ -28,10 +28,10 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// The settings in force where `defaults` are the broker's.
+    /// Returns the effective settings: the broker's `defaults` with the topic's overrides applied.
     ///
     /// # Errors
-    /// This version does not know an override: a later one wrote it.
+    /// An override was written by a later version and is unknown to this one.
     pub fn settings(&self, defaults: &TopicSettings) -> Result<TopicSettings, SettingError> {
         let mut settings = defaults.clone();
         for entry in &self.overrides {
@@ -40,25 +40,25 @@ impl Topic {
         Ok(settings)
     }
 
-    /// Whether the topic itself sets this setting.
+    /// Returns whether the topic overrides this setting.
     #[must_use]
     pub fn overrides(&self, name: &str) -> bool {
         self.overrides.iter().any(|entry| entry.name == name)
     }
 }
 
-/// Why a request is refused, as its sender is told.
+/// The error returned to the sender of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// Kafka's code.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// What happened and what would be legal.
+    /// A message that explains the problem and what would be valid.
     pub message: String,
 }
 
 impl Refusal {
-    /// A refusal.
+    /// Creates an error from a code and a message.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
@@ -68,7 +68,8 @@ impl Refusal {
     }
 }
 
-/// The broker's own topics are as it makes them: groups are placed by the number of partitions.
+/// Rejects client changes to internal topics. For example, the partition count determines the
+/// placement of groups.
 pub(crate) fn refuse_internal(name: &str) -> Result<(), Refusal> {
     if !is_internal_topic(name) {
         return Ok(());
@@ -77,7 +78,7 @@ pub(crate) fn refuse_internal(name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidTopicException, message))
 }
 
-/// The overrides after these changes, sorted by name, every one legal. Their lengths are not checked.
+/// Returns the validated overrides after `changes`, sorted by name. Their lengths are not checked.
 pub(crate) fn merge_overrides(
     present: &[Override],
     changes: Vec<(String, Option<String>)>,
@@ -101,11 +102,11 @@ pub(crate) fn merge_overrides(
         .collect())
 }
 
-/// The value as it is stored. Checks that there is such a setting, and that it can have this value.
+/// Validates a setting's name and value, and returns the canonical value.
 fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Refusal> {
     let refused = |error: SettingError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
     let Some(value) = value else {
-        // Setting the default tells whether the name is known, in the words of a setting.
+        // Validate the name by setting the default value, which yields the usual error message.
         let known = TopicSettings::default().entries();
         let known = known.into_iter().find(|(known, _)| *known == name);
         let value = known.map_or_else(String::new, |(_, value)| value);

@@ -1,4 +1,4 @@
-//! When a follower leaves the in-sync set.
+//! Decides when a follower leaves the in-sync set.
 //!
 //! | follower | leaves | provided that |
 //! | --- | --- | --- |
@@ -6,7 +6,8 @@
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
 //! | is on a broker with a disk fault | at once | that many have a session and a healthy disk |
 //!
-//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so overload ejects no follower early.
+//! The last two rules need evidence of a fault. A follower that is only busy keeps its session, so
+//! overload ejects no follower early.
 //!
 //! **Invariant:** only the first rule takes the set below `min.insync.replicas`.
 
@@ -18,15 +19,15 @@ use super::ReplicaSettings;
 use super::member::Member;
 use super::planted::{Planted, is_planted};
 
-/// The smallest in-sync set that remains when replicas leave early: enough to accept writes, and two copies where the partition
-/// has three replicas or more.
+/// Returns the minimum size of the in-sync set after early departures: enough to accept writes, and
+/// at least two if the partition has three or more replicas.
 #[must_use]
 pub fn in_sync_floor(min_in_sync: usize, replicas: usize) -> usize {
     let copies = replicas.saturating_sub(1).clamp(1, 2);
     min_in_sync.min(replicas).max(copies)
 }
 
-/// The in-sync followers of one partition, at one end of the leader's log.
+/// A view of a partition's in-sync followers relative to the leader's log end offset.
 pub(super) struct Departures<'a> {
     pub(super) members: &'a BTreeMap<BrokerId, Member>,
     pub(super) in_sync: &'a BTreeSet<BrokerId>,
@@ -35,7 +36,7 @@ pub(super) struct Departures<'a> {
 }
 
 impl Departures<'_> {
-    /// Each follower that will leave unless something changes, and when.
+    /// Returns each follower that will leave unless something changes, with its departure time.
     pub(super) fn due(&self) -> impl Iterator<Item = (BrokerId, Timestamp)> {
         self.followers()
             .filter_map(|(id, member)| Some((id, self.leaves_at(member)?)))
@@ -65,7 +66,7 @@ impl Departures<'_> {
         }
     }
 
-    /// Whether the leader and the followers that `stay` reach the floor.
+    /// Returns whether the leader and the followers that satisfy `stay` reach the floor.
     fn are_enough(&self, stay: impl Fn(&Member) -> bool) -> bool {
         let staying = self.followers().filter(|(_, member)| stay(member));
         1 + staying.count() >= self.floor()

@@ -1,68 +1,70 @@
-//! What a replica asks of its shell.
+//! The effects that a replica asks its caller to perform.
 
 use millrace_model::{BrokerId, Offset};
 
 use super::{FollowerMessage, LeaderMessage, Proposal, PullClass, SessionId, Watermark};
 
-/// What to do. Each states what it means by itself; the effects of one input are carried out
-/// in order, before the next input.
+/// An action for the caller. Each effect is self-contained. The effects of one input must be
+/// carried out in order, before the next input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Everything below is committed, as far as this replica knows. A leader acknowledges it to
-    /// `acks=all` and shows it to consumers. It never falls while a leader leads.
+    /// The high watermark known to this replica has changed. A leader acknowledges `acks=all`
+    /// requests below it and exposes those records to consumers. It never decreases during a
+    /// leadership.
     HighWatermark(Offset),
-    /// Leader: the in-sync set is too small. Produces with `acks=all` that wait are told
+    /// Leader: the in-sync set is too small. Fail waiting `acks=all` requests with
     /// `NOT_ENOUGH_REPLICAS_AFTER_APPEND`.
     FailWaiting,
-    /// Leader: ask the metadata for this in-sync set, and hand back its answer with the id.
+    /// Leader: propose this in-sync set to the controller, and return the response with the same
+    /// ID.
     Propose(Proposal),
-    /// Leader: send this to the follower.
+    /// Leader: send a message to a follower.
     Send {
         /// The follower.
         to: BrokerId,
-        /// The session that it belongs to.
+        /// The follower's session.
         session: SessionId,
         /// The message.
         message: LeaderMessage,
     },
-    /// Leader: read frames from here on, send them, and say how far they went. One such is
-    /// under way for a session at a time; the stream's flow control decides when it is done.
-    /// It is dropped when the leadership ends first.
+    /// Leader: read and send frames, then report their end offset. One such request is in flight
+    /// per session, and the stream's flow control decides when it completes. It is dropped if the
+    /// leadership ends first.
     SendFrames {
         /// The follower.
         to: BrokerId,
-        /// The session that they belong to.
+        /// The follower's session.
         session: SessionId,
-        /// Where to start. No frame that reaches above the watermark's end is sent.
+        /// The first offset to send. Frames that extend past the watermark's `end` are not sent.
         from: Offset,
-        /// To be sent along.
+        /// The watermark to send with the frames.
         watermark: Watermark,
-        /// Where to read from, and after whom.
+        /// The priority class of the read.
         class: PullClass,
     },
-    /// Leader: ask the metadata for another leader, for this one's log does not keep what it
-    /// promised. It does nothing more.
+    /// Leader: ask the controller for another leader, because this log has failed. The leader takes
+    /// no further action.
     Resign,
-    /// This broker no longer leads: produces that wait are told `NOT_LEADER_OR_FOLLOWER`, no
-    /// more are taken, no more frames are sent, and then the log's ends are told.
+    /// This broker is no longer the leader. Fail waiting produce requests with
+    /// `NOT_LEADER_OR_FOLLOWER`, stop accepting and sending frames, and then report the log's end
+    /// offsets.
     LeadershipLost,
-    /// Follower: send this to the leader.
+    /// Follower: send a message to the leader.
     Pull {
         /// The leader.
         to: BrokerId,
         /// The message.
         message: FollowerMessage,
     },
-    /// Follower: append the frames that came with this input, as they are, and then tell the
-    /// log's ends.
+    /// Follower: append this input's frames unchanged, then report the log's end offsets.
     Append,
-    /// Follower: take away what lies at or above this offset, durably, and tell where the log
-    /// ends then.
+    /// Follower: durably remove everything at or above this offset, then report the log's end
+    /// offsets.
     Truncate(Offset),
-    /// Follower: empty the log, let it start at this offset, and tell when that is durable.
+    /// Follower: empty the log and restart it at this offset, then report once that is durable.
     Reset(Offset),
-    /// Follower: the log may start here.
+    /// Follower: raise the log start offset to this value.
     SetLogStart(Offset),
-    /// Follower: from now on its work is of this class.
+    /// Follower: switch to this priority class.
     Class(PullClass),
 }

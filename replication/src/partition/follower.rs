@@ -1,8 +1,8 @@
-//! A partition's follower: makes its log the leader's, and says how much of it is durable.
+//! A partition's follower, which copies the leader's log and reports how much of it is durable.
 //!
-//! **Invariant:** nothing is appended but frames that follow the log's end, of a session in
-//! which the leader found the log to agree.
-//! **Invariant:** what it states to a leader is durable.
+//! **Invariant:** frames are appended only at the log's end, and only in a session in which the
+//! leader has verified that the logs match.
+//! **Invariant:** every offset reported to a leader is durable.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, EpochStart, ErrorCode, LeaderEpoch, Offset, Timestamp,
@@ -14,29 +14,29 @@ use super::{
     ReplicaSettings, SessionId, Watermark,
 };
 
-/// What happened to a follower.
+/// An input to a follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowerInput {
-    /// The log's ends changed. Told after each append, too.
+    /// The log's end offsets have changed. Also reported after each append.
     Log(LogEnds),
-    /// The leader says something.
+    /// A message from the leader.
     Message {
-        /// The session that it answers.
+        /// The session that the message belongs to.
         session: SessionId,
-        /// What it says.
+        /// The message.
         message: LeaderMessage,
     },
-    /// The stream with this session is lost.
+    /// The stream of this session is lost.
     StreamLost(SessionId),
-    /// The frames that were to be appended were not. The log's ends are told after this.
+    /// The requested append failed. The log's end offsets are reported next.
     AppendFailed(ErrorCode),
-    /// A truncation or a reset is done and durable; the log ends so now.
+    /// A truncation or reset is durable, and these are the new end offsets.
     Cut(LogEnds),
     /// Time has passed.
     Tick,
 }
 
-/// The state of a replica that follows.
+/// The state of a follower replica.
 #[derive(Clone, Debug)]
 pub struct Follower {
     leader: BrokerId,
@@ -46,11 +46,11 @@ pub struct Follower {
     log: LogView,
     state: State,
     high_watermark: Offset,
-    /// What the leader said last.
+    /// The latest watermark from the leader.
     mark: Option<Watermark>,
-    /// Where the log was asked to start.
+    /// The last requested log start offset.
     asked_start: Offset,
-    /// Failures in a row.
+    /// Number of consecutive failures.
     failures: u32,
     class: PullClass,
     settings: ReplicaSettings,
@@ -58,21 +58,21 @@ pub struct Follower {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Waits until all that the log has is durable.
+    /// Waiting until the whole log is durable.
     Settling,
-    /// Has subscribed and waits to hear whether the logs agree.
+    /// Subscribed, and waiting for the leader to verify that the logs match.
     Subscribing { since: Timestamp },
-    /// Stores what comes.
+    /// Receiving and storing frames.
     Pulling,
-    /// The log is truncated or reset.
+    /// Truncating or resetting the log.
     Cutting,
-    /// Waits before it tries again.
+    /// Backing off before the next attempt.
     Pausing { until: Timestamp },
 }
 
 impl Follower {
-    /// A follower of `leader` in `epoch`. `session` is the last that this replica used in its
-    /// broker's present uptime; `high_watermark` what it knew.
+    /// Creates a follower of `leader` in `epoch`. `session` is the last one that this replica used
+    /// in the current broker epoch, and `high_watermark` is its last known value.
     pub fn new(
         (leader, epoch): (BrokerId, LeaderEpoch),
         (session, high_watermark): (SessionId, Offset),
@@ -101,7 +101,7 @@ impl Follower {
         follower
     }
 
-    /// Takes in what happened and adds to `effects` what follows from it.
+    /// Handles an input and appends the resulting effects to `effects`.
     pub fn handle(&mut self, now: Timestamp, input: FollowerInput, effects: &mut Vec<Effect>) {
         match input {
             FollowerInput::Log(ends) => self.log_changed(now, ends, effects),
@@ -126,49 +126,49 @@ impl Follower {
         }
     }
 
-    /// Everything below is committed: the leader's high watermark, as far as this log has it.
+    /// Returns the leader's high watermark, capped at this log's durable end.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The leader.
+    /// Returns the leader.
     #[must_use]
     pub fn leader(&self) -> BrokerId {
         self.leader
     }
 
-    /// The leader epoch.
+    /// Returns the leader epoch.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The latest session.
+    /// Returns the latest session.
     pub(super) fn session(&self) -> SessionId {
         self.session
     }
 
-    /// Where the log may start: the leader's log start, as far as it is known. What lies behind it
-    /// stays, so that whatever the leader has can be read here, too.
+    /// Returns the lowest offset to retain: the leader's log start offset, as far as it is known.
+    /// This keeps everything that the leader has readable here too.
     #[must_use]
     pub fn keeps_from(&self) -> Offset {
         self.asked_start.max(self.log.ends().start)
     }
 
-    /// How urgent its work is.
+    /// Returns the follower's priority class.
     #[must_use]
     pub fn class(&self) -> PullClass {
         self.class
     }
 
-    /// Whether the leader found the logs to agree, and frames come.
+    /// Returns whether the leader has verified that the logs match and is sending frames.
     #[must_use]
     pub fn is_pulling(&self) -> bool {
         self.state == State::Pulling
     }
 
-    /// When it wants a [`FollowerInput::Tick`].
+    /// Returns the time of the next required [`FollowerInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         match self.state {
@@ -181,7 +181,7 @@ impl Follower {
         }
     }
 
-    /// Ends the role: the log, whether it is being cut, and the last session used.
+    /// Ends the role. Returns the log, whether a truncation is in progress, and the last session.
     pub(super) fn leave(mut self, effects: &mut Vec<Effect>) -> (LogView, bool, SessionId) {
         self.unsubscribe(effects);
         (self.log, self.state == State::Cutting, self.session)
@@ -194,7 +194,7 @@ impl Follower {
         let before = self.log.ends();
         self.log.set_ends(ends);
         if ends.accepted < before.accepted && self.is_subscribed() {
-            // A write failed and was cut away: what comes next would leave a gap.
+            // A failed write was rolled back, so the next frames would leave a gap.
             self.unsubscribe(effects);
             self.pause(now);
         }
@@ -235,11 +235,12 @@ impl Follower {
         }
     }
 
-    /// Has frames appended if they go on where the log ends. Whether the session goes on.
+    /// Requests an append if the frames start at the log's end. Returns whether the session
+    /// continues.
     fn frames(&mut self, header: &FramesHeader, effects: &mut Vec<Effect>) -> bool {
         let end = self.log.ends().accepted;
         if header.end <= end {
-            // They came before.
+            // The frames are duplicates.
             return true;
         }
         if header.base != end || !self.epochs_continue(header) {
@@ -251,7 +252,7 @@ impl Follower {
         true
     }
 
-    /// Whether the epochs of a run of frames may follow those of the log.
+    /// Returns whether the epochs of a run of frames may follow those of the log.
     fn epochs_continue(&self, header: &FramesHeader) -> bool {
         let starts = &header.epochs;
         let begins = starts.first().is_some_and(|first| {
@@ -265,8 +266,8 @@ impl Follower {
         begins && ends && starts.windows(2).all(rising)
     }
 
-    /// The leader's log has other records than this one from `end` of `epoch` on. Whether that
-    /// can be.
+    /// Truncates the log after the leader has reported that it diverges from `end` of `epoch`.
+    /// Returns `false` if the report is invalid.
     fn diverging(&mut self, epoch: LeaderEpoch, end: Offset, effects: &mut Vec<Effect>) -> bool {
         let ends = self.log.ends();
         let to = end.min(self.log.end_of_epoch(epoch).start);
@@ -330,7 +331,7 @@ impl Follower {
         });
     }
 
-    /// The leader has found the logs to agree.
+    /// Handles a watermark, which implies that the leader has verified that the logs match.
     fn heard(&mut self, mark: Watermark, effects: &mut Vec<Effect>) {
         self.state = State::Pulling;
         self.failures = 0;
@@ -357,7 +358,7 @@ impl Follower {
         self.follow_watermark(effects);
     }
 
-    /// The high watermark and the log start follow the leader's.
+    /// Advances the high watermark and the log start offset towards the leader's.
     fn follow_watermark(&mut self, effects: &mut Vec<Effect>) {
         let (Some(mark), ends) = (self.mark, self.log.ends()) else {
             return;
@@ -408,7 +409,7 @@ impl Follower {
     }
 }
 
-/// The session before the first of an uptime.
+/// Returns the session that precedes the first one of a broker epoch.
 impl From<BrokerEpoch> for SessionId {
     fn from(broker_epoch: BrokerEpoch) -> Self {
         Self {

@@ -1,17 +1,16 @@
-//! The in-sync set as its leader sees it: the committed set, and a change of it that is under
-//! way.
+//! The leader's view of the in-sync set: the committed set and a change in progress.
 //!
-//! The metadata changes the set by compare-and-set on the partition's version (KIP-841). A
-//! proposal is *pending* from when it is first sent until a newer version is known, or until it
-//! is certain that it will never be carried out. Until then everyone in it counts.
+//! The controller changes the set by compare-and-set on the partition epoch (KIP-841). A proposal
+//! is *pending* from its first attempt until a newer partition epoch is known or it is certain
+//! never to take effect. Until then, all its members count towards the high watermark.
 //!
-//! **Invariant:** everyone who may be in the committed set, whatever has become of the
-//! proposals, counts.
+//! **Invariant:** every replica that may be in the committed set counts, whatever the outcome of
+//! the proposals.
 //!
-//! A refusal of one attempt says nothing about an earlier attempt whose answer was lost: that one may
-//! still arrive, and find its members eligible. So only a proposal that was sent once is rolled
-//! back when it is refused. One that was sent more often is *withdrawn*: the committed set is
-//! proposed, and when that is committed its new version fences whatever is on its way.
+//! The rejection of one attempt says nothing about an earlier attempt whose response was lost,
+//! which may still arrive when its members are eligible. A rejected proposal is therefore rolled
+//! back only if it was sent once. Otherwise it is *withdrawn*: the leader proposes the committed
+//! set, and the resulting partition epoch fences any attempt still in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,47 +19,47 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionEpo
 use super::ReplicaSettings;
 use super::planted::{Planted, is_planted};
 
-/// An in-sync set and its version.
+/// An in-sync set and its partition epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSyncState {
     /// The set.
     pub in_sync: BTreeSet<BrokerId>,
-    /// The partition's version with it.
+    /// The partition epoch of the set.
     pub partition_epoch: PartitionEpoch,
 }
 
-/// One sending of a proposal.
+/// Identifies one attempt to send a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// A set that the metadata is asked for (`AlterPartition`).
+/// An in-sync set proposed to the controller (`AlterPartition`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// To be given back with the answer.
+    /// The ID to return with the response.
     pub id: ProposalId,
-    /// The epoch of the leader that asks.
+    /// The proposer's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The version that the set replaces. Another one in the metadata refuses it.
+    /// The partition epoch being replaced. The proposal is rejected if the metadata has another.
     pub partition_epoch: PartitionEpoch,
-    /// The members, each with the uptime in which the leader knows it (KIP-903).
+    /// The members, each with the broker epoch known to the leader (KIP-903).
     pub in_sync: BTreeMap<BrokerId, BrokerEpoch>,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlterAnswer {
-    /// The partition's state after it.
+    /// The proposal was committed, with this resulting state.
     Committed(InSyncState),
-    /// It was not carried out and this attempt never will be.
+    /// This attempt was not applied and never will be.
     NotAttempted,
-    /// It was made on a state that is no longer: the metadata will tell.
+    /// The proposal was based on an outdated state. A metadata update will follow.
     Outdated,
-    /// Nothing is known, for no answer came, or not from who decides.
+    /// The outcome is unknown, because there was no response or none from the active controller.
     Unknown,
 }
 
 impl AlterAnswer {
-    /// What an error in answer to a proposal means.
+    /// Classifies the error code in the response to a proposal.
     #[must_use]
     pub fn from_error(code: ErrorCode) -> Self {
         match code {
@@ -76,29 +75,29 @@ impl AlterAnswer {
     }
 }
 
-/// See the module's documentation.
+/// The committed in-sync set and the pending proposal, if any.
 #[derive(Clone, Debug)]
 pub(super) struct InSync {
     committed: BTreeSet<BrokerId>,
     partition_epoch: PartitionEpoch,
     pending: Option<Pending>,
     last_id: u64,
-    /// Refusals and lost answers in a row.
+    /// Number of consecutive rejections and lost responses.
     failures: u32,
-    /// After a refusal nothing is proposed before this.
+    /// The earliest time of a new proposal after a rejection.
     not_before: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug)]
 struct Pending {
-    /// The attempt whose answer decides.
+    /// The latest attempt. Only its response counts.
     id: ProposalId,
-    /// What is asked for now.
+    /// The set that is currently proposed.
     wanted: BTreeSet<BrokerId>,
-    /// Who may have become a member by any attempt.
+    /// All replicas that any attempt may have made members.
     counted: BTreeSet<BrokerId>,
     attempts: u32,
-    /// When to send it again.
+    /// Time of the next retry.
     retry_at: Option<Timestamp>,
 }
 
@@ -128,8 +127,8 @@ impl InSync {
         id
     }
 
-    /// The next attempt of what is under way, if it is time for one. A pause that is over is forgotten: nobody
-    /// waits for it any more.
+    /// Starts the next attempt of the pending proposal if it is due. Also clears an expired
+    /// backoff, so that it no longer yields a deadline.
     pub(super) fn retry(&mut self, now: Timestamp) -> Option<ProposalId> {
         let due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
         if due(self.not_before) && !is_planted(Planted::PauseWithoutEnd) {
@@ -146,7 +145,7 @@ impl InSync {
         Some(id)
     }
 
-    /// Takes in the answer to an attempt.
+    /// Handles the response to an attempt.
     pub(super) fn answered(
         &mut self,
         id: ProposalId,
@@ -177,7 +176,7 @@ impl InSync {
         }
     }
 
-    /// Takes over a committed set, unless it is older than what is known.
+    /// Adopts a committed set if it is newer than the known one.
     pub(super) fn commit(&mut self, state: InSyncState) {
         if state.partition_epoch > self.partition_epoch {
             self.committed = state.in_sync;
@@ -196,17 +195,18 @@ impl InSync {
         self.partition_epoch
     }
 
-    /// What is asked for now.
+    /// Returns the set that is currently proposed.
     pub(super) fn wanted(&self) -> Option<&BTreeSet<BrokerId>> {
         Some(&self.pending.as_ref()?.wanted)
     }
 
-    /// Whether something may be proposed now.
+    /// Returns whether a new proposal may start now.
     pub(super) fn may_propose(&self, now: Timestamp) -> bool {
         self.pending.is_none() && self.not_before.is_none_or(|at| at <= now)
     }
 
-    /// Everyone who counts: the maximal in-sync set. Some more than once.
+    /// Returns the maximal in-sync set: the committed and the proposed members. May contain
+    /// duplicates.
     pub(super) fn maximal(&self) -> impl Iterator<Item = BrokerId> {
         let counted = self.pending.as_ref().map(|pending| &pending.counted);
         let leaving_counts = !is_planted(Planted::ShrinkBeforeCommit);
@@ -221,7 +221,7 @@ impl InSync {
         committed.chain(joining).copied()
     }
 
-    /// When time alone changes something.
+    /// Returns the time of the next retry, or the end of the backoff.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
         match &self.pending {
             Some(pending) => pending.retry_at,
@@ -285,7 +285,7 @@ mod tests {
         machine.answered(first, &AlterAnswer::Unknown, (Timestamp(0), &SETTINGS));
         assert_eq!(machine.retry(Timestamp(9)), None);
         let second = machine.retry(Timestamp(10)).expect("it is time");
-        // An answer to an attempt that does not decide any more.
+        // A response to a superseded attempt.
         machine.answered(
             first,
             &AlterAnswer::NotAttempted,

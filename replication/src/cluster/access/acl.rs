@@ -1,7 +1,8 @@
-//! Access control lists as data: who may, or may not, do what with which resource.
+//! Access control list (ACL) data: which principals may perform which operations on which
+//! resources.
 //!
-//! A rule is stored here, found by filters and removed. What all of them mean for a request is judged in `millrace-security`.
-//! Numbers and meanings are those of Kafka's protocol (KIP-11, KIP-290).
+//! This module stores, filters and removes ACLs; `millrace-security` evaluates them for a request.
+//! The numeric codes and their meanings are those of the Kafka protocol (KIP-11, KIP-290).
 
 use std::fmt;
 
@@ -10,13 +11,13 @@ use millrace_model::ErrorCode;
 use super::super::refuse;
 use crate::metadata::Refusal;
 
-/// Bytes of a principal or of a resource's name: the subject of a certificate may be long.
+/// Maximum length of a principal or resource name in bytes. Certificate subjects can be long.
 pub const MAX_ACL_TEXT_LEN: usize = 1_024;
 
-/// The name that means every resource, host or user.
+/// The name that matches every resource, host or user.
 const WILDCARD: &str = "*";
 
-/// Enumerations of the protocol: each value has its number there, and its name as Kafka's tools write it.
+/// Defines a protocol enum whose values each have a wire code and the name that Kafka's tools use.
 macro_rules! numbered {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $value:ident = $number:literal, $text:literal;)* }) => {
         $(#[$meta])*
@@ -26,16 +27,16 @@ macro_rules! numbered {
         pub enum $name { $($(#[$doc])* $value,)* }
 
         impl $name {
-            /// Every value, by its number.
+            /// All values, ordered by code.
             pub const ALL: &'static [Self] = &[$(Self::$value),*];
 
-            /// Its number in Kafka's protocol.
+            /// Returns the code in the Kafka protocol.
             #[must_use]
             pub const fn number(self) -> i8 {
                 match self { $(Self::$value => $number,)* }
             }
 
-            /// What has this number. 0 and 1, unknown and any, are no values.
+            /// Returns the value with this code. The codes 0 (unknown) and 1 (any) have no value.
             #[must_use]
             pub const fn from_number(number: i8) -> Option<Self> {
                 match number {
@@ -44,7 +45,7 @@ macro_rules! numbered {
                 }
             }
 
-            /// Its name as Kafka's tools write it.
+            /// Returns the name that Kafka's tools use.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$value => $text,)* }
@@ -60,9 +61,9 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What a rule is about.
+    /// The type of resource that an ACL applies to.
     ResourceType {
-        /// A topic, by its name.
+        /// A topic, identified by name.
         Topic = 2, "topic";
         /// A consumer group.
         Group = 3, "group";
@@ -72,66 +73,66 @@ numbered! {
         TransactionalId = 5, "transactional-id";
         /// A delegation token.
         DelegationToken = 6, "delegation-token";
-        /// A user whose tokens are meant.
+        /// A user, as the owner of delegation tokens.
         User = 7, "user-principal";
     }
 }
 
 numbered! {
-    /// How a rule names its resources.
+    /// The way in which an ACL matches resource names.
     PatternType {
-        /// The one of this name, or with `*` all.
+        /// Matches the exact name, or every name if it is `*`.
         Literal = 3, "literal";
-        /// All whose names begin so (KIP-290).
+        /// Matches names with this prefix (KIP-290).
         Prefixed = 4, "prefixed";
     }
 }
 
 numbered! {
-    /// What can be done with a resource.
+    /// An operation on a resource.
     Operation {
-        /// Everything.
+        /// All operations.
         All = 2, "All";
-        /// To read records, or to be a member of a group.
+        /// Read records, or join a group.
         Read = 3, "Read";
-        /// To write records.
+        /// Write records.
         Write = 4, "Write";
-        /// To create it.
+        /// Create the resource.
         Create = 5, "Create";
-        /// To delete it.
+        /// Delete the resource.
         Delete = 6, "Delete";
-        /// To change it.
+        /// Modify the resource.
         Alter = 7, "Alter";
-        /// To learn that it exists, and how it is.
+        /// See that the resource exists, and its state.
         Describe = 8, "Describe";
-        /// What brokers ask of each other.
+        /// Send inter-broker requests.
         ClusterAction = 9, "ClusterAction";
-        /// To read its settings.
+        /// Read the resource's configuration.
         DescribeConfigs = 10, "DescribeConfigs";
-        /// To change its settings.
+        /// Change the resource's configuration.
         AlterConfigs = 11, "AlterConfigs";
-        /// To write without duplicates, whatever the topic.
+        /// Produce idempotently, regardless of the topic.
         IdempotentWrite = 12, "IdempotentWrite";
-        /// To create delegation tokens.
+        /// Create delegation tokens.
         CreateTokens = 13, "CreateTokens";
-        /// To list delegation tokens.
+        /// List delegation tokens.
         DescribeTokens = 14, "DescribeTokens";
-        /// To prepare a transaction that another system commits.
+        /// Prepare a transaction that another system commits.
         TwoPhaseCommit = 15, "TwoPhaseCommit";
     }
 }
 
 numbered! {
-    /// What a rule says.
+    /// The effect of an ACL.
     Permission {
-        /// It is forbidden, whatever else allows it.
+        /// Denies the operation, overriding any ACL that allows it.
         Deny = 2, "Deny";
-        /// It is allowed.
+        /// Allows the operation.
         Allow = 3, "Allow";
     }
 }
 
-/// A rule.
+/// An access control rule.
 #[derive(
     Clone,
     Debug,
@@ -145,57 +146,57 @@ numbered! {
     rkyv::Deserialize,
 )]
 pub struct Acl {
-    /// What it is about.
+    /// The resource type.
     pub resource: ResourceType,
-    /// The resource's name, or how it begins.
+    /// The resource name or name prefix.
     pub name: String,
-    /// Which of the two.
+    /// Whether `name` is a literal or a prefix.
     pub pattern: PatternType,
-    /// For whom it is, as `User:alice`; `User:*` is everybody.
+    /// The principal, such as `User:alice`. `User:*` matches all users.
     pub principal: String,
-    /// From where, as it was written: an address, a range, or `*`.
+    /// The client host as given: an address, a range or `*`.
     pub host: String,
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
-    /// Whether it may be.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
-/// Which of the stored patterns a filter means.
+/// The resource patterns that a filter selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum PatternFilter {
-    /// Those that are written exactly so, of either type.
+    /// Patterns of either type with exactly the filter's name.
     Any,
-    /// Those that apply to the resource of the filter's name.
+    /// Patterns that apply to the resource with the filter's name.
     Match,
-    /// Those of this type that are written exactly so.
+    /// Patterns of this type with exactly the filter's name.
     Only(PatternType),
 }
 
-/// Finds rules: those that agree in everything that is said. `None` agrees with all.
+/// Selects the ACLs that match all given fields. `None` matches any value.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AclFilter {
-    /// What they are about.
+    /// The resource type.
     pub resource: Option<ResourceType>,
-    /// The name, which [`Self::pattern`] explains.
+    /// The resource name, interpreted according to [`Self::pattern`].
     pub name: Option<String>,
-    /// Which patterns.
+    /// The patterns to select.
     pub pattern: PatternFilter,
-    /// The principal, as it is written in the rule.
+    /// The principal, compared literally.
     pub principal: Option<String>,
-    /// The host, as it is written in the rule.
+    /// The host, compared literally.
     pub host: Option<String>,
-    /// The operation. [`Operation::All`] finds rules for all operations, not all rules.
+    /// The operation. [`Operation::All`] selects only ACLs whose operation is `All`.
     pub operation: Option<Operation>,
     /// The permission.
     pub permission: Option<Permission>,
 }
 
 impl Acl {
-    /// The name of the cluster as a resource.
+    /// The resource name of the cluster.
     pub const CLUSTER: &'static str = "kafka-cluster";
 
-    /// Refuses a rule that could never be: what each version refuses, so that copies agree.
+    /// Rejects a malformed ACL. Every version applies the same checks, so that all brokers agree.
     ///
     /// # Errors
     /// `INVALID_REQUEST`, as in Kafka.
@@ -229,7 +230,7 @@ impl Acl {
         }
     }
 
-    /// Bytes of its texts.
+    /// Returns the total length of the ACL's strings in bytes.
     pub(super) fn text_len(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
     }
@@ -243,7 +244,7 @@ impl Acl {
 }
 
 impl AclFilter {
-    /// Finds every rule.
+    /// The filter that matches every ACL.
     pub const ALL: Self = Self {
         resource: None,
         name: None,
@@ -254,7 +255,7 @@ impl AclFilter {
         permission: None,
     };
 
-    /// Finds this rule and no other.
+    /// Returns a filter that matches only this ACL.
     #[must_use]
     pub fn exactly(acl: &Acl) -> Self {
         Self {
@@ -268,7 +269,7 @@ impl AclFilter {
         }
     }
 
-    /// Whether it finds this rule.
+    /// Returns whether the filter matches `acl`.
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
         let is_resource = self
@@ -286,7 +287,7 @@ impl AclFilter {
                 .is_none_or(|permission| permission == acl.permission)
     }
 
-    /// The only rule that it can find, if it says everything.
+    /// Returns the only ACL that the filter can match, if it specifies every field.
     pub(super) fn only(&self) -> Option<Acl> {
         let PatternFilter::Only(pattern) = self.pattern else {
             return None;

@@ -1,4 +1,4 @@
-//! What is stored of a user's password (RFC 5802).
+//! Stored SCRAM credentials (RFC 5802).
 
 use std::fmt;
 
@@ -7,10 +7,11 @@ use millrace_model::ErrorCode;
 use super::super::{MAX_NAME_LEN, refuse};
 use crate::metadata::Refusal;
 
-/// Bytes of a salt: Kafka's tools draw about 25.
+/// Maximum salt length in bytes. Kafka's tools generate about 25.
 const MAX_SALT_LEN: usize = 256;
 
-/// How a user proves to know a password. Both are made from one password, so that each way in is open.
+/// A SCRAM mechanism. Credentials for both are derived from one password, so that a client can use
+/// either.
 #[derive(
     Clone,
     Copy,
@@ -31,43 +32,43 @@ pub enum ScramMechanism {
     Sha512,
 }
 
-/// What checks a proof. It does not tell the password, but whoever has it may pretend to be the broker, or try
-/// passwords at leisure; so it has no text.
+/// The data that verifies a SCRAM proof. It does not reveal the password, but it allows
+/// impersonating the broker and offline guessing, so it is never printed.
 #[derive(Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ScramCredential {
-    /// Rounds of PBKDF2 that the client computes.
+    /// Number of PBKDF2 iterations that the client computes.
     pub iterations: u32,
-    /// Drawn at random.
+    /// The random salt.
     pub salt: Vec<u8>,
-    /// The hash of the client's key.
+    /// The hash of the client key.
     pub stored_key: Vec<u8>,
-    /// The key by which the broker proves that it knows the user.
+    /// The key with which the broker authenticates itself to the client.
     pub server_key: Vec<u8>,
 }
 
-/// A mechanism by which a user can log in.
+/// A user's credential for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct UserCredential {
-    /// Which.
+    /// The mechanism.
     pub mechanism: ScramMechanism,
-    /// What checks it.
+    /// The credential.
     pub credential: ScramCredential,
 }
 
-/// A mechanism of a user that changes.
+/// A change to a user's credential for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CredentialChange {
-    /// Which.
+    /// The mechanism.
     pub mechanism: ScramMechanism,
-    /// What checks it from now on; `None` closes this way in.
+    /// The new credential, or `None` to delete it.
     pub credential: Option<ScramCredential>,
 }
 
 impl ScramMechanism {
-    /// Both, by their numbers.
+    /// Both mechanisms, ordered by code.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Its number in Kafka's protocol.
+    /// Returns the code in the Kafka protocol.
     #[must_use]
     pub const fn number(self) -> i8 {
         match self {
@@ -76,7 +77,7 @@ impl ScramMechanism {
         }
     }
 
-    /// What has this number.
+    /// Returns the mechanism with this code.
     #[must_use]
     pub const fn from_number(number: i8) -> Option<Self> {
         match number {
@@ -86,7 +87,7 @@ impl ScramMechanism {
         }
     }
 
-    /// Bytes of its hash, and so of each key.
+    /// Returns the length of the hash, and thus of each key, in bytes.
     #[must_use]
     pub const fn hash_len(self) -> usize {
         match self {
@@ -97,7 +98,7 @@ impl ScramMechanism {
 }
 
 impl ScramCredential {
-    /// Refuses what no mechanism could check.
+    /// Rejects a credential that is malformed for `mechanism`.
     pub(super) fn check(&self, mechanism: ScramMechanism) -> Result<(), Refusal> {
         let len = mechanism.hash_len();
         let has_keys = self.stored_key.len() == len && self.server_key.len() == len;
@@ -120,7 +121,7 @@ impl fmt::Debug for ScramCredential {
     }
 }
 
-/// Refuses names that no user can have.
+/// Rejects an invalid user name.
 pub(super) fn check_user(name: &str) -> Result<(), Refusal> {
     match (1..=MAX_NAME_LEN).contains(&name.len()) {
         true => Ok(()),

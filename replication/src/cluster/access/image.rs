@@ -1,4 +1,4 @@
-//! This part of the state in a snapshot.
+//! The snapshot format of users, ACLs and quotas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::{Access, Acl, QuotaEntity, QuotaValue, UserCredential, credential, qu
 use crate::metadata::Refusal;
 use crate::quorum::Index;
 
-/// Users, rules and quotas as they are stored.
+/// Users, ACLs and quotas in their stored form.
 #[derive(Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(in crate::cluster) struct AccessImage {
     acls: Vec<Acl>,
@@ -32,7 +32,8 @@ struct QuotaImage {
 }
 
 impl Access {
-    /// The image, unless there is nothing in it: then versions that know none of this can read the snapshot.
+    /// Returns the stored form, or `None` if it is empty, so that versions without access control
+    /// can still read the snapshot.
     pub(in crate::cluster) fn to_image(&self) -> Option<AccessImage> {
         let is_empty = self.acls.is_empty() && self.users.is_empty() && self.quotas.is_empty();
         if is_empty {
@@ -56,7 +57,7 @@ impl Access {
         })
     }
 
-    /// What an image says, checked as if it came from a stranger.
+    /// Restores the state from its stored form, validating it as untrusted input.
     pub(in crate::cluster) fn from_image(image: AccessImage) -> Result<Self, Refusal> {
         image.acls.iter().try_for_each(Acl::check)?;
         let acls: BTreeSet<_> = image.acls.into_iter().map(Arc::new).collect();
@@ -92,7 +93,7 @@ impl Access {
         })
     }
 
-    /// Gives each part of the state as bytes, in a fixed order, to whoever compares copies.
+    /// Passes each part of the state to `bytes` in a fixed order, for a fingerprint.
     pub(in crate::cluster) fn print(&self, mut bytes: impl FnMut(&[u8])) {
         for acl in &*self.acls {
             let kinds = [

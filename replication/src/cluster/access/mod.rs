@@ -1,10 +1,11 @@
-//! Who may use the cluster, what for, and how much of it: users, access control lists and quotas.
+//! Users, access control lists and quotas.
 //!
-//! All of it is replicated and published with the rest of the image, so a broker that serves has it. As elsewhere, what is a
-//! matter of judgement comes before the command: which hosts and quotas there are, and how strong a password has to be.
+//! They are replicated and published with the rest of the image, so every serving broker has them.
+//! As elsewhere, policy is checked before the command is built: which hosts and quota keys are
+//! valid, and how strong a password must be.
 //!
-//! **Invariant:** the rules of one command come and go together; no state has some of them.
-//! **Invariant:** two images with the same [`Cluster::acls_version`] have the same rules.
+//! **Invariant:** the ACL changes of one command are atomic.
+//! **Invariant:** two images with the same [`Cluster::acls_version`] have the same ACLs.
 
 mod acl;
 mod credential;
@@ -31,59 +32,61 @@ use super::{Answer, Applied, Changed, Cluster, refuse};
 use crate::metadata::Refusal;
 use crate::quorum::Index;
 
-/// Rules of a cluster: each is some hundred bytes in every snapshot and on every shard.
+/// Maximum number of ACLs. Each takes a few hundred bytes in every snapshot and on every shard.
 pub const MAX_ACLS: usize = 50_000;
 
-/// Users with a password: some MB in each snapshot.
+/// Maximum number of users with a password, which take a few MB in each snapshot.
 pub const MAX_USERS: usize = 10_000;
 
-/// Users, clients and addresses with quotas.
+/// Maximum number of users, clients and addresses with quotas.
 pub const MAX_QUOTA_ENTITIES: usize = 10_000;
 
-/// Filters of one command that may find more than one rule: each looks at all of them, on every broker.
+/// Maximum number of filters per command that can match several ACLs. Each scans all ACLs on every
+/// broker.
 const MAX_WIDE_FILTERS: usize = 200;
 
-/// Bytes of the rules that one command removes: they are in its answer, which travels between brokers.
+/// Maximum size of the ACLs that one command removes. They are listed in the response, which is
+/// sent between brokers.
 const MAX_REMOVED_LEN: usize = 2 << 20;
 
-/// Bytes of a rule beside its texts, in an answer.
+/// Size of an ACL in a response, excluding its strings.
 const ACL_LEN: usize = 40;
 
-/// This part of the state. Its own parts are shared until they change.
+/// The users, ACLs and quotas of the cluster. Each collection is copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
     acls: Arc<BTreeSet<Arc<Acl>>>,
-    /// Zero as long as there are none, else the command that changed them last.
+    /// Index of the command that last changed the ACLs, or zero if there are no ACLs.
     acls_version: Index,
     users: Arc<BTreeMap<Arc<str>, Arc<[UserCredential]>>>,
     quotas: Arc<BTreeMap<QuotaEntity, Vec<QuotaValue>>>,
 }
 
 impl Cluster {
-    /// The rules, in a fixed order.
+    /// Returns the ACLs in a fixed order.
     pub fn acls(&self) -> impl ExactSizeIterator<Item = &Arc<Acl>> {
         self.access.acls.iter()
     }
 
-    /// Names the rules as a whole.
+    /// Returns a version that identifies the current set of ACLs.
     #[must_use]
     pub fn acls_version(&self) -> u64 {
         self.access.acls_version.0
     }
 
-    /// Who has a password, with the mechanisms that check it, by name.
+    /// Returns the users and their credentials, ordered by name.
     pub fn users(&self) -> impl ExactSizeIterator<Item = (&str, &[UserCredential])> {
         let users = self.access.users.iter();
         users.map(|(name, credentials)| (&**name, &**credentials))
     }
 
-    /// The mechanisms that check a user's password: none where there is no such user.
+    /// Returns a user's credentials, which are empty if the user does not exist.
     #[must_use]
     pub fn credentials(&self, user: &str) -> &[UserCredential] {
         self.access.credentials(user)
     }
 
-    /// What checks a user's password by this mechanism.
+    /// Returns a user's credential for `mechanism`.
     #[must_use]
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         let mut credentials = self.access.credentials(user).iter();
@@ -91,7 +94,7 @@ impl Cluster {
         Some(&found.credential)
     }
 
-    /// Quotas, by whom they are for.
+    /// Returns the quotas, ordered by entity.
     pub fn quotas(&self) -> impl ExactSizeIterator<Item = (&QuotaEntity, &[QuotaValue])> {
         let quotas = self.access.quotas.iter();
         quotas.map(|(entity, values)| (entity, values.as_slice()))
@@ -233,7 +236,7 @@ impl Cluster {
 }
 
 impl Access {
-    /// What changes from this to a later one.
+    /// Returns the changes from this state to a later one.
     pub(super) fn changes_to(&self, later: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
         if self.acls != later.acls {
@@ -258,7 +261,7 @@ impl Access {
     }
 }
 
-/// The keys whose values are others, or are in one of the two only.
+/// Returns the keys whose values differ or that are in only one of the maps.
 fn differences<'a, K: Ord, V: PartialEq>(
     one: &'a Arc<BTreeMap<K, V>>,
     other: &'a Arc<BTreeMap<K, V>>,

@@ -1,4 +1,4 @@
-//! Changes of users, rules and quotas are made only where every broker understands them.
+//! Allows changes to users, ACLs and quotas only if every broker supports them.
 
 use millrace_model::ErrorCode;
 
@@ -6,19 +6,20 @@ use super::super::{ACCESS_CONTROL, Cluster, Command, refuse};
 use crate::metadata::Refusal;
 
 impl Cluster {
-    /// The command, where every broker understands it.
+    /// Returns the command if the feature level supports access control.
     pub(in crate::cluster) fn plan_access(&self, command: Command) -> Result<Command, Refusal> {
         self.check_access_control().map(|()| command)
     }
 
-    /// Whether this cluster can have users, access rules and quotas.
+    /// Checks that the cluster supports users, ACLs and quotas.
     ///
     /// # Errors
-    /// A broker of an earlier version may be there, which could not read them.
+    /// `INVALID_REQUEST` if the feature level still admits older brokers that could not read them.
     pub fn check_access_control(&self) -> Result<(), Refusal> {
         match self.feature_level() >= ACCESS_CONTROL {
             true => Ok(()),
-            // Kafka's tools say something of their own where a version is not supported.
+            // Not `UNSUPPORTED_VERSION`, because Kafka's tools would replace the message with their
+            // own.
             false => refuse(
                 ErrorCode::InvalidRequest,
                 format!(

@@ -1,4 +1,5 @@
-//! Quotas of clients as data. Which one counts for a connection, and which keys there are, is judged in `millrace-security`.
+//! Client quota data. `millrace-security` defines the valid keys and selects the quota for a
+//! connection.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use millrace_model::ErrorCode;
 use super::super::{MAX_NAME_LEN, MAX_OVERRIDES, refuse};
 use crate::metadata::Refusal;
 
-/// One of those that a quota can be for, or all that have none of their own.
+/// The name of a quota entity, or the default entity.
 #[derive(
     Clone,
     Debug,
@@ -21,13 +22,13 @@ use crate::metadata::Refusal;
     rkyv::Deserialize,
 )]
 pub enum EntityName {
-    /// Whoever has no quota of its own.
+    /// All entities without a quota of their own.
     Default,
-    /// This one.
+    /// The entity with this name.
     Named(String),
 }
 
-/// For whom a quota is.
+/// The entity that a quota applies to.
 #[derive(
     Clone,
     Debug,
@@ -41,9 +42,9 @@ pub enum EntityName {
     rkyv::Deserialize,
 )]
 pub enum QuotaEntity {
-    /// A user, whatever its clients call themselves.
+    /// A user, with any client ID.
     User(EntityName),
-    /// A client id, whoever uses it.
+    /// A client ID, with any user.
     Client(EntityName),
     /// A client id of a user.
     UserClient {
@@ -52,40 +53,40 @@ pub enum QuotaEntity {
         /// The client id.
         client: EntityName,
     },
-    /// An address.
+    /// An IP address.
     Ip(EntityName),
 }
 
-/// How much: a number above zero, with an order that is total.
+/// A quota amount: a positive number with a total order.
 #[derive(Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuotaAmount(u64);
 
 /// A quota.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuotaValue {
-    /// Kafka's name of what is bounded, for example `producer_byte_rate`.
+    /// The Kafka quota key, for example `producer_byte_rate`.
     pub key: String,
-    /// The bound.
+    /// The limit.
     pub amount: QuotaAmount,
 }
 
-/// A quota that changes.
+/// A change to a quota.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuotaChange {
-    /// Kafka's name of what is bounded.
+    /// The Kafka quota key.
     pub key: String,
-    /// The bound; `None` takes it back.
+    /// The new limit, or `None` to remove it.
     pub amount: Option<QuotaAmount>,
 }
 
 impl QuotaAmount {
-    /// This amount, if a quota can be that: above zero and finite.
+    /// Returns the amount if it is positive and finite.
     #[must_use]
     pub fn new(amount: f64) -> Option<Self> {
         (amount.is_finite() && amount > 0.0).then_some(Self(amount.to_bits()))
     }
 
-    /// The number.
+    /// Returns the amount as a number.
     #[must_use]
     pub const fn get(self) -> f64 {
         f64::from_bits(self.0)
@@ -99,7 +100,7 @@ impl fmt::Debug for QuotaAmount {
 }
 
 impl QuotaEntity {
-    /// Refuses what nobody can be called.
+    /// Rejects an entity with an invalid name.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         let is_legal = |name: &EntityName| match name {
             EntityName::Default => true,
@@ -119,7 +120,7 @@ impl QuotaEntity {
     }
 }
 
-/// Refuses quotas that cannot be: sorted by key, each once, each a possible amount.
+/// Checks that the quotas are sorted by key, unique and have valid amounts.
 pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Refusal> {
     let is_sorted = values.is_sorted_by(|one, next| one.key < next.key);
     let is_legal = |value: &QuotaValue| {
