@@ -1,20 +1,20 @@
-//! Faults that a test plants in the quorum and in the metadata on purpose, to prove that the
-//! checkers of the simulations notice.
+//! Faults that tests deliberately plant in the quorum and the metadata to prove that the
+//! simulations' checkers detect them.
 
 millrace_model::planted_faults! {
     /// A voter elects a candidate whose log is shorter than its own.
     VoteForShorterLog,
-    /// The in-sync set is changed without regard to the partition's version.
+    /// The in-sync set is changed without checking the partition epoch.
     BlindAlterPartition,
     /// A fenced replica may enter the in-sync set.
     FencedInSync,
-    /// A new leader has the leader epoch of the one before.
+    /// A new leader reuses the previous leader epoch.
     ReusedLeaderEpoch,
-    /// Whoever is there is elected, in sync or not.
+    /// Any active replica is elected, whether in sync or not.
     UncleanElection,
-    /// A voter whose broker is being decommissioned goes on voting.
+    /// A voter whose broker is being decommissioned keeps voting.
     LeaverVotes,
-    /// The members of the quorum change again before the change before is committed.
+    /// The quorum membership changes again before the previous change is committed.
     HastyMembership,
     /// A broker with a disk fault keeps its leaderships and stays in sync.
     DiskFaultIgnored,

@@ -1,7 +1,7 @@
-//! The real broker as a child process: started on a data directory, awaited by its `ready`
-//! line, ended by its own process id.
+//! Runs a real broker as a child process: starts it on a data directory, waits for its `ready`
+//! line, and stops it by process ID.
 //!
-//! For the crash test and for end-to-end tests. A [`BrokerProcess`] that is dropped is killed.
+//! Used by the crash test and by end-to-end tests. Dropping a [`BrokerProcess`] kills it.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -14,31 +14,31 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// How long a broker may take until it serves. Far above what it needs, so that only a hang
-/// or a very busy machine reaches it.
+/// Startup timeout. It is far above the normal time, so only a hang or a very busy machine reaches
+/// it.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a broker may take to shut down cleanly.
+/// Timeout for a clean shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often a child that was asked to stop is looked at.
+/// Polling interval while a child is stopping.
 const STOP_POLL: Duration = Duration::from_millis(5);
 
-/// Names the broker's binary, for tests of a build that lies elsewhere.
+/// The environment variable that overrides the path of the broker binary.
 pub const BIN_VARIABLE: &str = "MILLRACE_BIN";
 
-/// How to start a broker.
+/// The command that starts a broker.
 #[derive(Clone, Debug)]
 pub struct BrokerCommand {
     /// The binary.
     pub bin: PathBuf,
-    /// Its data directory.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Where it listens; port 0 picks a free one.
+    /// The QUIC listen address. Port 0 picks a free port.
     pub quic: SocketAddr,
-    /// Its standard error is appended to this file.
+    /// The file to which standard error is appended.
     pub log_file: PathBuf,
-    /// Further arguments.
+    /// Additional arguments.
     pub args: Vec<OsString>,
 }
 
@@ -50,7 +50,7 @@ pub struct BrokerProcess {
     log_file: PathBuf,
 }
 
-/// Where a broker that is ready listens.
+/// The listen addresses of a ready broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ready {
     /// The native protocol.
@@ -62,10 +62,10 @@ pub struct Ready {
 }
 
 impl BrokerCommand {
-    /// Starts the process and does not wait for it.
+    /// Starts the process without waiting for it.
     ///
     /// # Errors
-    /// When the log file or the process cannot be made.
+    /// The log file cannot be opened or the process cannot be started.
     pub fn spawn(&self) -> io::Result<BrokerProcess> {
         let log: File = OpenOptions::new()
             .create(true)
@@ -96,10 +96,10 @@ impl BrokerCommand {
         })
     }
 
-    /// Starts the process and waits until it serves.
+    /// Starts the process and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started, ends, or is not ready in time.
+    /// The process cannot be started, exits, or is not ready in time.
     pub async fn start(&self) -> io::Result<(BrokerProcess, SocketAddr)> {
         let mut process = self.spawn()?;
         let address = process.ready().await?;
@@ -108,10 +108,10 @@ impl BrokerCommand {
 }
 
 impl BrokerProcess {
-    /// Waits until the broker serves; the address it serves QUIC on. Once only.
+    /// Waits until the broker is ready and returns its QUIC address. May be called only once.
     ///
     /// # Errors
-    /// When the process ended, or is not ready in time; the error shows the end of its log.
+    /// The process exited or was not ready in time. The error includes the end of its log.
     pub async fn ready(&mut self) -> io::Result<SocketAddr> {
         let ready = self
             .ready
@@ -125,16 +125,16 @@ impl BrokerProcess {
         }
     }
 
-    /// The process id.
+    /// Returns the process ID.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Ends the process as a power switch would end it for the process: SIGKILL.
+    /// Kills the process with SIGKILL.
     ///
     /// # Errors
-    /// When it had ended by itself before.
+    /// The process had already exited.
     pub fn kill(mut self) -> io::Result<()> {
         if let Some(status) = self.child.try_wait()? {
             return Err(self.explained(&format!("it ended by itself with {status}")));
@@ -147,12 +147,12 @@ impl BrokerProcess {
         }
     }
 
-    /// Asks the process to shut down with SIGTERM and waits for it.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not end in time or not with success.
+    /// The process does not exit in time, or exits with a failure.
     pub fn stop(mut self) -> io::Result<()> {
-        // The standard library sends no other signal than SIGKILL.
+        // The standard library can send only SIGKILL.
         let asked = Command::new("kill")
             .arg(self.child.id().to_string())
             .status()?;
@@ -187,13 +187,13 @@ impl BrokerProcess {
 
 impl Drop for BrokerProcess {
     fn drop(&mut self) {
-        // Already ended is fine; there is nobody to tell anything else.
+        // The process may have exited already, and other errors cannot be reported from `drop`.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The end of a broker's log.
+/// Returns the last lines of a broker's log.
 pub(crate) fn log_tail(path: &Path) -> String {
     const SHOWN_LINES: usize = 15;
     let log = std::fs::read_to_string(path).unwrap_or_default();
@@ -201,7 +201,7 @@ pub(crate) fn log_tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
 }
 
-/// Reads the line with which a broker says that it serves.
+/// Starts a thread that reads the broker's `ready` line.
 pub(crate) fn await_ready_line(
     stdout: ChildStdout,
 ) -> io::Result<oneshot::Receiver<io::Result<Ready>>> {
@@ -212,15 +212,15 @@ pub(crate) fn await_ready_line(
             let mut reader = BufReader::new(stdout);
             let mut line = String::new();
             let read = reader.read_line(&mut line);
-            // A receiver that went away has killed the broker on purpose.
+            // The receiver is gone only if the broker was killed deliberately.
             let _ = sender.send(read.and_then(|_| parse_ready(&line)));
-            // Keeps the pipe open, so that the broker never writes into a closed one.
+            // Keep draining the pipe, so that the broker never writes to a closed one.
             let _ = io::copy(&mut reader, &mut io::sink());
         })?;
     Ok(receiver)
 }
 
-/// The addresses of `ready quic=ADDR kafka=ADDR http=ADDR`, of which the last two may be missing.
+/// Parses `ready quic=ADDR kafka=ADDR http=ADDR`. The last two addresses are optional.
 fn parse_ready(line: &str) -> io::Result<Ready> {
     if line.is_empty() {
         return Err(io::Error::other("it ended before it was ready"));
@@ -244,11 +244,11 @@ fn parse_ready(line: &str) -> io::Result<Ready> {
     })
 }
 
-/// The broker's binary: the one that `MILLRACE_BIN` names, else the one beside this program,
-/// else the one that `cargo build` makes in the same workspace.
+/// Returns the broker binary: the path in `MILLRACE_BIN`, else the binary next to this program,
+/// else one that `cargo build` produces in this workspace.
 ///
 /// # Errors
-/// When there is none and it cannot be built.
+/// No binary exists and the build fails.
 pub fn find_binary() -> io::Result<PathBuf> {
     if let Some(named) = std::env::var_os(BIN_VARIABLE) {
         return Ok(named.into());
@@ -261,12 +261,11 @@ pub fn find_binary() -> io::Result<PathBuf> {
     }
 }
 
-/// The broker's binary, built from the sources of this workspace in the profile of the
-/// running program, or the one that `MILLRACE_BIN` names. For tests, which must not meet an
-/// older build.
+/// Builds the broker from this workspace with the running program's profile and returns its path,
+/// unless `MILLRACE_BIN` is set. Tests use this so that they never run a stale build.
 ///
 /// # Errors
-/// When it cannot be built.
+/// The build fails.
 pub fn build_binary() -> io::Result<PathBuf> {
     if let Some(named) = std::env::var_os(BIN_VARIABLE) {
         return Ok(named.into());
@@ -277,7 +276,7 @@ pub fn build_binary() -> io::Result<PathBuf> {
         folder = folder.parent().unwrap_or(folder);
     }
     let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // With the features that `cargo test --workspace` has built it with: others would compile all its dependencies anew.
+    // Use the same features as `cargo test --workspace`. Others would recompile all dependencies.
     build
         .args([
             "build",
@@ -286,12 +285,13 @@ pub fn build_binary() -> io::Result<PathBuf> {
             "--examples",
             "--bin",
             "millrace",
-            // Beside it, for tests that load a cluster.
+            // Needed by tests that put load on a cluster.
             "--bin",
             "millrace-bench",
         ])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    // What cargo tells a test of its package is no concern of another build: dependencies would take themselves for changed.
+    // Remove the package variables that cargo sets for a test, because they would trigger a rebuild
+    // of dependencies.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

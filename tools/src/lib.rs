@@ -1,10 +1,10 @@
-//! The tools around the broker: the command line `millctl` ([`cli`]), the crash test of the
-//! real broker ([`crash`], the binary `millrace-crash`), clusters on this machine ([`cluster`]), the simulator ([`sim`]) and the fuzz
-//! runs ([`fuzz`], the binary `millrace-fuzz`).
+//! The broker's tools: the `millctl` command line ([`cli`]), the crash test ([`crash`], binary
+//! `millrace-crash`), local clusters ([`cluster`]), the simulator ([`sim`]) and the fuzzer
+//! ([`fuzz`], binary `millrace-fuzz`).
 //!
-//! Everything that talks to a broker does so through `millrace-client`, as any application
-//! would; nothing here reaches into the broker's process. `millctl log` reads the files of a
-//! stopped broker through `millrace-storage`.
+//! All communication with a broker goes through `millrace-client`, as in any application; nothing
+//! here accesses the broker's process directly. `millctl log` reads the files of a stopped broker
+//! through `millrace-storage`.
 
 pub mod broker;
 pub mod cli;

@@ -1,7 +1,8 @@
-//! A partition's leader: what is committed, who is in sync, and what goes out to followers.
+//! A partition's leader, which decides what is committed, which replicas are in sync, and what is
+//! sent to followers.
 //!
-//! It routes between three parts that know nothing of each other: its own log, a [`Member`] for each
-//! follower, and the in-sync set ([`InSync`]). The rules are in the module above.
+//! It coordinates three independent parts: its own log, a [`Member`] for each follower, and the
+//! in-sync set ([`InSync`]). The parent module describes the protocol.
 //!
 //! **Invariant:** the leader is a member of the in-sync set.
 
@@ -21,81 +22,83 @@ use super::{
     Position, Proposal, ProposalId, PullClass, ReplicaSettings, SessionId, Standing, Watermark,
 };
 
-/// How a leadership begins.
+/// The initial state of a leadership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// This broker.
     pub broker: BrokerId,
-    /// Its present uptime.
+    /// This broker's epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The epoch of this leadership.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Every replica, the leader among them.
+    /// All replicas, including the leader.
     pub replicas: BTreeSet<BrokerId>,
-    /// The committed in-sync set, the leader in it.
+    /// The committed in-sync set, including the leader.
     pub in_sync: InSyncState,
-    /// The brokers as far as they are known.
+    /// The known broker states.
     pub standings: BTreeMap<BrokerId, Standing>,
-    /// Everything below is known to be committed.
+    /// The last known high watermark.
     pub high_watermark: Offset,
 }
 
-/// What happened to a leader.
+/// An input to a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderInput {
-    /// Where the leader's log ends.
+    /// The end offsets of the leader's log have changed.
     LocalEnds {
-        /// Everything below counts: it is durable, or with `write.caching` accepted. It only grows; if it does
-        /// not, a leader that is not alone resigns.
+        /// The end of the data that is durable or, with `write.caching`, accepted. If it ever
+        /// decreases, a leader with followers resigns.
         durable: Offset,
-        /// What followers may be sent, see [`LogEnds::streamable`]. It only grows, too.
+        /// The end of the data that may be sent to followers; see [`LogEnds::streamable`]. It must
+        /// not decrease either.
         streamable: Offset,
     },
-    /// The log starts somewhere else now.
+    /// The log start offset has changed.
     LogStart {
-        /// Its first record that can be read.
+        /// The first readable offset.
         start: Offset,
         /// See [`LogEnds::stored`].
         stored: Offset,
     },
-    /// Compaction may have removed tombstones and transaction markers below this offset. Given before each subscription; zero
-    /// for a follower that the metadata has as in sync or eligible, which has all that was ever committed.
+    /// Compaction may have removed tombstones and transaction markers below this offset. Supplied
+    /// before each subscription. It is zero for an in-sync or eligible follower, which has all
+    /// committed records.
     CompactedEnd(Offset),
-    /// A follower says something.
+    /// A message from a follower.
     Message {
-        /// The follower, as its connection proves.
+        /// The authenticated follower.
         from: BrokerId,
-        /// What it says.
+        /// The message.
         message: FollowerMessage,
     },
-    /// Frames that were to be sent are handed to the stream.
+    /// The requested frames have been handed to the stream.
     FramesSent {
         /// The follower.
         to: BrokerId,
         /// The session.
         session: SessionId,
-        /// The offset after them.
+        /// The offset after the last frame.
         next: Offset,
     },
-    /// Frames could not be read, or the stream with this session is lost.
+    /// Frames could not be read, or the stream of this session is lost.
     SendingFailed {
         /// The follower.
         to: BrokerId,
         /// The session.
         session: SessionId,
-        /// Why.
+        /// The error code.
         code: ErrorCode,
     },
-    /// The metadata answered a proposal.
+    /// The controller has responded to a proposal.
     Answered {
-        /// Which.
+        /// The proposal.
         id: ProposalId,
-        /// What it said.
+        /// The outcome.
         answer: AlterAnswer,
     },
-    /// The partition's state changed, and the leader epoch did not.
+    /// The partition's state has changed within the same leader epoch.
     Assigned(Assignment),
-    /// What is known of the brokers changed.
+    /// The broker states have changed.
     Standings(BTreeMap<BrokerId, Standing>),
     /// `min.insync.replicas` changed.
     MinInSync(u32),
@@ -103,7 +106,7 @@ pub enum LeaderInput {
     Tick,
 }
 
-/// Which replicas must have a record before its producer is told.
+/// The replicas that must have a record before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// The leader.
@@ -112,14 +115,14 @@ pub enum Acks {
     All,
 }
 
-/// Whether a produce is taken.
+/// The decision on a produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Append it.
+    /// Append the batch.
     Accept,
-    /// Refuse it with `NOT_ENOUGH_REPLICAS`.
+    /// Reject the batch with `NOT_ENOUGH_REPLICAS`.
     NotEnoughReplicas,
-    /// Refuse it with `NOT_LEADER_OR_FOLLOWER`: the leader has resigned.
+    /// Reject the batch with `NOT_LEADER_OR_FOLLOWER`, because the leader has resigned.
     NotLeader,
 }
 
@@ -132,7 +135,7 @@ pub struct Leader {
     epoch_start: Offset,
     log: LogView,
     members: BTreeMap<BrokerId, Member>,
-    /// What is known of the brokers: also of those that may become replicas.
+    /// The known broker states, including brokers that may become replicas.
     standings: BTreeMap<BrokerId, Standing>,
     in_sync: InSync,
     high_watermark: Offset,
@@ -143,11 +146,11 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// A leadership that begins now, at the end of this log.
+    /// Starts a leadership at the end of `log`.
     ///
     /// # Panics
-    /// If the leader is not among the replicas and the in-sync set, the set has other members
-    /// than replicas, or the log has accepted what does not count yet.
+    /// If the leader is not in the in-sync set, the set has a member that is not a replica, or the
+    /// log's accepted end differs from its durable end.
     #[must_use]
     pub fn new(
         leadership: Leadership,
@@ -188,7 +191,7 @@ impl Leader {
         }
     }
 
-    /// A leadership of a partition with one replica, whose whole log is committed.
+    /// Creates the leader of a single-replica partition, whose whole log is committed.
     #[must_use]
     pub fn alone(broker: BrokerId, epoch: LeaderEpoch, end: Offset, min_in_sync: u32) -> Self {
         let replicas = BTreeSet::from([broker]);
@@ -219,7 +222,7 @@ impl Leader {
         Self::new(leadership, log, settings, Timestamp::NONE)
     }
 
-    /// Takes in what happened and adds to `effects` what follows from it.
+    /// Handles an input and appends the resulting effects to `effects`.
     pub fn handle(&mut self, now: Timestamp, input: LeaderInput, effects: &mut Vec<Effect>) {
         if self.resigned {
             return;
@@ -257,21 +260,21 @@ impl Leader {
             return;
         }
         self.propose_again(now, effects);
-        // First: who was waited for and has just left would join again at once.
+        // Advance first. Otherwise a lagging follower that has just left would rejoin immediately.
         self.advance(effects);
         self.propose_joining(now, effects);
         self.serve(now, effects);
     }
 
-    /// Everything below is committed, and may be read.
+    /// Returns the high watermark. All records below it are committed and readable.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The end that consumers may be told: the high watermark, but not before it has reached
-    /// the start of this leader's epoch, as an earlier leader may have shown more. `None` is
-    /// answered with `OFFSET_NOT_AVAILABLE`.
+    /// Returns the high watermark once it has reached the start of this leader's epoch. Before
+    /// that, an earlier leader may have exposed a higher one, so this returns `None` and clients
+    /// get `OFFSET_NOT_AVAILABLE`.
     #[must_use]
     pub fn visible_end(&self) -> Option<Offset> {
         let known =
@@ -279,7 +282,7 @@ impl Leader {
         known.then_some(self.high_watermark)
     }
 
-    /// Below this, produces are acknowledged.
+    /// Returns the offset below which batches with this `acks` level are acknowledged.
     #[must_use]
     pub fn acknowledged_end(&self, acks: Acks) -> Offset {
         match acks {
@@ -288,7 +291,7 @@ impl Leader {
         }
     }
 
-    /// Whether a produce is taken now.
+    /// Decides whether a produce request is accepted now.
     #[must_use]
     pub fn admit(&self, acks: Acks) -> Admission {
         match acks {
@@ -298,14 +301,14 @@ impl Leader {
         }
     }
 
-    /// The committed in-sync set.
+    /// Returns the committed in-sync set.
     #[must_use]
     pub fn in_sync(&self) -> &BTreeSet<BrokerId> {
         self.in_sync.committed()
     }
 
-    /// The followers in the committed in-sync set whose logs were found to agree in this epoch, with
-    /// their durable ends: all below is there for a consumer that reads from them.
+    /// Returns the committed in-sync followers whose logs were verified in this epoch, with their
+    /// durable end offsets. A consumer can read up to that offset from them.
     pub fn followers_in_sync(&self) -> impl Iterator<Item = (BrokerId, Offset)> {
         let in_sync = self.in_sync.committed().iter();
         in_sync.filter_map(|id| {
@@ -314,16 +317,18 @@ impl Leader {
         })
     }
 
-    /// The lowest end among the followers that have subscribed in this epoch, in sync or not. Compaction has to keep tombstones and
-    /// transaction markers from there on.
+    /// Returns the lowest end offset among the followers that have subscribed in this epoch,
+    /// whether in sync or not. Compaction must keep tombstones and transaction markers from there
+    /// on.
     #[must_use]
     pub fn slowest_end(&self) -> Option<Offset> {
         let known = self.members.values().filter(|member| member.has_fetched());
         known.map(Member::end).min()
     }
 
-    /// Who else may lead by now without this leader's knowledge: whoever is in the in-sync set or may have joined it. While that is
-    /// smaller than `min.insync.replicas`, so may those that have left it, and all replicas are named.
+    /// Returns the brokers that could have become the leader without this one knowing: the members
+    /// of the maximal in-sync set. While the set is below `min.insync.replicas`, former members are
+    /// eligible too, so all other replicas are returned.
     #[must_use]
     pub fn rivals(&self) -> BTreeSet<BrokerId> {
         let others = self.members.keys().copied();
@@ -336,19 +341,19 @@ impl Leader {
         }
     }
 
-    /// The epoch of this leadership.
+    /// Returns the leader epoch.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Where the log ended when this leadership began.
+    /// Returns the log end offset at the start of this leadership.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
-    /// When it wants a [`LeaderInput::Tick`].
+    /// Returns the time of the next required [`LeaderInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         if self.resigned {
@@ -358,11 +363,12 @@ impl Leader {
         let departures = self.departures();
         let leaving = departures.due().map(|(_, at)| at).min();
         let leaving = leaving.filter(|_| self.in_sync.wanted().is_none());
-        // Without a proposal under way, this is when the next may be made, and before that nobody can be left out.
+        // A backoff takes precedence, because no follower can be removed before it ends.
         proposals.or(leaving)
     }
 
-    /// Ends the role. Of the log, what was appended and does not count yet is unknown.
+    /// Ends the role and returns the log view, which may lack records that are appended but not
+    /// durable yet.
     pub(super) fn into_log(mut self) -> LogView {
         let end = self.log.ends().durable;
         self.log.accepted(end, &[self.own_epoch()]);
@@ -378,7 +384,7 @@ impl Leader {
     ) {
         let ends = self.log.ends();
         if durable < ends.durable || streamable < ends.streamable {
-            // Alone, it keeps what it has acknowledged as long as it can; nobody else has it.
+            // A sole replica keeps leading, because no other replica has its acknowledged records.
             if self.members.is_empty() {
                 return;
             }
@@ -445,7 +451,7 @@ impl Leader {
         }
     }
 
-    /// Whether a message may be looked at.
+    /// Checks a message's leader epoch, sender and broker epoch.
     fn check(
         &self,
         from: BrokerId,
@@ -498,7 +504,8 @@ impl Leader {
         agreement
     }
 
-    /// Whether a follower may hold records whose tombstone or transaction marker this log no longer has.
+    /// Returns whether a follower may hold records whose tombstone or transaction marker this log
+    /// no longer has.
     fn may_lack_tombstones(&self, follower: BrokerId, position: Position) -> bool {
         let is_empty = position.end <= position.log_start.max(self.log.ends().stored);
         let member = self.members.get(&follower);
@@ -508,7 +515,7 @@ impl Leader {
             && !(is_empty || were_kept || is_in_sync || is_planted(Planted::MissedTombstones))
     }
 
-    /// Whether a log that stands there is a beginning of this one.
+    /// Checks that a follower's log at `position` is a prefix of this log.
     fn agree(&self, position: Position) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
         let out_of_range = LeaderMessage::OutOfRange {
@@ -527,8 +534,8 @@ impl Leader {
             };
         };
         if !self.log.reaches_back_to(last) {
-            // What it has above this log's start is not of this log. What it has below was
-            // deleted here, so that nobody can say whether it ever was.
+            // The follower's records above this log's start are not from this log. Those below it
+            // cannot be verified, because they have been deleted here.
             return Err(out_of_range);
         }
         let found = self.log.end_of_epoch(last);
@@ -553,7 +560,7 @@ impl Leader {
             return Ok(());
         };
         if end > ends.streamable {
-            // Nothing above was ever sent: it is not told the truth.
+            // The follower reports records that were never sent.
             member.stop(session, now);
             return Err(LeaderMessage::Refused(ErrorCode::InvalidRequest));
         }
@@ -574,7 +581,8 @@ impl Leader {
         self.standings = standings;
     }
 
-    /// Takes over a newer state of this epoch. Replicas may have been added or taken away.
+    /// Applies a newer partition state of this leader epoch. Replicas may have been added or
+    /// removed.
     fn assigned(&mut self, now: Timestamp, assignment: Assignment, effects: &mut Vec<Effect>) {
         let newer = assignment.partition_epoch > self.in_sync.partition_epoch();
         if newer && assignment.leader_epoch == self.epoch {
@@ -589,7 +597,8 @@ impl Leader {
         }
     }
 
-    /// A set without the leader is not of this leadership: it is about to end.
+    /// Adopts a committed in-sync set. A set without the leader is ignored, because this leadership
+    /// is about to end.
     fn commit(&mut self, state: InSyncState, effects: &mut Vec<Effect>) {
         if !state.in_sync.contains(&self.broker) {
             return;
@@ -616,7 +625,8 @@ impl Leader {
         for (replica, member) in &mut self.members {
             let is_welcome = is_short || !member.has_disk_fault();
             if is_welcome && !committed.contains(replica) && member.may_join(least) {
-                // It may never have reached the leader's end, and would leave again at once.
+                // The follower may never have reached the leader's end, and would otherwise leave
+                // again immediately.
                 member.restart_lag(now);
                 joining.push(*replica);
             }
@@ -731,7 +741,7 @@ impl Leader {
             Some(_) if is_planted(Planted::CountUnfetched) => self.epoch_start,
             Some(member) => member.end(),
             None if replica == self.broker => self.log.ends().durable,
-            // It is no replica any more.
+            // The broker is no longer a replica.
             None => Offset::ZERO,
         }
     }

@@ -1,35 +1,36 @@
-//! What a replica knows of its log.
+//! A replica's view of its log.
 
 use millrace_model::{EpochStart, LeaderEpoch, LeaderEpochs, Offset};
 
 use super::Position;
 
-/// Where a log begins and ends.
+/// The start and end offsets of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnds {
-    /// Where what is stored begins: at the start, or below it where records were deleted from the middle of a segment.
-    /// A follower that starts anew copies from here, for it takes whole batches only.
+    /// The first stored offset. It is below `start` if records were deleted from the middle of a
+    /// segment. A follower that resets its log copies from here, because it accepts only whole
+    /// batches.
     pub stored: Offset,
-    /// First offset that can be read.
+    /// The first readable offset.
     pub start: Offset,
-    /// Everything below counts: it is durable, or with `write.caching` accepted.
+    /// The end of the data that is durable or, with `write.caching`, accepted.
     pub durable: Offset,
-    /// End of what a leader may send: what counts and, beyond it, what is being written and cannot be taken back
-    /// from this log without its leader learning that the log has failed.
+    /// The end of the data that a leader may send. Beyond `durable`, it includes writes in progress
+    /// that cannot be rolled back without the leader learning that the log has failed.
     pub streamable: Offset,
-    /// The offset that the next record gets.
+    /// The offset of the next record.
     pub accepted: Offset,
 }
 
 impl LogEnds {
-    /// Whether all that was accepted counts.
+    /// Returns whether `durable` has caught up with `accepted`.
     #[must_use]
     pub fn all_accepted_counts(&self) -> bool {
         self.durable == self.accepted
     }
 }
 
-/// A log's ends and its leader epochs.
+/// A log's offsets and leader epochs.
 ///
 /// **Invariant:** `stored <= start <= durable <= streamable <= accepted`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,10 +40,10 @@ pub struct LogView {
 }
 
 impl LogView {
-    /// The view of a log that was just opened.
+    /// Creates the view of a newly opened log.
     ///
     /// # Panics
-    /// If the ends are out of order.
+    /// If the offsets are out of order.
     #[must_use]
     pub fn new(ends: LogEnds, epochs: LeaderEpochs) -> Self {
         let mut view = Self { ends, epochs };
@@ -50,16 +51,16 @@ impl LogView {
         view
     }
 
-    /// The ends.
+    /// Returns the start and end offsets.
     #[must_use]
     pub fn ends(&self) -> LogEnds {
         self.ends
     }
 
-    /// Where the log stands, to be stated to a leader.
+    /// Returns the position to report to a leader.
     ///
     /// # Panics
-    /// If not all of it is durable: nobody states an end that may turn out to be lost.
+    /// If the log is not fully durable, because a reported end offset must never be lost.
     #[must_use]
     pub fn position(&self) -> Position {
         assert!(
@@ -73,20 +74,20 @@ impl LogView {
         }
     }
 
-    /// The epoch of the last record.
+    /// Returns the epoch of the last record.
     #[must_use]
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
 
-    /// Whether the log has records of this epoch or an earlier one.
+    /// Returns whether the log has records of this epoch or an earlier one.
     #[must_use]
     pub fn reaches_back_to(&self, epoch: LeaderEpoch) -> bool {
         let first = self.epochs.starts().first();
         first.is_some_and(|first| first.epoch <= epoch)
     }
 
-    /// The largest epoch that is not above `epoch`, and where it ends in this log.
+    /// Returns the largest epoch not above `epoch`, and its end offset in this log.
     #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochStart {
         let (epoch, start) = self.epochs.end_offset_for(epoch, self.ends.accepted);
@@ -106,7 +107,7 @@ impl LogView {
         self.epochs.truncate_end(ends.accepted);
     }
 
-    /// Frames were accepted, in these epochs.
+    /// Records that frames of these epochs were accepted up to `end`.
     pub(super) fn accepted(&mut self, end: Offset, epochs: &[EpochStart]) {
         for run in epochs {
             self.epochs.assign(run.epoch, run.start);

@@ -1,60 +1,61 @@
-//! A leader's view of one follower: how far it is, since when it keeps up, and what was sent
-//! to it.
+//! A leader's view of one follower: its progress, when it was last caught up, and what has been
+//! sent to it.
 
 use millrace_model::{BrokerEpoch, Offset, Timestamp};
 
 use super::{SessionId, Watermark};
 
-/// A broker as the metadata knows it.
+/// A broker's state in the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Its present uptime.
+    /// The current broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Whether its replicas may be in sync: it is neither fenced nor shutting down.
+    /// Whether the broker's replicas may be in sync: it is neither fenced nor shutting down.
     pub eligible: bool,
-    /// Whether it has reported a disk fault: its replicas are in sync only where they are needed.
+    /// Whether the broker has reported a disk fault. Its replicas are then in sync only if they are
+    /// needed.
     pub has_disk_fault: bool,
 }
 
-/// See the module's documentation.
+/// The leader's state for one follower.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     /// The latest subscription.
     session: Option<SessionId>,
-    /// Its durable end, known since its log was found to agree in this epoch.
+    /// The follower's durable end offset, known once its log has been verified in this epoch.
     end: Option<Offset>,
-    /// The latest time at which it had all that the leader had.
+    /// The last time at which the follower was caught up with the leader.
     caught_up: Timestamp,
-    /// The leader's end when it last reported, and when that was.
+    /// The leader's end offset and the time at the follower's last report.
     last_report: Option<(Offset, Timestamp)>,
     pub(super) standing: Option<Standing>,
     sender: Option<Sender>,
-    /// When it last had a session.
+    /// The last time at which the follower had a session.
     connected: Timestamp,
 }
 
-/// What goes out to a follower in its session.
+/// The sending state of a follower's session.
 #[derive(Clone, Copy, Debug)]
 struct Sender {
     next: Offset,
-    /// Frames are being sent.
+    /// Whether frames are being sent.
     busy: bool,
-    /// What it was told last.
+    /// The last watermark sent.
     told: Option<Watermark>,
 }
 
-/// What to send next.
+/// The next thing to send to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sending {
     Frames(SessionId, Offset),
     Watermark(SessionId),
-    /// What it needs was deleted.
+    /// The records that the follower needs have been deleted.
     OutOfRange(SessionId),
 }
 
 impl Member {
-    /// A follower of which nothing is known but that it may have kept up until now. It has `grace_ms` to learn of this leader
-    /// before it counts as disconnected.
+    /// Creates the state of a new follower, which is assumed to be caught up. It has `grace_ms` to
+    /// learn of this leader before it counts as disconnected.
     pub(super) fn new(standing: Option<Standing>, now: Timestamp, grace_ms: i64) -> Self {
         Self {
             session: None,
@@ -67,18 +68,18 @@ impl Member {
         }
     }
 
-    /// Whether this subscription is older than what is known.
+    /// Returns whether the session belongs to an outdated broker epoch.
     pub(super) fn is_past(&self, session: SessionId) -> bool {
         let registered = self.standing.map(|standing| standing.broker_epoch);
         registered.is_some_and(|broker_epoch| session.broker_epoch < broker_epoch)
     }
 
-    /// Whether this subscription came already.
+    /// Returns whether this or a later session has already been seen.
     pub(super) fn has_seen(&self, session: SessionId) -> bool {
         self.session.is_some_and(|seen| session <= seen)
     }
 
-    /// A subscription whose log is a beginning of the leader's, up to `end`.
+    /// Records a subscription whose log is a prefix of the leader's, up to `end`.
     pub(super) fn subscribed(&mut self, session: SessionId, end: Offset) {
         self.session = Some(session);
         self.end = Some(end);
@@ -89,7 +90,7 @@ impl Member {
         });
     }
 
-    /// A subscription whose log is not: of what it has, nothing is known.
+    /// Records a subscription whose log diverges. The follower's end offset becomes unknown.
     pub(super) fn diverged(&mut self, session: SessionId, now: Timestamp) {
         self.session = Some(session);
         self.end = None;
@@ -97,12 +98,12 @@ impl Member {
         self.connected = now;
     }
 
-    /// It reported that it has everything below `end`.
+    /// Records that the follower has everything below `end`.
     pub(super) fn progressed(&mut self, end: Offset) {
         self.end = self.end.max(Some(end));
     }
 
-    /// It reported while the leader's end was `leader_end`.
+    /// Updates the caught-up time after a report, given the leader's current end offset.
     pub(super) fn reported(&mut self, leader_end: Offset, now: Timestamp) {
         let Some(end) = self.end else { return };
         if end >= leader_end {
@@ -113,19 +114,20 @@ impl Member {
         self.last_report = Some((leader_end, now));
     }
 
-    /// The leader's log grows beyond `leader_end`. A follower that had all of it lags from now on, however long ago it reported.
+    /// Records that the leader's log is growing beyond `leader_end`. A follower that was caught up
+    /// starts lagging now, however old its last report is.
     pub(super) fn overtaken(&mut self, leader_end: Offset, now: Timestamp) {
         if self.behind_since(leader_end).is_none() {
             self.restart_lag(now);
         }
     }
 
-    /// Its lag counts from now on.
+    /// Measures the follower's lag from `now`.
     pub(super) fn restart_lag(&mut self, now: Timestamp) {
         self.caught_up = self.caught_up.max(now);
     }
 
-    /// Frames up to `next` are on their way.
+    /// Records that frames up to `next` have been sent.
     pub(super) fn sent(&mut self, session: SessionId, next: Offset) {
         if let Some(sender) = self.sender_of(session) {
             sender.busy = false;
@@ -133,7 +135,7 @@ impl Member {
         }
     }
 
-    /// Nothing more is sent in this session. Whether it was the present one.
+    /// Stops sending in `session`. Returns whether it was the current session.
     pub(super) fn stop(&mut self, session: SessionId, now: Timestamp) -> bool {
         let stopped = self.sender_of(session).is_some();
         if stopped {
@@ -143,7 +145,8 @@ impl Member {
         stopped
     }
 
-    /// What to send now, given where the leader stands, and that it has nothing below `stored`. It is taken for sent.
+    /// Returns what to send next and marks it as sent. `mark` is the leader's watermark, and
+    /// `stored` is its first stored offset.
     pub(super) fn next_sending(
         &mut self,
         mark: Watermark,
@@ -168,8 +171,8 @@ impl Member {
         Some(Sending::Watermark(session))
     }
 
-    /// Whether it may join: eligible in the uptime in which it subscribed (KIP-903), has a session, and has
-    /// what it must have.
+    /// Returns whether the follower may join the in-sync set: its broker is eligible in the epoch
+    /// in which it subscribed (KIP-903), it has a session, and it has reached `least`.
     pub(super) fn may_join(&self, least: Offset) -> bool {
         let broker_epoch = self.session.map(|session| session.broker_epoch);
         let eligible = self.standing.is_some_and(|standing| {
@@ -178,18 +181,18 @@ impl Member {
         eligible && self.is_connected() && self.end.is_some_and(|end| end >= least)
     }
 
-    /// When it last had all that the leader had, if it is behind.
+    /// Returns the time at which the follower was last caught up, if it is behind.
     pub(super) fn behind_since(&self, leader_end: Offset) -> Option<Timestamp> {
         let behind = self.end.is_none_or(|end| end < leader_end);
         behind.then_some(self.caught_up)
     }
 
-    /// Whether it has a session in which frames are sent.
+    /// Returns whether the follower has an active session.
     pub(super) fn is_connected(&self) -> bool {
         self.sender.is_some()
     }
 
-    /// Since when it has none.
+    /// Returns the time since which the follower has had no session.
     pub(super) fn disconnected_since(&self) -> Option<Timestamp> {
         (!self.is_connected()).then_some(self.connected)
     }
@@ -198,24 +201,24 @@ impl Member {
         self.standing.is_some_and(|it| it.has_disk_fault)
     }
 
-    /// Its durable end, zero while unknown.
+    /// Returns the follower's durable end offset, or zero if it is unknown.
     pub(super) fn end(&self) -> Offset {
         self.end.unwrap_or(Offset::ZERO)
     }
 
-    /// Whether its end is known.
+    /// Returns whether the follower's end offset is known.
     pub(super) fn has_fetched(&self) -> bool {
         self.end.is_some()
     }
 
-    /// The uptime in which it is known.
+    /// Returns the broker epoch of the latest subscription, or else the registered one.
     pub(super) fn broker_epoch(&self) -> BrokerEpoch {
         let subscribed = self.session.map(|session| session.broker_epoch);
         let registered = self.standing.map(|standing| standing.broker_epoch);
         subscribed.or(registered).unwrap_or_default()
     }
 
-    /// Whether `session` is the one in which frames are sent.
+    /// Returns whether `session` is the active session.
     pub(super) fn is_served_in(&self, session: SessionId) -> bool {
         self.sender.is_some() && self.session == Some(session)
     }

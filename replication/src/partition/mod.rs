@@ -1,75 +1,78 @@
-//! One replica of a partition: how its log is kept the same as the others', and what of it
-//! is committed. Pure state machines; a shell carries out what they say.
+//! The replication protocol of a partition, which keeps the replicas' logs identical and decides
+//! what is committed. These are pure state machines; the caller performs their effects.
 //!
-//! A [`Replica`] is a broker's part in a partition. The metadata assigns it a role, each in a
-//! leader epoch: a [`Leader`] appends, streams frames to followers and decides what is
-//! committed; a [`Follower`] makes its log the leader's. They are different types, so that
-//! neither can be asked what only the other knows. The replica routes inputs to the role and
-//! changes it, and keeps what outlives a role: what is known of the log ([`LogView`]).
+//! A [`Replica`] is one broker's part of a partition. The metadata assigns it a role for each
+//! leader epoch. A [`Leader`] appends, streams frames to followers and decides what is committed; a
+//! [`Follower`] copies the leader's log. They are separate types, so that neither offers the
+//! other's operations. The replica routes inputs to the current role, switches roles, and keeps the
+//! state that outlives a role, namely its view of the log ([`LogView`]).
 //!
-//! # How a record becomes committed
+//! # How a record is committed
 //!
-//! 1. The leader appends it in its epoch. While its own device writes it, it is streamed to every
-//!    follower that has subscribed, so that the writes of all replicas go on at the same time.
-//! 2. A follower stores the frames byte for byte and says how far its log is *durable*. That
-//!    position is its acknowledgement.
-//! 3. The leader's high watermark is the lowest position of the *maximal* in-sync set, itself among them: the
-//!    committed set and, while a change of it is under way, everyone proposed as well. Below
-//!    it, records are committed: shown to consumers, acknowledged to `acks=all`.
-//! 4. Followers are told the high watermark with the frames, or without when none come.
+//! 1. The leader appends the record in its epoch. It streams the record to every subscribed
+//!    follower during its own write, so that all replicas write concurrently.
+//! 2. A follower stores the frames byte for byte and reports its *durable* end offset as its
+//!    acknowledgement.
+//! 3. The high watermark is the lowest end offset in the *maximal* in-sync set: the committed set,
+//!    including the leader, plus all members of a pending proposal. Records below it are committed,
+//!    which means visible to consumers and acknowledged to `acks=all`.
+//! 4. Followers receive the high watermark with the frames, or on its own if there are none.
 //!
-//! # How logs come to agree
+//! # How logs are reconciled
 //!
-//! A follower subscribes with the end of its durable log, and the epoch of the record before
-//! that. Where the leader's log has no such end in that epoch, it answers with the largest epoch
-//! not above it and that epoch's end (KIP-101, KIP-279). The follower truncates to the lower of
-//! that and its own end of the epoch, and subscribes again. Nothing is stored before the leader
-//! has found that the follower's log is a beginning of its own. No one truncates to a high
-//! watermark. A follower whose last epoch is older than all that the leader's log still has starts
-//! anew at the leader's log start: what it holds below was deleted by the leader, and may never
-//! have been the leader's.
+//! A follower subscribes with its durable end offset and the epoch of its last record. If the
+//! leader's log does not reach that offset in that epoch, the leader responds with the largest
+//! epoch not above it and that epoch's end offset (KIP-101, KIP-279). The follower truncates to the
+//! lower of that offset and its own end of the epoch, and subscribes again. It stores nothing until
+//! the leader has verified that its log is a prefix of the leader's. No replica truncates to a high
+//! watermark.
 //!
-//! A follower also starts anew if its log ends below [`LeaderInput::CompactedEnd`]: compaction may have removed a tombstone or a
-//! transaction marker for records that it holds. Once a follower has subscribed, the leader's log keeps those from
-//! [`Leader::slowest_end`] on, so a follower starts anew at most once in a leader epoch.
+//! A follower whose last epoch is older than everything in the leader's log restarts at the
+//! leader's log start offset. The leader has deleted the earlier records, so it cannot verify the
+//! follower's.
+//!
+//! A follower also restarts if its log ends below [`LeaderInput::CompactedEnd`], because compaction
+//! may have removed a tombstone or transaction marker for records that it holds. Once a follower
+//! has subscribed, the leader keeps those from [`Leader::slowest_end`] on, so a follower restarts
+//! at most once per leader epoch.
 //!
 //! # Invariants
 //!
-//! - A follower counts from its first subscription in this leader epoch that the leader found
-//!   to agree, with the end that it stated as durable, and in the latest of its sessions.
-//! - The leader's high watermark never falls, and stands still while fewer than
-//!   `min.insync.replicas` are in the committed set.
-//! - The in-sync set changes when the metadata says so, never before. One change is under way
-//!   at a time. A replica to join counts at once; one to leave counts until it has left.
-//! - A replica joins when it has reached the high watermark *and* the start of this leader's
-//!   epoch: below that start, an earlier leader may have committed what this one does not know
+//! - A follower counts from its first verified subscription in this leader epoch, with the end
+//!   offset that it reported as durable in its latest session.
+//! - The leader's high watermark never decreases, and does not advance while the committed set has
+//!   fewer than `min.insync.replicas` members.
+//! - The in-sync set changes only when the metadata does, one change at a time. A joining replica
+//!   counts immediately; a leaving one counts until it has left.
+//! - A replica joins when it has reached the high watermark *and* the start of this leader's epoch.
+//!   Below that start, an earlier leader may have committed records that this leader does not know
 //!   to be committed yet.
-//! - A follower truncates only for the leader of its own epoch, in its present session.
-//! - A leader epoch begins, and a subscription states an end, when all that the log has
-//!   accepted is durable. So neither can turn out to lie above the log's end.
-//! - Followers are streamed what the leader has durably or is writing where it cannot lack space
-//!   ([`LogEnds::streamable`]), not what it merely has. A write that fails and is cut from the leader's log (a full
-//!   disk) leaves no follower with other records at the same offsets in the same epoch. Should a write fail that was
-//!   streamed, or a log lose what it counted, its leader resigns; and after a restart a broker leads in a later epoch
-//!   only, in which followers cut off what it did not come to write.
+//! - A follower truncates only for the leader of its own epoch, in its current session.
+//! - A leader epoch begins, and a subscription reports an end offset, only when everything that the
+//!   log has accepted is durable. Neither offset can later turn out to be above the log's end.
+//! - The leader streams only data that is durable or is being written where space cannot run out
+//!   ([`LogEnds::streamable`]). So a write that fails and is rolled back on a full disk leaves no
+//!   follower with different records at the same offsets and epoch. If a streamed write fails, or
+//!   the log loses data that it had counted, the leader resigns. After a restart, a broker leads
+//!   only in a later epoch, in which followers truncate whatever it failed to write.
 //!
-//! # What a message may suffer
+//! # Network assumptions
 //!
-//! Each follower's broker has one ordered stream to a leader's shard, and the stream tells when it is
-//! lost. Beyond that nothing is relied on: a follower numbers its subscriptions
-//! ([`SessionId`]), and what comes from an earlier one, twice, late or with a gap before it is
-//! recognised and dropped.
+//! Each follower's broker has one ordered stream to a leader's shard, and is notified when the
+//! stream is lost. Nothing else is assumed: a follower numbers its subscriptions ([`SessionId`]),
+//! and messages that belong to an earlier session, are duplicated, arrive late or follow a gap are
+//! detected and dropped.
 //!
-//! # Absent here
+//! # Out of scope
 //!
-//! The frames (the shell appends those that came with an input when told so), streams and
-//! their flow control, who is elected, and the in-sync set's storage: those are the metadata's.
-//! Unclean elections need nothing here but the epoch.
+//! The caller handles the frames (it appends those of an input when told to), the streams and their
+//! flow control. The metadata handles elections and stores the in-sync set. Unclean elections need
+//! nothing here beyond the epoch.
 //!
 //! # Sources
 //!
-//! Kafka's replication as KIP-101, 279, 320, 841, 903 and 966 state it, and the TLA+ models that
-//! accompany them.
+//! Kafka's replication protocol as specified in KIP-101, 279, 320, 841, 903 and 966, and the
+//! accompanying TLA+ models.
 
 mod departures;
 mod effect;

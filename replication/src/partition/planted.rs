@@ -1,36 +1,36 @@
-//! Faults that a test plants in a replica on purpose, to prove that the checkers of the
-//! simulations notice.
+//! Faults that tests deliberately plant in a replica to prove that the simulations' checkers detect
+//! them.
 
 millrace_model::planted_faults! {
     /// `acks=all` is acknowledged when the leader has the record.
     AckBeforeHighWatermark,
     /// A new follower truncates to its high watermark.
     TruncateToHighWatermark,
-    /// The leader takes any position for a beginning of its log.
+    /// The leader treats any follower's log as a prefix of its own.
     SkippedDivergence,
-    /// The leader takes messages of any leader epoch for those of its own.
+    /// The leader accepts messages of any leader epoch.
     SkippedFencing,
-    /// The follower reports what it has accepted.
+    /// The follower reports its accepted end instead of its durable end.
     ReportAccepted,
-    /// A member that is to leave does not count any more.
+    /// A leaving member stops counting before the change is committed.
     ShrinkBeforeCommit,
-    /// A member that is to join does not count yet.
+    /// A joining member does not count until the change is committed.
     JoinUncounted,
-    /// A member counts with what it may have had in an earlier epoch.
+    /// A member counts with an end offset that it has not reported in this epoch.
     CountUnfetched,
     /// A replica joins below the start of the leader's epoch.
     JoinBelowEpochStart,
-    /// The high watermark is whatever the lowest position is.
+    /// The high watermark follows the lowest end offset, even downwards.
     FallingHighWatermark,
-    /// Consumers are told a high watermark below the start of the leader's epoch.
+    /// Consumers see a high watermark below the start of the leader's epoch.
     ExposedBeforeEpochStart,
     /// The high watermark advances with fewer members than `min.insync.replicas`.
     TooFewMembers,
-    /// A proposal of unknown fate is forgotten.
+    /// A proposal with an unknown outcome is forgotten.
     ForgottenProposal,
-    /// The pause after a refused proposal is waited for when it is over.
+    /// The backoff after a rejected proposal remains a deadline after it has expired.
     PauseWithoutEnd,
-    /// A follower's lag counts from its last report, also if nothing was written since.
+    /// A follower's lag counts from its last report, even if nothing was written since.
     QuietCountsAsLag,
     /// A follower without a session stays in sync for `replica.lag.time.max.ms`.
     DisconnectedStays,

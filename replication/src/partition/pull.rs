@@ -1,19 +1,18 @@
-//! What leader and follower of one partition say to each other on a replica stream.
+//! The messages between a partition's leader and follower on a replica stream.
 //!
-//! The bytes, and which partition a message is about, are the business of the native
-//! protocol (`millrace-wire`).
+//! The native protocol (`millrace-wire`) defines their encoding and identifies the partition.
 
 use std::fmt;
 
 use millrace_model::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset};
 
-/// One subscription of a follower. A later one is greater, also beyond a restart of the
-/// follower, so that what belongs to an earlier one is recognised.
+/// Identifies one subscription of a follower. IDs increase, even across restarts of the follower,
+/// so that stale messages can be detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
-    /// The uptime of the follower's broker.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Counts this replica's subscriptions in that uptime, from 1.
+    /// The number of this replica's subscription within that broker epoch, starting at 1.
     pub number: u64,
 }
 
@@ -23,48 +22,48 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// Where a follower's log stands.
+/// The position of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Its end, all of it durable: where frames are to start, and what may count.
+    /// The durable end offset, from which the leader sends frames.
     pub end: Offset,
     /// Epoch of the record before `end`; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Its start.
+    /// The log start offset.
     pub log_start: Offset,
 }
 
-/// How urgent a follower's frames are.
+/// The priority of a follower's replication traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullClass {
-    /// It keeps up: producers may be waiting for it.
+    /// The follower is keeping up, and producers may be waiting for it.
     Live,
-    /// It is far behind: its frames come after everybody else's work.
+    /// The follower is far behind, and other work takes priority.
     CatchUp,
 }
 
-/// From a follower to its leader.
+/// A message from a follower to its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerMessage {
-    /// Asks for frames from a position on, if it agrees with the leader's log.
+    /// Requests frames from `position`, provided that it matches the leader's log.
     Subscribe {
         /// The new session.
         session: SessionId,
-        /// The leader epoch that the follower is in.
+        /// The follower's current leader epoch.
         epoch: LeaderEpoch,
-        /// Where its log stands.
+        /// The position of the follower's log.
         position: Position,
     },
-    /// More has become durable.
+    /// Reports a new durable end offset.
     Progress {
         /// The session.
         session: SessionId,
         /// The leader epoch.
         epoch: LeaderEpoch,
-        /// Everything below is durable.
+        /// The durable end offset.
         end: Offset,
     },
-    /// No more frames.
+    /// Ends the subscription.
     Unsubscribe {
         /// The session that ends.
         session: SessionId,
@@ -72,7 +71,7 @@ pub enum FollowerMessage {
 }
 
 impl FollowerMessage {
-    /// The session that it belongs to.
+    /// Returns the session that the message belongs to.
     #[must_use]
     pub fn session(&self) -> SessionId {
         match self {
@@ -83,51 +82,50 @@ impl FollowerMessage {
     }
 }
 
-/// What a leader tells of its log with everything that it sends.
+/// The leader's log offsets, sent with frames or on their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// Everything below is committed.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// Start of the leader's log.
+    /// The leader's log start offset.
     pub log_start: Offset,
-    /// End of what the leader has durably, or is writing.
+    /// The end of the data that the leader has made durable or is writing.
     pub end: Offset,
 }
 
-/// A run of frames as its receiver found them; the frames themselves stay with the shell.
+/// Describes a received run of frames. The frames themselves stay with the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FramesHeader {
     /// Offset of the first record.
     pub base: Offset,
     /// The offset after the last record.
     pub end: Offset,
-    /// The epochs in the run, each with its first offset there, as the frames' own headers
-    /// have them.
+    /// The epochs in the run with their first offsets, taken from the frame headers.
     pub epochs: Vec<millrace_model::EpochStart>,
-    /// The leader's watermark when it sent them.
+    /// The leader's watermark at the time of sending.
     pub watermark: Watermark,
 }
 
-/// From a leader to one of its followers, in answer to a session.
+/// A message from a leader to a follower, within a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderMessage {
-    /// Frames, each after the one before.
+    /// Consecutive frames.
     Frames(FramesHeader),
-    /// How far the leader is, without frames.
+    /// The leader's offsets, without frames.
     Watermark(Watermark),
-    /// The follower's log does not agree.
+    /// The follower's log diverges from the leader's.
     Diverging {
         /// The largest epoch in the leader's log that is not above the follower's last.
         epoch: LeaderEpoch,
-        /// Where that epoch ends there.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// The follower's log is nothing that the leader's could go on from: it ends below its
-    /// start, or was written in epochs of which the leader has no record any more.
+    /// The follower's log cannot be continued: it ends below the leader's log start offset, or its
+    /// epochs are no longer in the leader's log.
     OutOfRange {
-        /// Where to start anew.
+        /// The offset at which to restart the log.
         log_start: Offset,
     },
-    /// The session is refused or ended.
+    /// The session is rejected or ended.
     Refused(ErrorCode),
 }

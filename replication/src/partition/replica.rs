@@ -1,8 +1,8 @@
-//! A broker's part in a partition: its role, and the change from one to the next.
+//! A broker's replica of a partition: its role and the transitions between roles.
 //!
-//! A role begins only on a quiet log: no truncation under way, and all that was accepted durable.
-//! So a truncation belongs to one role, and an epoch begins where the log is sure to end.
-//! Until then the replica has no role, which lasts for a write of the device at most.
+//! A role begins only on an idle log, with no truncation in progress and all accepted data durable.
+//! A truncation therefore belongs to one role, and an epoch begins at a stable end offset. Until
+//! then the replica has no role, which lasts for at most one device write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +13,23 @@ use super::{
     LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, Standing,
 };
 
-/// A partition as the metadata has it.
+/// A partition's state in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Who leads, if anyone.
+    /// The leader, if any.
     pub leader: Option<BrokerId>,
-    /// Grows with each leader, and whenever a replica is taken away.
+    /// Increases with each new leader and whenever a replica is removed.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with each change.
+    /// Increases with each change.
     pub partition_epoch: PartitionEpoch,
-    /// Every replica.
+    /// All replicas.
     pub replicas: BTreeSet<BrokerId>,
     /// The in-sync set.
     pub in_sync: BTreeSet<BrokerId>,
 }
 
 impl Assignment {
-    /// The in-sync set and its version.
+    /// Returns the in-sync set with its partition epoch.
     #[must_use]
     pub fn in_sync_state(&self) -> InSyncState {
         InSyncState {
@@ -39,33 +39,34 @@ impl Assignment {
     }
 }
 
-/// What happened.
+/// An input to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The metadata has this. It is ignored unless it is newer than what is known. After a start,
-    /// only metadata in which this uptime of the broker is registered is handed over.
+    /// The partition's state in the metadata, ignored unless it is newer than the known one. After
+    /// a start, the caller must pass only metadata in which the broker's current epoch is
+    /// registered.
     Assigned(Assignment),
-    /// What the metadata knows of the brokers.
+    /// The broker states in the metadata.
     Standings(BTreeMap<BrokerId, Standing>),
-    /// The log's ends changed.
+    /// The log's end offsets have changed.
     Log(LogEnds),
-    /// A truncation or a reset is done and durable; the log ends so now.
+    /// A truncation or reset is durable, and these are the new end offsets.
     Cut(LogEnds),
-    /// The log takes no more writes until the broker starts again, or until it is repaired.
+    /// The log accepts no more writes until the broker restarts or the log is repaired.
     LogFailed,
-    /// What was damaged in a log that had failed was cut away or is skipped, and all that is left of it is durable. The
-    /// replica begins anew with it, as if it was just opened.
+    /// The damage in a failed log has been truncated or skipped, and the rest is durable. The
+    /// replica restarts as if the log had just been opened.
     Repaired(LogView),
-    /// A broker says something as a follower.
+    /// A message from a follower.
     FromFollower {
         /// The broker.
         from: BrokerId,
-        /// What it says.
+        /// The message.
         message: FollowerMessage,
     },
-    /// To the leader, if this replica leads: all but its log and its messages.
+    /// An input for the leader role, other than log changes and messages. Ignored in other roles.
     Leader(LeaderInput),
-    /// To the follower, if this replica follows.
+    /// An input for the follower role. Ignored in other roles.
     Follower(FollowerInput),
     /// `min.insync.replicas` changed.
     MinInSync(u32),
@@ -73,14 +74,14 @@ pub enum Input {
     Tick,
 }
 
-/// What a replica is at present.
+/// A replica's current role.
 #[derive(Clone, Debug)]
 pub enum Role {
-    /// Without a leader, not a replica any more, or between two roles.
+    /// The partition has no leader, this broker is no longer a replica, or the role is changing.
     Idle(Idle),
-    /// It leads.
+    /// The replica is the leader.
     Leader(Box<Leader>),
-    /// It follows.
+    /// The replica is a follower.
     Follower(Box<Follower>),
 }
 
@@ -91,25 +92,26 @@ pub struct Idle {
     awaits: Awaits,
 }
 
-/// What has to be told of a log before a role can begin on it.
+/// The report about the log that is needed before a role can begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
-    /// All is known.
+    /// No report is needed.
     Nothing,
-    /// That a truncation or a reset is done.
+    /// The completion of a truncation or reset.
     Cut,
-    /// Its ends: a leader knows what counts, not what was appended beyond that.
+    /// The log's end offsets. A former leader knows its durable end, but not what was appended
+    /// beyond it.
     Ends,
 }
 
-/// See the module's documentation.
+/// The state machine of one replica, which switches roles and routes inputs to the current one.
 #[derive(Clone, Debug)]
 pub struct Replica {
     broker: BrokerId,
     /// The last session that this replica used.
     session: SessionId,
     role: Role,
-    /// The newest that the metadata has.
+    /// The latest partition state from the metadata.
     assignment: Option<Assignment>,
     standings: BTreeMap<BrokerId, Standing>,
     high_watermark: Offset,
@@ -118,8 +120,9 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// The replica of a log that was just opened. `session` is the last that its broker used for the partition in its present
-    /// uptime: leaders remember it, and take nothing for new that is not above it.
+    /// Creates the replica for a newly opened log. `session` is the last one that the broker used
+    /// for this partition in its current epoch, because leaders remember it and ignore sessions
+    /// that are not higher.
     #[must_use]
     pub fn new(
         (broker, session): (BrokerId, SessionId),
@@ -141,12 +144,13 @@ impl Replica {
         }
     }
 
-    /// Takes in what happened and adds to `effects` what follows from it.
+    /// Handles an input and appends the resulting effects to `effects`.
     ///
-    /// **Invariant:** after a tick the next deadline lies ahead, so whoever ticks at each of them comes to an end.
+    /// **Invariant:** after a tick, the next deadline is in the future, so a loop that ticks at
+    /// each deadline cannot spin.
     ///
     /// # Panics
-    /// If effects of an earlier input are still there: they come first.
+    /// If `effects` still holds the effects of an earlier input.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         assert!(
             effects.is_empty(),
@@ -186,13 +190,13 @@ impl Replica {
         );
     }
 
-    /// Its role.
+    /// Returns the current role.
     #[must_use]
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The leader, if this replica leads.
+    /// Returns the leader state if this replica is the leader.
     #[must_use]
     pub fn as_leader(&self) -> Option<&Leader> {
         match &self.role {
@@ -201,7 +205,7 @@ impl Replica {
         }
     }
 
-    /// The last session that it used.
+    /// Returns the last session that this replica used.
     #[must_use]
     pub fn session(&self) -> SessionId {
         match &self.role {
@@ -210,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// Everything below is committed, as far as this replica knows.
+    /// Returns the high watermark known to this replica.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         match &self.role {
@@ -220,7 +224,7 @@ impl Replica {
         }
     }
 
-    /// When it wants an [`Input::Tick`].
+    /// Returns the time of the next required [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         match &self.role {
@@ -250,14 +254,15 @@ impl Replica {
             self.lead(now, LeaderInput::Assigned(assignment), effects);
         } else {
             self.leave_role(effects);
-            // It followed when its log failed, and is still in sync.
+            // The log failed while this replica was a follower, and it was elected while still in
+            // sync.
             if self.failed && leads {
                 effects.push(Effect::Resign);
             }
         }
     }
 
-    /// Back to no role.
+    /// Ends the current role.
     fn leave_role(&mut self, effects: &mut Vec<Effect>) {
         self.high_watermark = self.high_watermark();
         let nothing = Role::Idle(Idle {
@@ -286,7 +291,7 @@ impl Replica {
         self.role = Role::Idle(idle);
     }
 
-    /// Begins the role that the metadata has for this replica, once the log is quiet.
+    /// Begins the assigned role once the log is idle.
     fn take_role(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let Role::Idle(idle) = &mut self.role else {
             return;
@@ -313,8 +318,9 @@ impl Replica {
             self.role = Role::Follower(Box::new(follower));
             return;
         }
-        // Its records would not be told from those that the log has of this epoch. Alone, it is the
-        // only one who ever had any, and the log was closed and opened again.
+        // Never lead in an epoch that the log already has, because old and new records would be
+        // indistinguishable. A sole replica may resume its last epoch: no other replica has those
+        // records, and the log was merely reopened.
         let last = log.last_epoch();
         let alone = assignment.replicas.len() == 1;
         let again = last > Some(epoch) || last == Some(epoch) && !alone;
@@ -340,7 +346,7 @@ impl Replica {
         self.role = Role::Leader(Box::new(leader));
     }
 
-    /// Does nothing more until the broker starts again.
+    /// Stops the replica until its log is repaired or the broker restarts.
     fn fail(&mut self, effects: &mut Vec<Effect>) {
         let led = match &self.assignment {
             Some(assignment) => assignment.leader == Some(self.broker),

@@ -1,23 +1,24 @@
-//! What a replica's behaviour is set to.
+//! Replica settings.
 
 /// Settings of a replica. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSettings {
-    /// `min.insync.replicas`; more than there are replicas counts as their number.
+    /// `min.insync.replicas`, capped at the number of replicas when it is applied.
     pub min_in_sync: u32,
-    /// `replica.lag.time.max.ms`: who has not caught up for longer is proposed to leave.
+    /// `replica.lag.time.max.ms`: the leader proposes to remove a follower that has not caught up
+    /// for longer.
     pub max_lag_ms: i64,
-    /// `replica.disconnect.timeout.ms`: the same for a follower without a session, if enough others remain.
+    /// `replica.disconnect.timeout.ms`: the corresponding limit for a follower without a session,
+    /// if enough replicas remain.
     pub disconnect_timeout_ms: i64,
-    /// The first pause before something that failed is tried again. It doubles with each
-    /// failure in a row.
+    /// The initial retry backoff, which doubles with each consecutive failure.
     pub min_backoff_ms: i64,
-    /// The longest such pause.
+    /// The maximum retry backoff.
     pub max_backoff_ms: i64,
-    /// A subscription that is not answered for so long is made again.
+    /// Timeout after which an unanswered subscription is retried.
     pub subscribe_timeout_ms: i64,
-    /// A follower that is more records behind than this catches up in the class of its own,
-    /// until it is behind by less than half of it.
+    /// A follower that lags by more records than this uses the catch-up class until its lag falls
+    /// to half of it.
     pub catch_up_lag: u64,
 }
 
@@ -27,7 +28,7 @@ impl Default for ReplicaSettings {
             min_in_sync: 1,
             max_lag_ms: 30_000,
             disconnect_timeout_ms: 1_000,
-            // A follower may hear of a new leader before that does itself.
+            // Short, because a follower may learn of a new leader before the leader itself does.
             min_backoff_ms: 10,
             max_backoff_ms: 1_000,
             subscribe_timeout_ms: 2_000,
@@ -37,7 +38,7 @@ impl Default for ReplicaSettings {
 }
 
 impl ReplicaSettings {
-    /// The pause after this many failures in a row.
+    /// Returns the backoff after this many consecutive failures.
     pub(super) fn backoff_ms(&self, failures: u32) -> i64 {
         let doublings = failures.saturating_sub(1).min(MAX_DOUBLINGS);
         let pause = self.min_backoff_ms.saturating_mul(1 << doublings);
@@ -45,5 +46,5 @@ impl ReplicaSettings {
     }
 }
 
-/// Beyond this a pause has long been the longest.
+/// Maximum number of doublings. The backoff reaches its limit long before.
 const MAX_DOUBLINGS: u32 = 20;

@@ -1,4 +1,4 @@
-//! Who leads: campaigns, votes, stepping down.
+//! Leader election: campaigns, votes and stepping down.
 
 use millrace_model::{BrokerId, Timestamp};
 
@@ -9,7 +9,7 @@ use super::{Body, Effect, HardState, Index, Message, Payload, Quorum, Role, Term
 use crate::planted::{Planted, is_planted};
 
 impl Quorum {
-    /// The leader of the present term, as far as is known.
+    /// Returns the leader of the current term, if it is known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         match &self.role {
@@ -24,7 +24,7 @@ impl Quorum {
         later(now, least + self.random.u64(0..least.max(1)))
     }
 
-    /// Time is up without a leader: asks whether anybody would vote for this node.
+    /// Starts a pre-vote round after the election timeout.
     pub(super) fn campaign(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         self.election_deadline = self.draw_deadline(now);
         if !self.may_campaign() {
@@ -47,8 +47,8 @@ impl Quorum {
         self.count_votes(now);
     }
 
-    /// Asks for votes in a new term. The node's own vote counts when it is durable, and the
-    /// others are asked only then.
+    /// Starts an election in a new term. The node's own vote counts, and the requests are sent,
+    /// only once that vote is durable.
     pub(super) fn stand(&mut self, now: Timestamp, transfer: bool) {
         self.enter_term(self.hard.term.next());
         self.hard.vote = Some(self.id);
@@ -65,7 +65,7 @@ impl Quorum {
         }
     }
 
-    /// All that was asked for is durable, so the candidate's vote for itself is.
+    /// Counts the candidate's own vote, once all pending writes are durable.
     pub(super) fn count_own_vote(&mut self, now: Timestamp) {
         if let Role::Candidate(candidate) = &mut self.role {
             candidate.granted.insert(self.id);
@@ -100,7 +100,7 @@ impl Quorum {
         self.append_as_leader(Payload::Noop, None);
     }
 
-    /// Begins to send to new members and forgets those who left.
+    /// Starts replicating to new members and drops those that have left.
     pub(super) fn meet_members(&mut self, now: Timestamp) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -116,27 +116,27 @@ impl Quorum {
         }
     }
 
-    /// Takes a later term that a peer has.
+    /// Becomes a follower in a later term learned from a peer.
     pub(super) fn follow_term(&mut self, now: Timestamp, term: Term, leader: Option<BrokerId>) {
         self.enter_term(term);
         self.follow(now, leader);
     }
 
-    /// Follows in the present term.
+    /// Becomes a follower in the current term.
     pub(super) fn follow(&mut self, now: Timestamp, leader: Option<BrokerId>) {
         self.role = Role::follower(leader);
         self.election_deadline = self.draw_deadline(now);
     }
 
-    /// Hears the leader of the present term.
+    /// Records contact with the leader of the current term.
     pub(super) fn hear_leader(&mut self, now: Timestamp, leader: BrokerId) {
         self.follow(now, Some(leader));
         self.loyal_until = later(now, self.settings.election_timeout_ms);
     }
 
-    /// The leader's process has ended, as the network says: neither stands this node by it any more,
-    /// nor waits long before it asks for votes. The others learn of it within a moment of their own, and
-    /// who asks before they have is ignored, so that a wrong report unseats nobody.
+    /// Handles a report that the leader's process has exited: this node stops supporting the leader
+    /// and campaigns soon. The other nodes get their own reports shortly and ignore its requests
+    /// until then, so a false report cannot depose the leader.
     pub(super) fn lose_leader(&mut self, now: Timestamp, broker: BrokerId) {
         let Role::Follower(follower) = &self.role else {
             return;
@@ -150,7 +150,7 @@ impl Quorum {
         self.election_deadline = later(now, self.random.u64(0..=longest));
     }
 
-    /// Whether this node leads or stands by a leader that it hears.
+    /// Returns whether this node is the leader or has recently heard from one.
     pub(super) fn is_loyal(&self, now: Timestamp) -> bool {
         matches!(self.role, Role::Leader(_)) || now < self.loyal_until
     }
@@ -185,7 +185,7 @@ impl Quorum {
         }
     }
 
-    /// A request for a vote in the present term.
+    /// Handles a vote request in the current term.
     pub(super) fn on_vote(&mut self, now: Timestamp, from: BrokerId, last: (Term, Index)) {
         let free = self.hard.vote.is_none_or(|vote| vote == from);
         let leaderless = self.leader().is_none();
@@ -226,7 +226,7 @@ impl Quorum {
         }
     }
 
-    /// A leader that is no voter any more leaves once that is committed.
+    /// Steps down once the leader's removal from the voters is committed.
     pub(super) fn leave_when_removed(&mut self, now: Timestamp) {
         let removed = !self.is_voter(self.id) && self.log.membership_at() <= self.commit;
         if removed && matches!(self.role, Role::Leader(_)) {
@@ -234,7 +234,7 @@ impl Quorum {
         }
     }
 
-    /// Says so when term, role or leader is another than was last said.
+    /// Emits an effect if the term or the leader has changed since the last one.
     pub(super) fn announce(&mut self, effects: &mut Vec<Effect>) {
         let (term, leader) = (self.hard.term, self.leader());
         if self.announced == (term, leader) {
@@ -247,8 +247,8 @@ impl Quorum {
         });
     }
 
-    /// Whether it may be needed as a leader. A voter whose removal is not known to be committed
-    /// may be: with the longest log, it is perhaps the only one that the others can elect.
+    /// Returns whether this node may campaign. That includes a voter whose removal is not known to
+    /// be committed: it may have the longest log and be the only node that the others can elect.
     fn may_campaign(&self) -> bool {
         let committed = self.log.membership_as_of(self.commit);
         self.is_voter(self.id) || committed.voters.contains(&self.id)
@@ -267,7 +267,7 @@ impl Quorum {
     }
 }
 
-/// `now`, `ms` later.
+/// Returns `now` plus `ms` milliseconds, saturating.
 pub(super) fn later(now: Timestamp, ms: u64) -> Timestamp {
     Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }

@@ -1,4 +1,4 @@
-//! What the log is made of.
+//! Log entries, the hard state and snapshots.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use millrace_model::BrokerId;
 
 use super::Membership;
 
-/// A reign: at most one node leads in it.
+/// A Raft term, which has at most one leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// A place in the log, counted from 1. 0 is the place before the first entry.
+/// A position in the log, starting at 1. Index 0 precedes the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
@@ -26,13 +26,13 @@ impl Term {
 }
 
 impl Index {
-    /// The place before the first entry.
+    /// The index before the first entry.
     pub const ZERO: Self = Self(0);
 
-    /// The place after this one.
+    /// Returns the next index.
     ///
     /// # Panics
-    /// At the end of `u64`, which no log reaches.
+    /// On overflow of `u64`, which no log reaches.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("no log is that long"))
@@ -55,19 +55,19 @@ impl fmt::Display for Index {
     }
 }
 
-/// What an entry says.
+/// The contents of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Nothing: the first entry of a term, by which its leader commits what came before.
+    /// The empty first entry of a term, with which the leader commits earlier entries.
     Noop,
     /// A command for the state machine.
     Command(Bytes),
-    /// From this entry on, these are the members.
+    /// A new membership, effective from this entry.
     Membership(Membership),
 }
 
 impl Payload {
-    /// Bytes that it takes in a message, about.
+    /// Returns the approximate encoded size in bytes.
     pub(super) fn weight(&self) -> usize {
         match self {
             Self::Command(command) => command.len() + 32,
@@ -80,39 +80,39 @@ impl Payload {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place.
+    /// The entry's index.
     pub index: Index,
-    /// The term in which a leader made it.
+    /// The term in which a leader created the entry.
     pub term: Term,
-    /// What it says.
+    /// The contents.
     pub payload: Payload,
 }
 
-/// What a node must never forget beside its log.
+/// The state that a node must persist in addition to its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The latest term that it has seen.
+    /// The latest term that the node has seen.
     pub term: Term,
-    /// Whom it has voted for in that term.
+    /// The candidate that the node voted for in that term.
     pub vote: Option<BrokerId>,
 }
 
-/// Where a snapshot stands in the log.
+/// A snapshot's position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last entry that is in it.
+    /// Index of the last entry included.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// The members by then.
+    /// The membership as of that entry.
     pub membership: Membership,
 }
 
-/// The state machine as bytes, and where in the log that was.
+/// The encoded state machine and its position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Where.
+    /// The position in the log.
     pub meta: SnapshotMeta,
-    /// The state machine. Empty at index 0.
+    /// The encoded state machine. Empty at index 0.
     pub data: Bytes,
 }

@@ -1,15 +1,15 @@
-//! What goes into the machine and what comes out of it.
+//! The inputs and effects of the quorum state machine.
 
 use bytes::Bytes;
 use millrace_model::BrokerId;
 
 use super::{Entry, HardState, Index, MembershipChange, Message, Snapshot, Term, Violation};
 
-/// The proposer's own number for a proposal, by which it is told of its fate.
+/// An ID that the proposer chooses to match a proposal with its outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// A write, numbered in the order in which they were asked for.
+/// Identifies a write. IDs increase in request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
@@ -19,185 +19,186 @@ impl WriteId {
     }
 }
 
-/// What happened.
+/// An input to a quorum node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// Time passed.
     Tick,
     /// A peer's message arrived.
     Message(Message),
-    /// This write and all before it are durable. A write that fails is not answered: the
-    /// node stops, for it no longer knows what it holds.
+    /// This write and all earlier ones are durable. A failed write is never reported: the node
+    /// stops, because its durable state is unknown.
     Persisted(WriteId),
-    /// The log shall have this command.
+    /// Proposes a command.
     Propose {
-        /// The proposer's number for it.
+        /// The proposer's ID for the proposal.
         id: ProposalId,
         /// The command.
         command: Bytes,
     },
-    /// The log shall have these commands, in this order. Followers get them in as few messages as possible.
+    /// Proposes these commands in order. They are sent to followers in as few messages as possible.
     ProposeAll(Vec<(ProposalId, Bytes)>),
-    /// The members shall be others.
+    /// Proposes a membership change.
     ChangeMembership {
-        /// The proposer's number for it.
+        /// The proposer's ID for the proposal.
         id: ProposalId,
         /// The change.
         change: MembershipChange,
     },
-    /// The network says that nobody is there where this broker was: its process has ended. A
-    /// follower of it need not wait until it has been silent for long.
+    /// This broker's port is closed, so its process has exited. Its followers need not wait for the
+    /// election timeout.
     Gone(BrokerId),
-    /// Another voter shall lead, because this one is going away.
+    /// Transfers leadership to another voter.
     TransferLeadership {
-        /// Who.
+        /// The new leader.
         to: BrokerId,
     },
-    /// The state machine as bytes, as it was when all up to `index` was applied.
+    /// Supplies a snapshot of the state machine as of `index`.
     SnapshotTaken {
-        /// The last applied entry that is in it.
+        /// Index of the last applied entry in the snapshot.
         index: Index,
-        /// The bytes.
+        /// The encoded state machine.
         data: Bytes,
     },
 }
 
-/// What to do.
+/// An action for the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Make this durable, after all writes before it, then say [`Input::Persisted`].
+    /// Make this write durable after all earlier ones, then report [`Input::Persisted`].
     Persist(Write),
-    /// Send this. It may get lost, come late, twice, or in another order.
+    /// Send this message. It may be lost, delayed, duplicated or reordered.
     Send(Message),
-    /// This entry is committed and durable here. Entries come in order, each once.
+    /// Apply this entry, which is committed and locally durable. Entries are delivered in order,
+    /// exactly once.
     Committed {
         /// The entry.
         entry: Entry,
-        /// The proposal that it is, if it was made here.
+        /// The proposal ID, if this node proposed the entry.
         proposal: Option<ProposalId>,
     },
-    /// A snapshot came instead of entries and is durable: replace the state machine.
+    /// Replace the state machine with this snapshot, which came from the leader and is durable.
     Restore(Snapshot),
-    /// The log has grown: answer with [`Input::SnapshotTaken`] when convenient.
+    /// The log has grown. Supply [`Input::SnapshotTaken`] when convenient.
     SnapshotWanted {
-        /// What is applied by now.
+        /// The applied index.
         index: Index,
     },
-    /// This node leads from now on. What earlier leaders left is committed only when
-    /// the first entry of this term is.
+    /// This node has become the leader. Entries of earlier terms are committed only with the first
+    /// entry of this term.
     BecameLeader {
-        /// Its term.
+        /// The leader's term.
         term: Term,
     },
-    /// This node follows, or waits for a leader.
+    /// This node is a follower or is waiting for a leader.
     BecameFollower {
-        /// The latest term it knows.
+        /// The latest known term.
         term: Term,
         /// The leader, if it is known.
         leader: Option<BrokerId>,
     },
-    /// A proposal will not be done, or nobody here will learn whether it was.
+    /// A proposal was rejected, or this node will never learn its outcome.
     Refused {
-        /// Which.
+        /// The proposal.
         id: ProposalId,
-        /// Why.
+        /// The reason.
         why: Refused,
     },
-    /// A peer sent what no sound peer sends; it was ignored.
+    /// A peer violated the protocol, and its message was ignored.
     Violated {
         /// The peer.
         from: BrokerId,
-        /// What is wrong with it.
+        /// The violation.
         violation: Violation,
     },
 }
 
-/// What must become durable together. A crash in the middle may leave the first parts: the
-/// hard state, then the snapshot, then the entries in their order.
+/// The data of one durable write. A crash may leave a prefix of it, in this order: the hard state,
+/// the snapshot, the entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// Its number.
+    /// The write's ID.
     pub id: WriteId,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// A snapshot.
+    /// A snapshot to store.
     pub snapshot: Option<SnapshotWrite>,
-    /// Entries, in place of everything from the first one's index on.
+    /// Entries that replace the log from the index of the first one.
     pub entries: Vec<Entry>,
 }
 
-/// A snapshot to be kept.
+/// A snapshot to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotWrite {
-    /// It.
+    /// The snapshot.
     pub snapshot: Snapshot,
-    /// What becomes of the entries behind it.
+    /// The handling of the entries after it.
     pub tail: LogTail,
 }
 
-/// What becomes of the log behind a snapshot's index; what is before it may always go.
+/// The handling of the entries after a snapshot's index. Earlier entries can always be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogTail {
-    /// It continues the snapshot.
+    /// The entries continue the snapshot and are kept.
     Keep,
-    /// It belongs to another history: the log begins anew behind the snapshot.
+    /// The entries belong to another history. The log restarts after the snapshot.
     Discard,
 }
 
-/// Why a proposal is not done.
+/// The reason why a proposal failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// This node does not lead.
+    /// This node is not the leader.
     #[error("this node does not lead the metadata quorum{}", leader.map(|leader| format!("; broker {leader} does")).unwrap_or_default())]
     NotLeader {
-        /// Who does, as far as is known.
+        /// The leader, if it is known.
         leader: Option<BrokerId>,
     },
-    /// Too much is under way; try again.
+    /// Too many entries are uncommitted. The caller can retry.
     #[error("too many metadata changes are under way; try again")]
     Busy,
-    /// It is longer than a command may be.
+    /// The command exceeds the size limit.
     #[error("a metadata command of {len} bytes is over the limit")]
     TooLong {
-        /// Its length.
+        /// The command's length in bytes.
         len: usize,
     },
-    /// Another leader put another entry in its place: it was not and will not be done.
+    /// Another leader replaced the entry, so the proposal will never be applied.
     #[error("another leader took over before the change was committed; try again")]
     Superseded,
-    /// A snapshot took the place of the entries among which it would be.
+    /// A snapshot replaced the entries that might contain the proposal.
     #[error("another leader took over; whether the change was made is unknown")]
     Unknown,
-    /// Members change one at a time.
+    /// Another membership change is in progress.
     #[error("another change of the quorum's members is under way")]
     ChangeInProgress,
     /// The leader has not committed anything in its term yet.
     #[error("the leader is too new; try again")]
     NotReady,
-    /// It is a member already.
+    /// The node is already a member.
     #[error("it is a member already")]
     AlreadyMember,
-    /// It is no member of the kind that the change is about.
+    /// The node is not a member of the kind that the change requires.
     #[error("it is no such member")]
     NotMember,
-    /// A learner that lags would hold up the majority.
+    /// The learner lags and would delay the majority as a voter.
     #[error("the learner lags behind by {entries} entries")]
     NotCaughtUp {
-        /// By how many entries.
+        /// The lag in entries.
         entries: u64,
     },
-    /// The leader hears too few of those that would vote.
+    /// The leader is not in contact with a majority of the new voters.
     #[error("of the {voters} voters that there would be, only {alive} are alive")]
     MajorityAway {
-        /// How many it hears, itself among them.
+        /// The number of live voters, including the leader.
         alive: usize,
-        /// How many would vote.
+        /// The number of voters after the change.
         voters: usize,
     },
-    /// Without it nobody would be left.
+    /// The change would remove the last voter.
     #[error("the last voter cannot leave")]
     LastVoter,
-    /// There are as many members as there may be.
+    /// The quorum has the maximum number of members.
     #[error("the quorum has as many members as it may have")]
     TooManyMembers,
 }

@@ -1,47 +1,48 @@
-//! How much of everything.
+//! Limits of the quorum protocol.
 
 use millrace_model::BrokerId;
 
-/// Bytes of one command: a topic of 50,000 partitions with three replicas each.
+/// Maximum command size in bytes: enough for a topic of 50,000 partitions with three replicas each.
 pub const MAX_COMMAND_LEN: usize = 1 << 20;
 
-/// Bytes of entries or of a snapshot in one message, or one longer entry. Also what a slow
-/// peer makes the leader send again at a time.
+/// Maximum bytes of entries or snapshot data per message, unless a single entry is larger. This
+/// also bounds each retransmission to a slow peer.
 pub(super) const MESSAGE_PAYLOAD: usize = 256 << 10;
 
-/// Bytes of one message, encoded.
+/// Maximum size of an encoded message in bytes.
 pub const MAX_MESSAGE_LEN: usize = MAX_COMMAND_LEN + MESSAGE_PAYLOAD;
 
-/// Entries of one message.
+/// Maximum number of entries per message.
 pub(super) const MAX_MESSAGE_ENTRIES: usize = 256;
 
-/// Entries sent to a peer and not yet answered.
+/// Maximum number of unacknowledged entries sent to a peer.
 pub(super) const MAX_IN_FLIGHT: u64 = 1024;
 
-/// Entries that the leader has and that are not committed. Proposals beyond are refused: the
-/// majority is slow or away.
+/// Maximum number of uncommitted entries on the leader. Further proposals are rejected, because the
+/// majority is slow or down.
 pub const MAX_UNCOMMITTED: u64 = 4096;
 
-/// Members, learners among them. Every broker of a large cluster may learn.
+/// Maximum number of members, including learners. Every broker of a large cluster can be a learner.
 pub const MAX_MEMBERS: usize = 1_000;
 
-/// Bytes of a snapshot: more than the metadata takes with every limit reached at once. 100,000 topics take about 15 MiB.
+/// Maximum snapshot size in bytes, which exceeds the metadata with every limit reached at once.
+/// 100,000 topics take about 15 MiB.
 pub const MAX_SNAPSHOT_LEN: u64 = 1 << 30;
 
-/// How far behind a learner may be that is to become a voter: what it fetches in one message.
+/// Maximum lag, in entries, of a learner that is promoted. One message covers it.
 pub(crate) const MAX_PROMOTION_LAG: u64 = 128;
 
-/// How far a message may be ahead of this node's term. Elections do not reach it in the life
-/// of the sun; a corrupt term above would leave no later one.
+/// Maximum amount by which a message's term may exceed this node's. Real elections never get that
+/// far, whereas a corrupt term could use up all later ones.
 pub(super) const MAX_TERM_STEP: u64 = 1 << 32;
 
-/// A term above is refused from whoever says it, so that counting on from it cannot overflow.
+/// Maximum term accepted from any peer, so that incrementing it cannot overflow.
 pub(super) const MAX_TERM: u64 = 1 << 62;
 
-/// Entries of a log, in all its life: a million a second for half a million years.
+/// Maximum log index: a million entries per second for over 100,000 years.
 pub(super) const MAX_INDEX: u64 = 1 << 62;
 
-/// No broker: the vote of who has not voted, on the wire.
+/// Wire value for "has not voted".
 pub(super) const NOBODY: BrokerId = BrokerId(u32::MAX);
 
 const _: () = assert!(MAX_PROMOTION_LAG <= MAX_MESSAGE_ENTRIES as u64);

@@ -1,7 +1,7 @@
-//! The log since the last snapshot, in memory.
+//! The in-memory log since the last snapshot.
 //!
-//! **Invariant:** indexes are contiguous and terms do not fall.
-//! **Invariant:** `durable <= last`; what replaces an entry takes `durable` back below it.
+//! **Invariant:** indexes are contiguous and terms never decrease.
+//! **Invariant:** `durable <= last`. Replacing an entry lowers `durable` below it.
 
 use std::collections::VecDeque;
 
@@ -13,13 +13,13 @@ use super::{Entry, Index, Membership, Payload, Snapshot, Term};
 pub(super) struct Log {
     /// The latest durable snapshot, for peers that are behind `base`.
     snapshot: Snapshot,
-    /// The place before the first entry, with its term and the members by then.
+    /// The index before the first entry, with the term and membership at that index.
     base: Index,
     base_term: Term,
     base_membership: Membership,
     entries: VecDeque<Entry>,
     durable: Index,
-    /// The first entry that the next write has to hold.
+    /// The first entry that the next write must contain.
     unsubmitted: Option<Index>,
     membership: Membership,
     membership_at: Index,
@@ -88,12 +88,12 @@ impl Log {
         &self.membership
     }
 
-    /// Where the members last changed.
+    /// Returns the index of the last membership change.
     pub(super) fn membership_at(&self) -> Index {
         self.membership_at
     }
 
-    /// The term of an entry, if it is here.
+    /// Returns the term of an entry, if the log has it.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base {
             return Some(self.base_term);
@@ -106,7 +106,8 @@ impl Log {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// Entries from `from` on: at most `count`, and about `weight` bytes, but at least one.
+    /// Returns up to `count` entries and about `weight` bytes starting at `from`. The first entry
+    /// is included regardless of its size.
     pub(super) fn entries_from(&self, from: Index, count: usize, weight: usize) -> Vec<Entry> {
         let skip = usize::try_from(from.0 - self.base.0 - 1).expect("entries fit in memory");
         let mut left = weight;
@@ -122,8 +123,8 @@ impl Log {
         taken
     }
 
-    /// The last entry at or below `index` whose term is at most `term`, as a place to look
-    /// for agreement.
+    /// Returns the last entry at or below `index` whose term is at most `term`, as a candidate for
+    /// where two logs match.
     pub(super) fn agreement_hint(&self, index: Index, term: Term) -> (Index, Term) {
         let mut at = index.min(self.last_index());
         while at > self.base && self.term_at(at).is_some_and(|found| found > term) {
@@ -133,7 +134,7 @@ impl Log {
         (at, term)
     }
 
-    /// Appends an entry of this index, in place of what is there from it on.
+    /// Appends an entry, replacing any entries from its index on.
     pub(super) fn put(&mut self, entry: Entry) {
         assert!(entry.index > self.base, "what is in a snapshot stays");
         if entry.index <= self.last_index() {
@@ -178,7 +179,7 @@ impl Log {
         found.next().unwrap_or_else(base)
     }
 
-    /// The entries that no write holds yet.
+    /// Takes the entries that have not been submitted in a write.
     pub(super) fn take_unsubmitted(&mut self) -> Vec<Entry> {
         match self.unsubmitted.take() {
             Some(first) if first <= self.last_index() => {
@@ -188,22 +189,22 @@ impl Log {
         }
     }
 
-    /// A write is durable after which the log ended with this entry.
+    /// Records that a write is durable, after which the log ended with this entry.
     pub(super) fn persisted(&mut self, index: Index, term: Term) {
-        // What a later leader has replaced meanwhile is durable, but no longer in the log.
+        // Ignore the write if a later leader has replaced its entries meanwhile.
         if self.term_at(index) == Some(term) {
             self.durable = self.durable.max(index);
         }
     }
 
-    /// Begins anew behind this snapshot.
+    /// Restarts the log after this snapshot.
     pub(super) fn reset(&mut self, snapshot: &Snapshot) {
         let meta = &snapshot.meta;
         self.base = meta.index;
         self.base_term = meta.term;
         self.base_membership = meta.membership.clone();
         self.entries.clear();
-        // The snapshot's own write makes it so; until then nothing counts.
+        // This holds once the snapshot is written. Nothing is acknowledged or applied before that.
         self.durable = meta.index;
         self.unsubmitted = None;
         self.membership = meta.membership.clone();
@@ -211,7 +212,8 @@ impl Log {
         self.snapshot = snapshot.clone();
     }
 
-    /// Keeps this snapshot of our own, which is durable, and forgets old entries.
+    /// Adopts a durable local snapshot and discards the entries that it covers, except for the last
+    /// `kept`.
     pub(super) fn compact(&mut self, snapshot: Snapshot, kept: u64) {
         if snapshot.meta.index <= self.snapshot.meta.index {
             return;
@@ -226,7 +228,7 @@ impl Log {
         self.snapshot = snapshot;
     }
 
-    /// The members as of an entry, for a snapshot there.
+    /// Returns the membership as of `index`.
     pub(super) fn membership_as_of(&self, index: Index) -> Membership {
         self.membership_until(index).1
     }

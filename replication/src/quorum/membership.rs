@@ -1,4 +1,4 @@
-//! Who votes and who learns, and how that changes: one member at a time.
+//! The quorum's voters and learners, which change one member at a time.
 
 use std::collections::BTreeSet;
 
@@ -13,27 +13,27 @@ use crate::planted::{Planted, is_planted};
 /// The members of the quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Those whose majority commits.
+    /// The voters, a majority of which commits an entry.
     pub voters: BTreeSet<BrokerId>,
-    /// Those who follow without a vote; none of them votes.
+    /// The learners, which replicate the log without voting. Disjoint from the voters.
     pub learners: BTreeSet<BrokerId>,
 }
 
-/// A change of the members. Majorities before and after it overlap.
+/// A membership change. The majorities before and after it overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// A node begins to learn.
+    /// Adds a learner.
     AddLearner(BrokerId),
-    /// A learner that has caught up votes from now on.
+    /// Promotes a learner that has caught up to a voter.
     Promote(BrokerId),
-    /// A voter only learns from now on. A leader that is meant leads until that is committed.
+    /// Demotes a voter to a learner. A demoted leader keeps leading until the change is committed.
     Demote(BrokerId),
-    /// A voter or learner leaves. A leader that leaves leads until that is committed.
+    /// Removes a voter or learner. A removed leader keeps leading until the change is committed.
     Remove(BrokerId),
 }
 
 impl Membership {
-    /// Members that all vote.
+    /// Creates a membership of voters only.
     pub fn of_voters(voters: impl IntoIterator<Item = BrokerId>) -> Self {
         Self {
             voters: voters.into_iter().collect(),
@@ -41,23 +41,23 @@ impl Membership {
         }
     }
 
-    /// Every member.
+    /// Returns all voters and learners.
     pub fn members(&self) -> impl Iterator<Item = BrokerId> {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// Whether it is a member of either kind.
+    /// Returns whether `member` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, member: BrokerId) -> bool {
         self.voters.contains(&member) || self.learners.contains(&member)
     }
 
-    /// Whether these are more than half of the voters.
+    /// Returns whether `count` is more than half of the voters.
     pub(super) fn is_majority(&self, count: usize) -> bool {
         count > self.voters.len() / 2
     }
 
-    /// The members after a change.
+    /// Returns the membership after a change.
     fn changed(&self, change: MembershipChange) -> Result<Self, Refused> {
         let mut changed = self.clone();
         match change {
@@ -126,8 +126,8 @@ impl Quorum {
         if self.log.membership_at() > self.commit && !is_planted(Planted::HastyMembership) {
             return Err(Refused::ChangeInProgress);
         }
-        // Without this, two leaders in turn could each change the members of a different
-        // uncommitted set, and the majorities of the two would not overlap.
+        // Otherwise two successive leaders could each change a different uncommitted membership,
+        // and the resulting majorities would not overlap.
         if self.commit < leader.term_start {
             return Err(Refused::NotReady);
         }
@@ -143,8 +143,8 @@ impl Quorum {
         Ok(changed)
     }
 
-    /// Refuses other voters of whom the leader does not hear a majority: it could commit nothing
-    /// any more, not even this change.
+    /// Rejects a change if the leader is not in contact with a majority of the new voters. It could
+    /// then commit nothing, not even this change.
     fn check_majority(
         &self,
         now: Timestamp,
@@ -190,7 +190,7 @@ impl Quorum {
         }
     }
 
-    /// Whether this node is the only voter.
+    /// Returns whether this node is the only voter.
     pub(super) fn is_alone(&self) -> bool {
         self.is_voter(self.id) && self.log.membership().voters.len() == 1
     }

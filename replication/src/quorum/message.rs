@@ -1,99 +1,100 @@
-//! What the nodes say to each other.
+//! The messages between quorum nodes.
 
 use bytes::Bytes;
 use millrace_model::BrokerId;
 
 use super::{Entry, Index, SnapshotMeta, Term};
 
-/// A message. It may get lost, come late, twice, or in another order.
+/// A message, which may be lost, delayed, duplicated or reordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The sender.
     pub from: BrokerId,
     /// The receiver.
     pub to: BrokerId,
-    /// The sender's term. Of a pre-vote and its consent: the term that is asked for.
+    /// The sender's term. In a pre-vote request or a granted pre-vote, this is the proposed term.
     pub term: Term,
-    /// What it says.
+    /// The contents.
     pub body: Body,
 }
 
-/// What a message says.
+/// The contents of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Would you vote for me? Binds nobody.
+    /// A non-binding request that asks whether the receiver would vote for the sender.
     PreVote {
         /// The sender's last entry.
         last_index: Index,
         /// That entry's term.
         last_term: Term,
     },
-    /// The answer to it.
+    /// The response to a pre-vote request.
     PreVoteAnswer {
-        /// Yes or no.
+        /// Whether the receiver would grant its vote.
         granted: bool,
     },
-    /// Vote for me.
+    /// A vote request.
     Vote {
         /// The sender's last entry.
         last_index: Index,
         /// That entry's term.
         last_term: Term,
-        /// The leader itself has asked the sender to take over, so do not stand by it.
+        /// Whether the leader asked the sender to take over. The receiver then votes despite a live
+        /// leader.
         transfer: bool,
     },
-    /// The answer to it.
+    /// The response to a vote request.
     VoteAnswer {
-        /// Yes or no.
+        /// Whether the vote is granted.
         granted: bool,
     },
-    /// The leader's log continues so. Without entries: a heartbeat.
+    /// Replicates entries from the leader. Without entries, this is a heartbeat.
     Append {
-        /// The entry before the first of these.
+        /// Index of the entry that precedes `entries`.
         previous: Index,
         /// That entry's term.
         previous_term: Term,
-        /// What the leader knows to be committed.
+        /// The leader's commit index.
         commit: Index,
-        /// The entries behind it.
+        /// The entries to append.
         entries: Vec<Entry>,
     },
-    /// The answer to it and to a whole snapshot.
+    /// The response to an append or to a complete snapshot.
     AppendAnswer(Appended),
-    /// A part of a snapshot, for a follower whose next entry the leader no longer has.
+    /// A chunk of a snapshot, for a follower whose next entry the leader no longer has.
     SnapshotPart {
-        /// Of which snapshot.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Bytes of the whole.
+        /// The snapshot's total size in bytes.
         total: u64,
-        /// Where this part begins.
+        /// The byte offset of this chunk.
         offset: u64,
-        /// The part.
+        /// The chunk.
         data: Bytes,
     },
-    /// The answer to it: how much has come so far.
+    /// The response to a snapshot chunk.
     SnapshotAnswer {
-        /// Of which snapshot.
+        /// The snapshot's index.
         index: Index,
-        /// Bytes from the start, without a gap.
+        /// The number of contiguous bytes received from the start.
         received: u64,
     },
-    /// Take over from me, the leader: campaign at once.
+    /// The leader asks the receiver to take over by campaigning immediately.
     CampaignNow,
 }
 
-/// What became of an append.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// Everything up to here is durable and as the leader has it.
+    /// The log is durable and matches the leader's up to this index.
     Matched(Index),
-    /// The entry before the sent ones is another here, or none.
+    /// The entry that precedes the sent ones is missing or has another term.
     Mismatch {
-        /// Which was asked for.
+        /// The index of that entry.
         previous: Index,
-        /// Where the logs may agree instead.
+        /// An index at which the logs may match instead.
         hint: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `hint`.
         hint_term: Term,
     },
 }

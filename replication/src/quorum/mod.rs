@@ -1,48 +1,48 @@
-//! One node of the metadata quorum: Raft, as a machine without I/O.
+//! One node of the metadata quorum: Raft as a state machine without I/O.
 //!
-//! A few brokers, the *voters*, agree on one log of commands: the metadata of the cluster.
-//! One of them leads for a *term*; a command is *committed* when a majority has it on disk,
-//! and from then on it is part of the log for ever. *Learners* follow without a vote. One
-//! broker alone is a quorum of one and commits what is on its own disk.
+//! A few brokers, the *voters*, agree on one log of commands, which forms the cluster metadata. One
+//! voter leads for a *term*. A command is *committed* once a majority has it on disk, and is then
+//! part of the log permanently. *Learners* replicate the log without voting. A standalone broker is
+//! a quorum of one and commits whatever is on its own disk.
 //!
-//! The protocol is that of Ongaro's dissertation ("Consensus: Bridging Theory and Practice",
-//! 2014): elections (3.4) with a pre-vote round and voters that stand by a live leader
-//! (9.6, 4.2.3), a leader that steps down when it no longer hears from a majority (6.2),
-//! membership changes of one server at a time (4.1) in the form that his correction of 2015
-//! demands (no change before the leader has committed in its own term), snapshots in parts
-//! (5), transfer of leadership (3.10).
+//! The protocol follows Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014):
+//! elections (3.4) with pre-vote and leader stickiness (9.6, 4.2.3), a leader that steps down when
+//! it loses contact with the majority (6.2), single-server membership changes (4.1) with his 2015
+//! correction (no change before the leader has committed an entry in its own term), chunked
+//! snapshots (5) and leadership transfer (3.10).
 //!
-//! # The way of an input
-//! [`Quorum::handle`] takes the time and one [`Input`] and fills a list of [`Effect`]s, which
-//! the shell carries out in order before the next input. [`Quorum::deadline`] says when it
-//! wants to be woken. The machine keeps the log since the last snapshot in memory; metadata
-//! is small. What must be durable before it is said is not left to the shell's care:
+//! # Inputs and effects
+//! [`Quorum::handle`] takes the time and one [`Input`] and fills a list of [`Effect`]s, which the
+//! caller performs in order before the next input. [`Quorum::deadline`] returns the time of the
+//! next tick. The log since the last snapshot is kept in memory, because metadata is small. The
+//! state machine itself enforces what must be durable before a message is sent:
 //!
-//! **Invariant:** a message that promises something (a vote, entries held, a term) leaves
-//! only after [`Input::Persisted`] for the write that holds the promise. Until then the machine
-//! keeps it; when the term moves on meanwhile, it is dropped.
-//! **Invariant:** a node counts itself, as voter or as holder of entries, by what is durable.
-//! **Invariant:** `applied <= min(commit, durable)`, and what is applied never changes.
-//! **Invariant:** a message from a peer never makes the machine panic. Bytes become a
-//! [`Message`] through a bounded decoder; fields that contradict each other, or what
-//! this node knows to be committed, are a [`Violation`], reported and without consequence.
+//! **Invariant:** a message that makes a promise (a vote, stored entries, a term) is sent only
+//! after [`Input::Persisted`] for the write that contains the promise. It is held until then, and
+//! dropped if the term changes meanwhile.
+//! **Invariant:** a node counts its own vote and its own entries only once they are durable.
+//! **Invariant:** `applied <= min(commit, durable)`, and applied entries never change.
+//! **Invariant:** a peer's message never causes a panic. A bounded decoder turns bytes into a
+//! [`Message`]. Fields that contradict each other or committed entries are a [`Violation`], which
+//! is reported and otherwise ignored.
 //!
-//! # Why no library
-//! TiKV's `raft` 0.7 (2023, the latest release) was tried first. Its `prost` codec
-//! needs `protoc` on the machine that builds; its default one runs a `protoc` binary
-//! out of a build dependency and links `protobuf` 2.28 (RUSTSEC-2024-0437). It draws election timeouts
-//! from a generator of the thread, so that the same seed would not give the same history. And it
-//! answers a dozen malformed messages of a peer with a panic, so every field would have
-//! to be checked before it, against state that it keeps to itself. `openraft` brings its tasks and runtime
-//! along. What is needed here is small, and the simulator in `tests/quorum` has to
-//! be there in any case: it runs thousands of histories of this machine in seconds.
+//! # Why no library is used
+//! TiKV's `raft` 0.7 (2023, the latest release) was evaluated first. Its `prost` codec needs
+//! `protoc` on the build machine, and its default codec runs a `protoc` binary from a build
+//! dependency and links `protobuf` 2.28 (RUSTSEC-2024-0437). It takes election timeouts from a
+//! thread-local generator, so a seed would not reproduce a history. It also panics on a dozen kinds
+//! of malformed messages, so every field would have to be validated beforehand against state that
+//! it keeps private. `openraft` brings its own tasks and runtime. The required subset of Raft is
+//! small, and the simulator in `tests/quorum`, which runs thousands of histories in seconds, is
+//! needed either way.
 //!
-//! # Absent here
-//! - The commands' meaning: [`crate::cluster`].
-//! - Reads through the log. Shards read an image that may be a moment old; whatever must not be
+//! # Out of scope
+//! - The meaning of commands; see [`crate::cluster`].
+//! - Linearizable reads. Shards read an image that may be slightly stale; anything that must not be
 //!   stale is a command.
-//! - A voter that lost its disk. It could vote twice in one term, so the shell keeps it from voting, and makes it a learner when
-//!   the leader reports it ([`PeerStatus::has_lost_entries`]).
+//! - A voter that has lost its disk and could vote twice in one term. The caller keeps it from
+//!   voting, and demotes it to a learner when the leader reports it
+//!   ([`PeerStatus::has_lost_entries`]).
 
 mod election;
 mod entry;
@@ -81,24 +81,25 @@ use log::Log;
 use role::Role;
 use snapshot::Incoming;
 
-/// How this node behaves; the same on every node.
+/// Quorum settings, which are the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumSettings {
-    /// How long a follower waits for its leader before it asks for votes, at least; at most
-    /// twice as long, drawn anew each time.
+    /// Minimum time for which a follower waits for its leader before it campaigns. Each timeout is
+    /// chosen randomly between this and twice this.
     pub election_timeout_ms: u64,
-    /// How often a leader with nothing to say speaks.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// Applied entries after which a snapshot is wanted.
+    /// Number of applied entries after which a snapshot is requested.
     pub entries_per_snapshot: u64,
-    /// Entries kept behind a snapshot, so that a peer that lags a little needs no snapshot.
+    /// Number of entries retained before a snapshot, so that a slightly lagging peer needs no
+    /// snapshot.
     pub entries_kept: u64,
 }
 
 impl Default for QuorumSettings {
     fn default() -> Self {
         Self {
-            // A failover is this, a vote and two writes: well within a second.
+            // Failover takes this, a vote and two writes, which is well within a second.
             election_timeout_ms: 400,
             heartbeat_interval_ms: 80,
             entries_per_snapshot: 10_000,
@@ -107,7 +108,7 @@ impl Default for QuorumSettings {
     }
 }
 
-/// A node.
+/// A Raft node.
 #[derive(Debug)]
 pub struct Quorum {
     id: BrokerId,
@@ -118,32 +119,33 @@ pub struct Quorum {
     log: Log,
     commit: Index,
     applied: Index,
-    /// When a follower or candidate loses patience.
+    /// The time at which a follower or candidate starts the next election.
     election_deadline: Timestamp,
-    /// Until then this node stands by the leader it has heard.
+    /// Until this time, the node supports the leader that it last heard from and ignores
+    /// candidates.
     loyal_until: Timestamp,
     incoming: Option<Incoming>,
-    /// An installed snapshot that is being written; nothing is applied meanwhile.
+    /// A snapshot from the leader that is being written. Nothing is applied meanwhile.
     restoring: Option<(WriteId, Snapshot)>,
-    /// A snapshot of our own that is being written.
+    /// A local snapshot that is being written.
     compacting: Option<(WriteId, Snapshot)>,
     snapshot_asked_at: Index,
-    /// What was proposed here and is not yet resolved.
+    /// This node's unresolved proposals.
     proposals: BTreeMap<(Index, Term), ProposalId>,
-    /// Term and leader as they were last said.
+    /// The term and leader that were last reported to the caller.
     announced: (Term, Option<BrokerId>),
     writes: Writes,
 }
 
-/// What is on its way to the disk, and what waits for it.
+/// The writes in flight and the messages that wait for them.
 #[derive(Debug, Default)]
 struct Writes {
     last: WriteId,
-    /// Not yet durable, in order, with the log's end in each.
+    /// Writes that are not durable yet, in order, each with the log's last index and term.
     pending: VecDeque<(WriteId, Index, Term)>,
     /// Messages, each with the write that it waits for.
     held: VecDeque<(WriteId, Message)>,
-    /// Messages of the input in hand.
+    /// Messages produced by the current input.
     outbox: Vec<Message>,
     hard_changed: bool,
     /// The last write with a hard state.
@@ -152,11 +154,11 @@ struct Writes {
 }
 
 impl Quorum {
-    /// A node with what its disk holds. `seed` only spreads election timeouts; it should
+    /// Creates a node from its recovered state. `seed` only spreads election timeouts and should
     /// differ between nodes.
     ///
     /// # Errors
-    /// What the disk holds contradicts itself.
+    /// The recovered state is inconsistent.
     pub fn new(
         id: BrokerId,
         settings: QuorumSettings,
@@ -192,15 +194,15 @@ impl Quorum {
             });
         }
         node.election_deadline = match node.is_alone() {
-            // Nobody else could win: there is nothing to wait for.
+            // A sole voter has no competitor and campaigns immediately.
             true => now,
             false => node.draw_deadline(now),
         };
         Ok(node)
     }
 
-    /// Takes one input. The effects are appended to `effects`, to be carried out in order
-    /// before the next input.
+    /// Handles one input and appends its effects to `effects`. The caller must perform them in
+    /// order before the next input.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Tick => self.tick(now, effects),
@@ -227,7 +229,7 @@ impl Quorum {
         self.finish(now, effects);
     }
 
-    /// When the machine wants [`Input::Tick`], at the latest.
+    /// Returns the latest time for the next [`Input::Tick`].
     #[must_use]
     pub fn deadline(&self) -> Timestamp {
         match &self.role {
@@ -236,7 +238,7 @@ impl Quorum {
         }
     }
 
-    /// This node's number.
+    /// Returns this node's ID.
     #[must_use]
     pub const fn id(&self) -> BrokerId {
         self.id
@@ -250,7 +252,8 @@ impl Quorum {
         }
     }
 
-    /// Completes an input: asks for the write, releases or holds what is to be sent, applies.
+    /// Completes an input: requests the write, sends or holds messages, and applies committed
+    /// entries.
     fn finish(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         self.advance_commit();
         self.send_appends(effects);
@@ -321,13 +324,13 @@ impl Quorum {
         }
     }
 
-    /// Says to a peer what holds only once all that was asked for so far is durable.
+    /// Queues a message that is sent only once all writes requested so far are durable.
     fn promise(&mut self, to: BrokerId, body: Body) {
         let message = self.message(to, body);
         self.writes.outbox.push(message);
     }
 
-    /// Whether the current term is durable, and so is the log up to [`Log::durable`].
+    /// Returns whether the current term is durable, as is the log up to [`Log::durable`].
     fn is_term_durable(&self) -> bool {
         let Writes {
             pending,
@@ -347,12 +350,12 @@ impl Quorum {
         }
     }
 
-    /// Enters a later term, without a vote in it.
+    /// Enters a later term, with no vote cast.
     fn enter_term(&mut self, term: Term) {
         assert!(term > self.hard.term, "terms only grow");
         self.hard = HardState { term, vote: None };
         self.writes.hard_changed = true;
-        // What was promised in an earlier term must not be said after this one began.
+        // Promises from an earlier term must not be sent after this one has begun.
         self.writes.held.clear();
         self.writes.outbox.clear();
         self.incoming = None;

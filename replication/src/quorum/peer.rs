@@ -1,43 +1,43 @@
-//! What the leader knows of another member.
+//! The leader's replication state for another member.
 
 use millrace_model::Timestamp;
 
 use super::Index;
 use super::limits::MAX_IN_FLIGHT;
 
-/// How the leader sends to this member.
+/// The leader's replication mode for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It looks for the place where the logs agree: one message, then an answer.
+    /// Searching for the index at which the logs match, one message at a time.
     Probe {
-        /// Whether the message is under way.
+        /// Whether a probe is in flight.
         asked: bool,
     },
-    /// The logs agree up to `matched`; entries are sent ahead of the answers.
+    /// The logs match up to `matched`, and entries are pipelined.
     Stream,
-    /// It needs entries that the leader no longer has.
+    /// Sending a snapshot, because the member needs entries that the leader no longer has.
     Snapshot {
-        /// Which one it is sent.
+        /// Index of the snapshot being sent.
         index: Index,
-        /// Bytes that it has.
+        /// Bytes that the member has received.
         received: u64,
-        /// Whether a part is under way.
+        /// Whether a chunk is in flight.
         asked: bool,
     },
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
-    /// Up to here its durable log is the leader's.
+    /// The index up to which the member's durable log matches the leader's.
     pub(super) matched: Index,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) mode: Mode,
-    /// The commit index that it was told last.
+    /// The last commit index sent to the member.
     pub(super) told: Index,
-    /// When it was last heard of in this term.
+    /// Time of the last contact in this term.
     pub(super) heard: Timestamp,
-    /// Its latest answer denies entries that it had confirmed.
+    /// Whether the latest response lacks entries that the member had acknowledged.
     pub(super) has_lost_entries: bool,
 }
 
@@ -53,7 +53,7 @@ impl Peer {
         }
     }
 
-    /// It has confirmed everything up to here.
+    /// Records that the member has acknowledged everything up to `index`.
     pub(super) fn confirm(&mut self, index: Index) {
         self.has_lost_entries = false;
         self.matched = self.matched.max(index);
@@ -65,7 +65,7 @@ impl Peer {
         }
     }
 
-    /// It does not have the entry at `previous`; the logs may agree at `hint`.
+    /// Records that the member lacks the entry at `previous`. The logs may match at `hint`.
     pub(super) fn refuse(&mut self, previous: Index, hint: Index) {
         let stale = match self.mode {
             Mode::Probe { .. } => previous != self.next.before(),
@@ -79,8 +79,9 @@ impl Peer {
         self.mode = Mode::Probe { asked: false };
     }
 
-    /// It has lost what it had confirmed; the logs may agree at `hint`. For a learner only, which comes
-    /// back with an empty disk: what a voter has confirmed counts, and it may not forget it.
+    /// Restarts replication from `hint` after the member has lost acknowledged entries. This is
+    /// only for a learner that returns with an empty disk, because a voter's acknowledgements count
+    /// towards commits.
     pub(super) fn begin_anew(&mut self, hint: Index) {
         *self = Self::new(hint.next(), self.heard);
     }
@@ -89,7 +90,7 @@ impl Peer {
         self.next.0 - self.matched.0 <= MAX_IN_FLIGHT
     }
 
-    /// The answer to what was asked may be lost: ask again.
+    /// Allows the outstanding probe or chunk to be resent, in case its response was lost.
     pub(super) fn ask_again(&mut self) {
         match &mut self.mode {
             Mode::Probe { asked } | Mode::Snapshot { asked, .. } => *asked = false,

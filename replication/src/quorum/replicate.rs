@@ -1,4 +1,4 @@
-//! How the leader's log becomes everybody's: appends, answers, commit, apply.
+//! Log replication: appends, their responses, committing and applying.
 
 use millrace_model::{BrokerId, Timestamp};
 
@@ -25,7 +25,7 @@ impl Quorum {
         });
     }
 
-    /// Whether a leader has heard of this member within the time of an election.
+    /// Returns whether the leader has heard from this member within the election timeout.
     pub(super) fn hears(&self, now: Timestamp, leader: &Leader, member: BrokerId) -> bool {
         let recently = |peer: &Peer| later(peer.heard, self.settings.election_timeout_ms) >= now;
         member == self.id || leader.peers.get(&member).is_some_and(recently)
@@ -64,7 +64,7 @@ impl Quorum {
         }
     }
 
-    /// Sends to each peer what it may be sent now.
+    /// Sends each peer everything that it can be sent now.
     pub(super) fn send_appends(&mut self, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -74,7 +74,8 @@ impl Quorum {
         }
     }
 
-    /// Sends one message if there is one to send. Each one moves the peer's state on, so this ends.
+    /// Sends one message, if there is one to send. Each call advances the peer's state, so a loop
+    /// over it terminates.
     fn send_next(&mut self, to: BrokerId, effects: &mut Vec<Effect>) -> bool {
         let Role::Leader(Leader { peers, .. }) = &self.role else {
             return false;
@@ -94,7 +95,7 @@ impl Quorum {
         true
     }
 
-    /// Sends the peer's next entries, or begins to send it a snapshot when they are gone.
+    /// Sends the peer's next entries, or switches to a snapshot if they have been discarded.
     fn send_append(&mut self, to: BrokerId, most: usize, effects: &mut Vec<Effect>) {
         let Role::Leader(Leader { peers, .. }) = &mut self.role else {
             return;
@@ -127,7 +128,7 @@ impl Quorum {
         effects.push(Effect::Send(self.message(to, body)));
     }
 
-    /// Entries of the present term's leader.
+    /// Handles an append from the leader of the current term.
     pub(super) fn on_append(
         &mut self,
         now: Timestamp,
@@ -155,7 +156,7 @@ impl Quorum {
             return Ok(());
         }
         for entry in entries {
-            // What is at or before the base is in the snapshot, and so committed.
+            // Entries at or before the base are in the snapshot and therefore committed.
             if entry.index <= self.log.base() || self.log.term_at(entry.index) == Some(entry.term) {
                 continue;
             }
@@ -166,7 +167,7 @@ impl Quorum {
         }
         self.commit = self.commit.max(commit.min(end));
         if is_heartbeat && self.is_term_durable() {
-            // Held behind a slow write, the answer would cost the leader its majority.
+            // Respond immediately. Waiting for a slow write could cost the leader its majority.
             let answer = Body::AppendAnswer(Appended::Matched(end.min(self.log.durable())));
             effects.push(Effect::Send(self.message(from, answer)));
         } else {
@@ -199,7 +200,7 @@ impl Quorum {
                 hint_term,
             } => {
                 let (agreed, _) = self.log.agreement_hint(hint, hint_term);
-                // Below the base the leader cannot compare: the peer's word is as good.
+                // The leader cannot compare below its base, so it uses the peer's hint.
                 let agreed = if hint < self.log.base() { hint } else { agreed };
                 let votes = self.log.membership().voters.contains(&from);
                 peer.has_lost_entries = hint < peer.matched;
@@ -212,7 +213,8 @@ impl Quorum {
         Ok(())
     }
 
-    /// Moves the leader's commit index to what a majority of the voters has on disk.
+    /// Advances the leader's commit index to the last entry that is durable on a majority of the
+    /// voters.
     pub(super) fn advance_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -233,15 +235,15 @@ impl Quorum {
         let Some(&held) = durable.get(durable.len() / 2) else {
             return;
         };
-        // An entry of an earlier term may still be replaced although a majority has it; one
-        // of this term, once a majority has it, cannot, nor what is before it.
+        // An entry of an earlier term can be replaced even if a majority has it. An entry of this
+        // term on a majority cannot, and neither can the entries before it.
         let own = self.log.term_at(held) == Some(self.hard.term);
         if held > self.commit && own {
             self.commit = held;
         }
     }
 
-    /// Hands out what is committed and durable here, in order.
+    /// Emits the entries that are committed and locally durable, in order.
     pub(super) fn apply(&mut self, effects: &mut Vec<Effect>) {
         if self.restoring.is_some() {
             return;
@@ -274,7 +276,8 @@ impl Quorum {
         }
     }
 
-    /// A snapshot took the place of these entries: nobody here learns what became of them.
+    /// Fails the proposals up to `index` with an unknown outcome, because a snapshot has replaced
+    /// their entries.
     pub(super) fn drop_proposals_to(&mut self, index: Index, effects: &mut Vec<Effect>) {
         while let Some((&(at, _), &id)) = self.proposals.first_key_value()
             && at <= index

@@ -1,4 +1,4 @@
-//! What a node is in its term.
+//! A node's role in the current term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::peer::Peer;
 #[derive(Debug)]
 pub(super) enum Role {
     Follower(Follower),
-    /// Asks whether it would be elected.
+    /// The node is running a pre-vote round.
     PreCandidate(Candidate),
     Candidate(Candidate),
     Leader(Leader),
@@ -32,7 +32,7 @@ pub(super) struct Leader {
     /// The first entry of this term.
     pub(super) term_start: Index,
     pub(super) heartbeat_at: Timestamp,
-    /// It steps down if by then it has not heard from a majority.
+    /// The leader steps down if it has not heard from a majority by this time.
     pub(super) quorum_until: Timestamp,
 }
 

@@ -1,4 +1,5 @@
-//! Snapshots: our own, so that old entries can go, and a leader's, in parts.
+//! Snapshots: local ones, which allow old entries to be discarded, and chunked transfers from the
+//! leader.
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, Timestamp};
@@ -12,7 +13,7 @@ use super::{
     SnapshotWrite,
 };
 
-/// A snapshot that is arriving.
+/// A partly received snapshot.
 #[derive(Debug)]
 pub(super) struct Incoming {
     meta: SnapshotMeta,
@@ -21,8 +22,8 @@ pub(super) struct Incoming {
 }
 
 impl Quorum {
-    /// The state machine as it is behind an applied entry. One that comes too late, or while
-    /// another is being written, is let go.
+    /// Stores a snapshot of the state machine at an applied index. It is dropped if it is outdated
+    /// or another snapshot is being written.
     pub(super) fn snapshot_taken(&mut self, index: Index, data: Bytes) {
         assert!(index <= self.applied, "a snapshot of what is not applied");
         assert!(
@@ -81,7 +82,7 @@ impl Quorum {
         effects.push(Effect::Send(self.message(to, body)));
     }
 
-    /// A part of the present leader's snapshot; its shape is checked.
+    /// Handles a validated snapshot chunk from the current leader.
     pub(super) fn on_snapshot_part(
         &mut self,
         now: Timestamp,
@@ -94,7 +95,7 @@ impl Quorum {
         self.hear_leader(now, from);
         let index = meta.index;
         if self.log.term_at(index) == Some(meta.term) {
-            // The entries are here: what is in the snapshot is committed.
+            // The log already has the snapshot's entries, which are therefore committed.
             self.commit = self.commit.max(index);
         }
         if index <= self.commit {

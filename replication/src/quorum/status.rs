@@ -1,73 +1,73 @@
-//! What a node can tell about itself, for `DescribeQuorum` and for people.
+//! A node's status, for `DescribeQuorum` and for operators.
 
 use millrace_model::{BrokerId, Timestamp};
 
 use super::{Index, Membership, Quorum, Role, Term};
 
-/// What a node is.
+/// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleName {
-    /// It follows, or waits.
+    /// The node follows a leader or waits for one.
     Follower,
-    /// It asks for votes.
+    /// The node is requesting votes or pre-votes.
     Candidate,
-    /// It leads.
+    /// The node is the leader.
     Leader,
 }
 
 /// A node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
-    /// What it is.
+    /// The node's role.
     pub role: RoleName,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// The leader it knows.
+    /// The known leader.
     pub leader: Option<BrokerId>,
-    /// The members it knows.
+    /// The known membership.
     pub membership: Membership,
-    /// Whether that is committed, as far as it knows: while it is not, it cannot be changed.
+    /// Whether the membership is known to be committed. It cannot be changed until it is.
     pub membership_is_committed: bool,
-    /// What is committed, as far as it knows.
+    /// The known commit index.
     pub commit: Index,
-    /// What it has applied.
+    /// The applied index.
     pub applied: Index,
-    /// The end of its log.
+    /// The last index in the log.
     pub last: Index,
-    /// Of a leader: what it knows of the other members.
+    /// On the leader, the progress of the other members.
     pub peers: Vec<PeerStatus>,
 }
 
-/// How the quorum stands, as its leader sees it. Times are ages, so that they mean the same elsewhere.
+/// The leader's view of the quorum. Times are durations, so that they are valid on other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuorumReport {
-    /// Who leads, and tells this.
+    /// The leader, which made the report.
     pub leader: BrokerId,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
-    /// What is committed.
+    /// The commit index.
     pub commit: u64,
     /// The voters, then the learners.
     pub members: Vec<MemberReport>,
 }
 
-/// How one member stands.
+/// The status of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MemberReport {
-    /// Which.
+    /// The member's ID.
     pub id: BrokerId,
-    /// Whether it is a voter, or a learner.
+    /// Whether the member is a voter rather than a learner.
     pub votes: bool,
-    /// Up to here it has the leader's log on its disk.
+    /// The index up to which the member has stored the leader's log.
     pub matched: u64,
-    /// Whether that is all there is.
+    /// Whether the member has the leader's whole log.
     pub is_caught_up: bool,
-    /// Since when it has not been heard of, in milliseconds.
+    /// Time since the last contact, in milliseconds.
     pub silent_ms: u64,
 }
 
 impl QuorumStatus {
-    /// What `node`, whose state this is, reports at `now` when it leads.
+    /// Returns the report of `node`, whose status this is, if it is the leader.
     #[must_use]
     pub fn report(&self, node: BrokerId, now: Timestamp) -> Option<QuorumReport> {
         if self.role != RoleName::Leader {
@@ -99,21 +99,22 @@ impl QuorumStatus {
     }
 }
 
-/// What a leader knows of another member.
+/// The leader's view of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Which.
+    /// The member's ID.
     pub id: BrokerId,
-    /// Up to here it has the leader's log on its disk.
+    /// The index up to which the member has stored the leader's log.
     pub matched: Index,
-    /// When it was last heard of.
+    /// Time of the last contact.
     pub heard: Timestamp,
-    /// Its latest answer denies entries that it had confirmed: it has lost its disk, or the answer is an old one.
+    /// Whether the latest response lacks entries that the member had acknowledged. Either it has
+    /// lost its disk or the response is stale.
     pub has_lost_entries: bool,
 }
 
 impl Quorum {
-    /// The node's state.
+    /// Returns the node's status.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {
         let (role, peers) = match &self.role {

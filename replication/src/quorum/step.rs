@@ -1,4 +1,4 @@
-//! What to do with a peer's message: whether it can be, what its term means, who handles it.
+//! Validates a peer's message, handles its term and dispatches it.
 
 use std::collections::BTreeSet;
 
@@ -10,48 +10,49 @@ use super::{
     Role, Term,
 };
 
-/// What no sound peer says.
+/// A protocol violation, which a correct peer never commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// It is for another node.
+    /// The message is addressed to another node.
     #[error("a message of the metadata quorum for broker {0} arrived here")]
     Receiver(BrokerId),
-    /// It claims to be from this node, or from none.
+    /// The sender is this node or the reserved ID.
     #[error("a message of the metadata quorum claims to be from broker {0}")]
     Sender(BrokerId),
-    /// No cluster has come that far since the last message.
+    /// The term is implausibly far ahead.
     #[error("term {0} is too far ahead")]
     Term(Term),
-    /// It speaks of a term after its own.
+    /// The message refers to a term later than its own.
     #[error("an entry of term {0} in a message of an earlier term")]
     Future(Term),
-    /// Entries with gaps, or of falling terms.
+    /// The entries have gaps or decreasing terms.
     #[error("entry {0} does not continue the one before it")]
     Order(Index),
-    /// No log is that long.
+    /// An index exceeds the maximum.
     #[error("{0} is no place in a log")]
     Index(Index),
-    /// No voters, a voter that learns, or too many.
+    /// A membership is invalid: for example, it has no voters, too many members, or a voter that is
+    /// also a learner.
     #[error("the members in it cannot be")]
     Membership,
-    /// A part that is not within the whole, or a whole that is too long.
+    /// A snapshot chunk is out of bounds, or the snapshot is too large.
     #[error("the part of a snapshot at {offset} is not within {total} bytes")]
     Part {
-        /// Where it begins.
+        /// The byte offset of the chunk.
         offset: u64,
-        /// The whole.
+        /// The snapshot's total size.
         total: u64,
     },
     /// Two leaders in one term.
     #[error("it leads in a term in which broker {0} leads")]
     SecondLeader(BrokerId),
-    /// A leader that lacks what is committed.
+    /// The leader's log conflicts with a committed entry.
     #[error("it contradicts entry {0}, which is committed")]
     ConflictsWithCommitted(Index),
-    /// It has what the leader does not have.
+    /// A follower acknowledges an entry that the leader does not have.
     #[error("it holds entry {0}, which the leader does not have")]
     BeyondLog(Index),
-    /// It has more of a snapshot than there is.
+    /// A follower acknowledges more bytes than the snapshot has.
     #[error("it holds {0} bytes of a shorter snapshot")]
     BeyondSnapshot(u64),
 }
@@ -94,7 +95,7 @@ impl Quorum {
         self.dispatch(now, from, message.body, effects)
     }
 
-    /// A message of the present term.
+    /// Handles a message of the current term.
     fn dispatch(
         &mut self,
         now: Timestamp,
@@ -144,7 +145,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// Tells who is behind which term it is.
+    /// Responds to a message from an earlier term, so that its sender learns the current one.
     fn answer_the_past(&mut self, message: &Message) {
         let body = match message.body {
             Body::Vote { .. } => Body::VoteAnswer { granted: false },

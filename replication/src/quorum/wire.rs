@@ -1,11 +1,13 @@
-//! Messages, entries and the rest as bytes.
+//! Encoding of quorum messages, entries and stored state.
 //!
-//! A message: `MRQM`, version (u16), kind (u8), a zero byte, from, to (u32 each), term (u64),
-//! then the kind's fields in the order of [`Body`]. Entries, the hard state and what describes
-//! a snapshot have the same form in a message and on disk. Integers are little-endian; a list
-//! is a count (u32) and its items; bytes are a length (u32) and themselves. What is left over
-//! is an error, and so is a count or a length above what the bytes can hold: nothing
-//! is allocated on a peer's word. `tests/quorum_golden.rs` pins it.
+//! A message is `MRQM`, the version (u16), the kind (u8), a zero byte, the sender and receiver (u32
+//! each), the term (u64), and the kind's fields in the order of [`Body`]. Entries, the hard state
+//! and snapshot metadata have the same encoding in messages and on disk. Integers are
+//! little-endian. A list is a count (u32) followed by its items, and a byte string is a length
+//! (u32) followed by its bytes.
+//!
+//! Trailing bytes are an error. So is a count or length that exceeds the remaining input, so that a
+//! peer cannot trigger a large allocation. `tests/quorum_golden.rs` pins the format.
 
 use std::collections::BTreeSet;
 
@@ -21,33 +23,33 @@ use super::{
 const MAGIC: [u8; 4] = *b"MRQM";
 const VERSION: u16 = 1;
 
-/// Why bytes are no message, entry or state.
+/// An error from decoding a message, entry or state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// They do not start as one.
+    /// The magic is wrong.
     #[error("a message of the metadata quorum starts with MRQM")]
     Magic,
-    /// A later version of Millrace sent it.
+    /// A later version of Millrace sent the message.
     #[error("message of version {0} of the metadata quorum, but this broker knows up to {VERSION}")]
     Version(u16),
-    /// There is no such kind.
+    /// A kind or flag has an unknown value.
     #[error("{0} is no kind of message, entry or answer")]
     Kind(u8),
-    /// They end too soon.
+    /// The input is truncated.
     #[error("{missing} bytes are missing")]
     Short {
-        /// How many.
+        /// The number of missing bytes.
         missing: usize,
     },
-    /// They go on.
+    /// The input has trailing bytes.
     #[error("{0} bytes are left over")]
     Trailing(usize),
-    /// A count or length over its limit.
+    /// A count or length exceeds its limit.
     #[error("a count or length of {found} is over the limit of {limit}")]
     TooMany {
-        /// What they say.
+        /// The value found.
         found: usize,
-        /// What may be.
+        /// The limit.
         limit: usize,
     },
     /// A list of members is not in order.
@@ -56,7 +58,7 @@ pub enum WireError {
 }
 
 impl Message {
-    /// The message as bytes.
+    /// Encodes the message.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
@@ -71,10 +73,10 @@ impl Message {
         out.freeze()
     }
 
-    /// The message that these bytes are. Commands and parts of a snapshot share them.
+    /// Decodes a message. Commands and snapshot chunks share the input buffer.
     ///
     /// # Errors
-    /// They are none, or of a later version.
+    /// The bytes are malformed or have a later version.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, WireError> {
         if bytes.len() > MAX_MESSAGE_LEN {
             return Err(WireError::TooMany {
@@ -104,7 +106,7 @@ impl Message {
 }
 
 impl Entry {
-    /// The entry as bytes, for a disk.
+    /// Encodes the entry for storage.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -112,10 +114,10 @@ impl Entry {
         out.freeze()
     }
 
-    /// The entry that these bytes are.
+    /// Decodes an entry.
     ///
     /// # Errors
-    /// They are none.
+    /// The bytes are malformed.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, WireError> {
         let mut reader = Reader(bytes.clone());
         let entry = Self::take(&mut reader)?;
@@ -154,7 +156,7 @@ impl Entry {
 }
 
 impl HardState {
-    /// The state as bytes, for a disk.
+    /// Encodes the hard state for storage.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 12] {
         let mut bytes = [0; 12];
@@ -163,10 +165,10 @@ impl HardState {
         bytes
     }
 
-    /// The state that these bytes are.
+    /// Decodes a hard state.
     ///
     /// # Errors
-    /// They are none.
+    /// The input does not have exactly 12 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader(Bytes::copy_from_slice(bytes));
         let term = Term(reader.u64()?);
@@ -178,7 +180,7 @@ impl HardState {
 }
 
 impl SnapshotMeta {
-    /// What describes a snapshot as bytes, for a disk.
+    /// Encodes the snapshot metadata for storage.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -186,10 +188,10 @@ impl SnapshotMeta {
         out.freeze()
     }
 
-    /// What these bytes describe.
+    /// Decodes snapshot metadata.
     ///
     /// # Errors
-    /// They are none.
+    /// The bytes are malformed.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, WireError> {
         let mut reader = Reader(bytes.clone());
         let meta = reader.meta()?;
@@ -344,7 +346,7 @@ fn put_meta(out: &mut BytesMut, meta: &SnapshotMeta) {
     put_membership(out, &meta.membership);
 }
 
-/// Takes fields off the front; never more than there is.
+/// Reads fields from the front of a buffer, with bounds checks.
 struct Reader(Bytes);
 
 impl Reader {
@@ -386,7 +388,7 @@ impl Reader {
         }
     }
 
-    /// A count of items that take at least `item` bytes each.
+    /// Reads the count of a list whose items take at least `item` bytes each.
     fn count(&mut self, item: usize, limit: usize) -> Result<usize, WireError> {
         let found = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
         if found > limit {

@@ -1,7 +1,7 @@
-//! Feeds one fuzz body with inputs that libFuzzer makes, guided by the code that they reach.
+//! Runs one fuzz body with coverage-guided inputs from libFuzzer.
 //!
-//! `MILLRACE_FUZZ_TARGET` names the body, as `millrace-fuzz` names it. The command line is
-//! libFuzzer's. `run` beside this builds and starts it.
+//! `MILLRACE_FUZZ_TARGET` selects the body by its name in `millrace-fuzz`. The command line is
+//! libFuzzer's. The `run` script in this package builds and starts it.
 
 #![no_main]
 
@@ -11,8 +11,8 @@ use libfuzzer_sys::fuzz_target;
 
 type Body = fn(&[u8]);
 
-/// The bodies whose crates are pure. Those of the log get their inputs from `millrace-fuzz` only,
-/// which seals them.
+/// The bodies of the pure crates. Only `millrace-fuzz` runs the log's bodies, because it adds the
+/// checksums that their inputs need.
 const BODIES: [(&str, Body); 14] = [
     ("kafka::request", millrace_kafka::fuzz::request),
     ("kafka::response", millrace_kafka::fuzz::response),

@@ -1,5 +1,5 @@
-//! `millrace-crash`: kills the real broker over and over and checks that it keeps its
-//! promises. See [`millrace_tools::crash`].
+//! `millrace-crash`: repeatedly kills a real broker and checks its guarantees. See
+//! [`millrace_tools::crash`].
 
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
@@ -12,43 +12,44 @@ use millrace_tools::broker;
 use millrace_tools::crash::churn::ChurnTest;
 use millrace_tools::crash::{CrashTest, Failed, Options, Totals};
 
-/// Cycles between two lines of progress when standard error is no terminal.
+/// Number of cycles between progress lines when standard error is not a terminal.
 const CYCLES_PER_LINE: u64 = 50;
 
-/// Kill the real broker at random moments and check that nothing acknowledged is lost,
-/// doubled or out of order.
+/// Kill a real broker at random moments and check that no acknowledged record is lost, duplicated
+/// or reordered.
 #[derive(Debug, Parser)]
 #[command(name = "millrace-crash", version)]
 struct Crash {
-    /// How many times to start, kill and check.
+    /// Number of times to start, kill and check the broker.
     #[arg(long, default_value_t = 1_000)]
     cycles: u64,
-    /// Repeats a plan of kills.
+    /// Seed of the kill schedule, to repeat an earlier run.
     #[arg(long)]
     seed: Option<u64>,
-    /// What goes on while the broker is killed.
+    /// Workload to run while the broker is killed.
     #[arg(long, value_enum, default_value_t = During::Produce)]
     during: During,
-    /// How many clients write at the same time.
+    /// Number of concurrent producers.
     #[arg(long, default_value_t = 3)]
     writers: usize,
-    /// Partitions of one more topic to produce to. Small batches go through the journals then, and the number of cores changes now and then.
+    /// Number of partitions of an additional topic. If above 0, small batches go through the
+    /// journals and the number of cores changes occasionally.
     #[arg(long, default_value_t = 0)]
     partitions: u32,
-    /// The broker's binary; the one beside this program unless given.
+    /// Path of the broker binary. Defaults to the one next to this program.
     #[arg(long, env = broker::BIN_VARIABLE)]
     bin: Option<PathBuf>,
-    /// A directory for the data, on the file system to test; a new one in the system's
-    /// temporary directory unless given. Removed after success.
+    /// Data directory on the file system to test. Defaults to a new temporary directory. It is
+    /// removed after a successful run.
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum During {
-    /// Producing and consuming.
+    /// Produce and consume.
     Produce,
-    /// Creating and deleting topics.
+    /// Create and delete topics.
     CreateDelete,
 }
 
@@ -64,7 +65,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether the broker kept its promises.
+/// Runs the test and returns whether it passed.
 fn run(crash: &Crash) -> io::Result<bool> {
     let seed = crash.seed.unwrap_or_else(|| fastrand::u64(..));
     let dir = match &crash.dir {

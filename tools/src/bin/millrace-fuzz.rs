@@ -8,28 +8,28 @@ use clap::Parser;
 use millrace_tools::fuzz::{Budget, Finding, Target, targets};
 use millrace_tools::hex::{from_hex, to_hex};
 
-/// Inputs per target when neither --runs nor --seconds is given.
+/// Number of inputs per target if neither `--runs` nor `--seconds` is given.
 const DEFAULT_RUNS: u64 = 100_000;
 
-/// Feed the decoders of Millrace with inputs that are nearly valid.
+/// Fuzz Millrace's decoders with nearly valid inputs.
 #[derive(Debug, Parser)]
 #[command(name = "millrace-fuzz", version)]
 struct Fuzz {
-    /// Targets; all when none is named.
+    /// Targets to run. Defaults to all.
     targets: Vec<String>,
-    /// Seed of the inputs; the same seed gives the same inputs.
+    /// Seed of the inputs. The same seed produces the same inputs.
     #[arg(long)]
     seed: Option<u64>,
-    /// Inputs per target.
+    /// Number of inputs per target.
     #[arg(long, conflicts_with = "seconds")]
     runs: Option<u64>,
-    /// Seconds for all targets together.
+    /// Total run time in seconds, shared by all targets.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Feed this one input, in hexadecimal, to one target.
+    /// Run one target with this single input, in hexadecimal.
     #[arg(long, value_name = "HEX", value_parser = parse_input)]
     input: Option<Input>,
-    /// Write the valid inputs of the targets into this directory and run nothing.
+    /// Write the targets' valid inputs to this directory and exit.
     #[arg(long, value_name = "DIRECTORY")]
     write_corpus: Option<PathBuf>,
     /// List the targets.
@@ -40,8 +40,8 @@ struct Fuzz {
 #[derive(Clone, Debug)]
 struct Input(Vec<u8>);
 
-/// Characters of a panic's message that are printed: an assertion that compares blocks would
-/// fill the screen, and the input is printed anyway.
+/// Number of characters of a panic message to print. An assertion that compares blocks would fill
+/// the screen, and the input is printed anyway.
 const SHOWN_MESSAGE_LEN: usize = 600;
 
 fn parse_input(text: &str) -> Result<Input, String> {

@@ -1,5 +1,5 @@
-//! `millrace-sim`: runs random histories of crashes and faults, of the log or of whole brokers, and says which seed
-//! fails.
+//! `millrace-sim`: simulates random crashes and faults of a log or of whole brokers, and reports
+//! the failing seed.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use millrace_tools::sim::brokers::{self, Load};
 use millrace_tools::sim::{self, Failure};
 
-/// Runs random histories of crashes and faults against the log, or with `cluster` against a whole cluster, and
-/// checks that what was promised is kept.
+/// Simulate random crashes and faults and check Millrace's guarantees. Without a subcommand, the
+/// simulation covers the log; with `cluster`, a whole cluster.
 #[derive(Parser)]
 #[command(name = "millrace-sim", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -22,40 +22,43 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
-    /// Histories of logs that share journals, one a core, while the number of cores changes.
+    /// Simulate logs that share one journal per core while the number of cores changes.
     Journal(Histories),
-    /// Histories of a cluster that people change: replicas, leaders, voters and brokers, under clients of both protocols.
+    /// Simulate a cluster whose replicas, leaders, voters and brokers are changed while clients of
+    /// both protocols run.
     Cluster(Histories),
-    /// Histories of three brokers, with clients that speak Kafka's protocol.
+    /// Simulate three brokers with Kafka clients.
     Brokers(Histories),
-    /// The same, with producers in transactions and readers of what is committed.
+    /// Simulate three brokers with transactional producers and read-committed consumers.
     Transactions(Histories),
-    /// Histories of three brokers with one lasting fault, which check how long producers wait.
+    /// Simulate three brokers with one lasting fault and check how long producers wait.
     Stalls(Histories),
 }
 
 #[derive(Args)]
 struct Histories {
-    /// How many histories to run.
+    /// Number of histories to run.
     #[arg(long, default_value_t = 10_000)]
     histories: u64,
-    /// The seed of the first; the others follow.
+    /// Seed of the first history. The others use consecutive seeds.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Threads; as many as there are cores if not given.
+    /// Number of threads. Defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Print all that happens. To be used with `--histories 1`.
+    /// Print every event. Use with `--histories 1`.
     #[arg(long)]
     trace: bool,
-    /// Break the product on purpose, by the name of a fault in one of its `planted.rs`, on one thread. Only in builds with debug assertions.
+    /// Plant a fault by its name in a `planted.rs` file, and run on one thread. Available only in
+    /// builds with debug assertions.
     #[cfg(debug_assertions)]
     #[arg(long, value_parser = sim::Planted::named)]
     plant: Option<sim::Planted>,
 }
 
 impl Histories {
-    /// Whether they run one after the other on this thread, where something may be planted.
+    /// Plants the requested fault, if any, and returns whether the histories must run sequentially
+    /// on this thread.
     fn are_alone(&self) -> bool {
         #[cfg(debug_assertions)]
         if let Some(planted) = self.plant {
@@ -120,7 +123,7 @@ fn run_log(run: sim::RunHistory, histories: &Histories) -> Result<(), Box<Failur
 
 fn run_brokers(load: Load, histories: &Histories) -> Result<(), Box<Failure>> {
     if histories.are_alone() {
-        // What the brokers log, at the level that RUST_LOG asks for.
+        // Print the brokers' logs at the level set by `RUST_LOG`.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let log = tracing_subscriber::fmt().with_env_filter(filter);
         log.with_writer(std::io::stderr).without_time().init();
@@ -138,7 +141,7 @@ fn run_brokers(load: Load, histories: &Histories) -> Result<(), Box<Failure>> {
     Ok(())
 }
 
-/// Runs the histories one by one and prints each line.
+/// Runs the histories sequentially and prints their traces.
 fn traced(
     histories: &Histories,
     run: impl Fn(u64) -> Result<sim::Report, Box<Failure>>,
@@ -153,7 +156,7 @@ fn traced(
     Ok(())
 }
 
-/// Runs the histories on all cores, with a bar.
+/// Runs the histories in parallel with a progress bar.
 fn with_bar<T>(
     histories: &Histories,
     run: impl FnOnce(usize, &ProgressBar) -> Result<T, Box<Failure>>,

@@ -1,15 +1,15 @@
-//! The certificates of a cluster's brokers: an authority, and what it signs.
+//! The certificate authority (CA) of a cluster and the broker certificates that it signs.
 //!
-//! | file | mode | what |
+//! | file | mode | contents |
 //! | --- | --- | --- |
-//! | `cluster-id` | 0644 | the cluster, 32 hexadecimal digits |
-//! | `ca.pem` | 0644 | the authority's certificate, which every broker is given |
-//! | `ca-key.pem` | 0600 | its key: who has it can make brokers. No broker needs it |
+//! | `cluster-id` | 0644 | the cluster ID, 32 hexadecimal digits |
+//! | `ca.pem` | 0644 | the CA certificate, which every broker needs |
+//! | `ca-key.pem` | 0600 | the CA key, which can certify new brokers; no broker needs it |
 //! | `broker-<id>/cert.pem` | 0644 | a broker's certificate, with its name in the cluster |
-//! | `broker-<id>/key.pem` | 0600 | its key |
+//! | `broker-<id>/key.pem` | 0600 | the broker's key |
 //!
-//! **Invariant:** a key is never overwritten. A renewed certificate is one for the same key, put in
-//! place by one rename, so that an interrupted renewal leaves the old one.
+//! **Invariant:** a key is never overwritten. A renewal certifies the same key and installs the
+//! certificate with one rename, so an interrupted renewal leaves the old one.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -30,35 +30,35 @@ const AUTHORITY_KEY: &str = "ca-key.pem";
 const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 
-/// Only the user reads keys.
+/// File mode of keys, which only the owner may read.
 const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 
-/// The names that every broker has, beside its own: how it is reached on its own machine.
+/// Names added to every broker's certificate for connections from the same machine.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Until when an authority signs. As long as a cluster may live; to replace it, brokers are given a
-/// file with the old and the new one.
+/// Validity of the CA in days, long enough for a cluster's lifetime. To replace the CA, give the
+/// brokers a file with both the old and the new certificate.
 const AUTHORITY_DAYS: u64 = 20 * 365;
 
-/// How far before now a certificate holds, for clocks that differ.
+/// Time by which certificates are backdated to allow for clock skew.
 const SLACK: Duration = Duration::from_secs(24 * 3600);
 
-/// Why certificates are not made.
+/// An error from creating certificates.
 #[derive(Debug)]
 pub enum CertificateError {
     /// A file or directory cannot be read or written.
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file is there already, and would have to be overwritten.
+    /// A file already exists and would have to be overwritten.
     Exists(PathBuf),
-    /// What is there does not fit what was asked for, or is not what it should be.
+    /// The existing files are invalid or do not match the request.
     Unfit(String),
-    /// The certificate could not be made.
+    /// Generating the certificate failed.
     Generate(rcgen::Error),
 }
 
@@ -85,44 +85,44 @@ impl From<rcgen::Error> for CertificateError {
     }
 }
 
-/// A cluster's authority, in its directory.
+/// A cluster's certificate authority, stored in a directory.
 pub struct Authority {
     dir: PathBuf,
     cluster: ClusterId,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// The files of a broker.
+/// A broker's certificate and key files.
 #[derive(Clone, Debug)]
 pub struct BrokerCertificate {
-    /// Its name.
+    /// The broker's name in the cluster.
     pub name: PeerName,
-    /// Its certificate.
+    /// Path of the certificate.
     pub certificate: PathBuf,
-    /// Its key.
+    /// Path of the key.
     pub key: PathBuf,
-    /// The last day on which it holds, as year, month and day.
+    /// The last day of validity, as year, month and day.
     pub until: (i32, u8, u8),
 }
 
-/// What a broker's certificate is to say.
+/// The parameters of a broker's certificate.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// Further names and addresses of the broker's host.
+    /// Additional names and addresses of the broker's host.
     pub hosts: Vec<String>,
-    /// For how many days it holds.
+    /// The validity in days.
     pub days: u64,
 }
 
 impl Authority {
-    /// Whether there is an authority in `dir`.
+    /// Returns whether `dir` contains a CA.
     #[must_use]
     pub fn exists(dir: &Path) -> bool {
         dir.join(AUTHORITY_KEY).exists()
     }
 
-    /// The authority in `dir`, which is made with it if it is not there. `cluster` is the cluster that it
-    /// is to be of; without it, that which is there, or a new one.
+    /// Opens the CA in `dir`, creating both if necessary. `cluster` is the expected cluster ID; if
+    /// it is `None`, the stored ID is used or a new one is generated.
     ///
     /// # Errors
     /// See [`CertificateError`].
@@ -133,28 +133,28 @@ impl Authority {
         }
     }
 
-    /// The cluster.
+    /// Returns the cluster ID.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The file that brokers are given.
+    /// Returns the path of the CA certificate, which brokers need.
     #[must_use]
     pub fn file(&self) -> PathBuf {
         self.dir.join(AUTHORITY)
     }
 
-    /// The file of the authority's key.
+    /// Returns the path of the CA key.
     #[must_use]
     pub fn key_file(&self) -> PathBuf {
         self.dir.join(AUTHORITY_KEY)
     }
 
-    /// Makes key and certificate of a broker that has none.
+    /// Creates the key and certificate of a broker that has none.
     ///
     /// # Errors
-    /// [`CertificateError::Exists`], or it cannot be made or written.
+    /// [`CertificateError::Exists`], or generating or writing the files fails.
     pub fn issue(
         &self,
         broker: BrokerId,
@@ -170,10 +170,10 @@ impl Authority {
         Ok(BrokerCertificate { until, ..files })
     }
 
-    /// Makes a new certificate for the key of a broker that has one.
+    /// Creates a new certificate for a broker's existing key.
     ///
     /// # Errors
-    /// The key is not there or cannot be read, or the certificate cannot be made or written.
+    /// The key is missing or unreadable, or generating or writing the certificate fails.
     pub fn renew(
         &self,
         broker: BrokerId,
@@ -196,10 +196,10 @@ impl Authority {
         Ok(BrokerCertificate { until, ..files })
     }
 
-    /// Makes sure that these brokers have no certificates yet.
+    /// Checks that these brokers have no keys or certificates yet.
     ///
     /// # Errors
-    /// [`CertificateError::Exists`] with the first file that is there.
+    /// [`CertificateError::Exists`] with the first existing file.
     pub fn expect_none(
         &self,
         brokers: impl IntoIterator<Item = BrokerId>,
@@ -215,7 +215,7 @@ impl Authority {
         Ok(())
     }
 
-    /// Where the files of a broker are, whether they are there or not.
+    /// Returns the paths of a broker's files, whether or not they exist.
     fn files(&self, broker: BrokerId) -> BrokerCertificate {
         let dir = self.dir.join(format!("broker-{broker}"));
         BrokerCertificate {
@@ -244,7 +244,7 @@ impl Authority {
         remove_left_over(&id)?;
         write_new(&id, &format!("{cluster}\n"), PUBLIC)?;
         write_new(&certificate, &made.pem(), PUBLIC)?;
-        // Last: with the key, all is there.
+        // Write the key last, because its presence marks the CA as complete.
         write_new(&dir.join(AUTHORITY_KEY), &pair.serialize_pem(), SECRET)?;
         Ok(Self {
             dir: dir.to_owned(),
@@ -289,7 +289,8 @@ impl Authority {
                 names.push(host.clone());
             }
         }
-        // Brokers know each other by this name; one that looked like it would be another broker's.
+        // Brokers identify each other by this name, so a host name of the same form could
+        // impersonate another broker.
         if terms
             .hosts
             .iter()
@@ -311,8 +312,8 @@ impl Authority {
     }
 }
 
-/// What an authority says of itself. It depends on the cluster alone but for the dates, so that what it
-/// signs can be made from its key.
+/// Returns the parameters of the CA certificate. Apart from the dates, they depend only on the
+/// cluster ID, so that the key alone is enough to sign later.
 fn authority_params(cluster: ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
     let subject = format!("Millrace cluster {cluster}");
@@ -323,19 +324,20 @@ fn authority_params(cluster: ClusterId) -> CertificateParams {
     params
 }
 
-/// Makes a certificate hold from now on, under a number of its own; the last day.
+/// Sets a certificate's validity period and a random serial number. Returns the last day of
+/// validity.
 fn set_validity(params: &mut CertificateParams, days: u64) -> (i32, u8, u8) {
     let now = SystemTime::now();
     params.not_before = now.checked_sub(SLACK).unwrap_or(now).into();
     params.not_after = (now + Duration::from_secs(days * 24 * 3600)).into();
     let until = params.not_after;
-    // The first bit stays clear: the number is to be positive.
+    // Keep the top bit clear, because a serial number must be positive.
     let serial = fastrand::u128(1 << 64..1 << 127).to_be_bytes();
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     (until.year(), until.month().into(), until.day())
 }
 
-/// A new cluster's identity.
+/// Generates a cluster ID.
 fn draw_cluster() -> ClusterId {
     ClusterId(fastrand::u128(..).to_be_bytes())
 }
@@ -345,14 +347,14 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> CertificateError + use<> {
     |source| CertificateError::Io { path, source }
 }
 
-/// Makes a directory that only the user looks into, with those above it.
+/// Creates a directory and its parents, accessible only to the owner.
 fn make_dir(path: &Path) -> Result<(), CertificateError> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(path).map_err(io_error(path))
 }
 
-/// Writes a file that is not there yet, never readable by more than `mode` says.
+/// Creates and writes a new file, which has `mode` from the start.
 fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
     let mut options = OpenOptions::new();
     let opened = options.write(true).create_new(true).mode(mode).open(path);

@@ -1,15 +1,15 @@
-//! A cluster on this machine, to play with and to test: its directory.
+//! The directory of a local cluster for experiments and tests.
 //!
-//! | name | what |
+//! | name | contents |
 //! | --- | --- |
-//! | `cluster.json` | the cluster's identity, its brokers and their ports; written last |
+//! | `cluster.json` | the cluster ID, the brokers and their ports; written last |
 //! | `certs/` | see [`super::certificates`] |
-//! | `broker-<id>/millrace.toml` | the broker's settings, for a person to add to |
-//! | `broker-<id>/data/` | what it stores |
-//! | `broker-<id>/broker.log` | its log |
-//! | `broker-<id>/pid` | its process, while it runs |
+//! | `broker-<id>/millrace.toml` | the broker's settings, which the user can extend |
+//! | `broker-<id>/data/` | the data directory |
+//! | `broker-<id>/broker.log` | the broker's log output |
+//! | `broker-<id>/pid` | the process ID, while the broker runs |
 //!
-//! Ports are fixed when the directory is made, for brokers find each other at them.
+//! Ports are fixed when the directory is created, because the brokers use them to find each other.
 
 use std::fs;
 use std::io;
@@ -22,40 +22,41 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
 
-/// Brokers of a cluster on one machine. More than a dozen only wait for each other.
+/// Maximum number of brokers in a local cluster. More than a dozen only compete for the machine.
 pub const MAX_NODES: u32 = 31;
 
-/// Brokers, unless somebody says how many.
+/// Default number of brokers.
 pub const DEFAULT_NODES: NonZeroU32 = NonZeroU32::new(3).expect("three is not zero");
 
-/// Where ports are looked for: below those that Linux gives to outgoing connections, one of which would
-/// be in the way when the cluster is started again.
+/// The range from which ports are chosen. It is below Linux's ephemeral range, where an outgoing
+/// connection could hold a port when the cluster restarts.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
 
-/// Ports tried for one that is free.
+/// Maximum number of attempts to find a free port.
 const PORT_ATTEMPTS: usize = 1_000;
 
-/// For how many days the brokers' certificates hold: a toy is not renewed.
+/// Validity of the brokers' certificates in days, long enough that a local cluster needs no
+/// renewal.
 const CERTIFICATE_DAYS: u64 = 10 * 365;
 
 const STATE: &str = "cluster.json";
 
-/// Where clients look for a broker when they are told nothing: over QUIC, Kafka's protocol and HTTP.
+/// The default ports of clients for QUIC, Kafka and HTTP.
 const USUAL: (u16, u16, u16) = (millrace_wire::DEFAULT_PORT, 9092, 9645);
 
-/// Which ports a new cluster has.
+/// The way in which a new cluster's ports are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ports {
-    /// Any that are free, so that many clusters fit on a machine.
+    /// Any free ports, so that several clusters can share a machine.
     Free,
-    /// For the first broker those where clients look for one.
+    /// The default ports for the first broker, and free ones for the others.
     Usual,
 }
 
 /// A broker's ports on 127.0.0.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its number.
+    /// The broker ID.
     pub id: u32,
     /// Port of the native protocol.
     pub quic: u16,
@@ -71,7 +72,7 @@ struct State {
     nodes: Vec<Node>,
 }
 
-/// See the module's documentation.
+/// A local cluster's directory, with its ID, brokers and ports.
 #[derive(Debug)]
 pub struct LocalCluster {
     dir: PathBuf,
@@ -79,11 +80,11 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// The cluster in `dir`, which is made with so many brokers, that stand in these racks in turn, if
-    /// there is none.
+    /// Opens the cluster in `dir`, or creates it with `nodes` brokers that are assigned to `racks`
+    /// round-robin.
     ///
     /// # Errors
-    /// Something cannot be read or written, or there is a cluster with another number of brokers.
+    /// An I/O error, or the existing cluster has a different number of brokers.
     pub fn open_or_make(
         dir: &Path,
         nodes: Option<NonZeroU32>,
@@ -105,10 +106,10 @@ impl LocalCluster {
         }
     }
 
-    /// The cluster in `dir`.
+    /// Opens the cluster in `dir`.
     ///
     /// # Errors
-    /// There is none, or it cannot be read.
+    /// `cluster.json` is missing, unreadable or malformed.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let dir = std::path::absolute(dir)?;
         let path = dir.join(STATE);
@@ -118,25 +119,25 @@ impl LocalCluster {
         Ok(Self { dir, state })
     }
 
-    /// Its identity.
+    /// Returns the cluster ID.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.state.cluster_id
     }
 
-    /// Its brokers.
+    /// Returns the brokers.
     #[must_use]
     pub fn nodes(&self) -> &[Node] {
         &self.state.nodes
     }
 
-    /// Where a broker's files are.
+    /// Returns a broker's directory.
     #[must_use]
     pub fn node_dir(&self, id: u32) -> PathBuf {
         self.dir.join(format!("broker-{id}"))
     }
 
-    /// A broker's settings.
+    /// Returns the path of a broker's configuration file.
     #[must_use]
     pub fn config_file(&self, id: u32) -> PathBuf {
         self.node_dir(id).join("millrace.toml")
@@ -160,7 +161,7 @@ impl LocalCluster {
             let text = cluster.settings(node, rack, &authority, &files);
             fs::write(&path, text).map_err(|error| explained(&path, error))?;
         }
-        // Whole or not there: an interrupted making is begun again.
+        // Write the state atomically and last, so that an interrupted creation starts over.
         let (new, path) = (
             cluster.dir.join("cluster.json.new"),
             cluster.dir.join(STATE),
@@ -171,7 +172,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// A broker's settings as TOML.
+    /// Returns a broker's settings as TOML.
     fn settings(
         &self,
         node: &Node,
@@ -219,7 +220,7 @@ impl LocalCluster {
     }
 }
 
-/// A broker's certificate; a new one for its key if a making was interrupted.
+/// Issues a broker's certificate, or renews it if an interrupted creation left a key.
 fn certificate(authority: &Authority, id: u32) -> Result<BrokerCertificate, CertificateError> {
     let terms = Terms {
         hosts: Vec::new(),
@@ -235,7 +236,7 @@ fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// What keeps a port from being chosen twice.
+/// A bound socket that keeps its port from being chosen twice.
 enum Held {
     Tcp(#[allow(dead_code, reason = "held, not used")] TcpListener),
     Udp(#[allow(dead_code, reason = "held, not used")] UdpSocket),
@@ -286,10 +287,10 @@ fn explained(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// The text of a cluster's identity is one.
+/// Parses a cluster ID.
 ///
 /// # Errors
-/// What it should be.
+/// A message that describes the expected format.
 pub fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     text.parse()
         .map_err(|_| "the identity of a cluster is 32 hexadecimal digits".to_owned())

@@ -1,5 +1,5 @@
-//! The certificates of a cluster's brokers ([`certificates`]), and clusters on this machine: what is in
-//! their directory ([`local`]), and their processes ([`process`]).
+//! Broker certificates ([`certificates`]), and the directories ([`local`]) and processes
+//! ([`process`]) of local clusters.
 
 pub mod certificates;
 pub mod local;

@@ -1,7 +1,7 @@
-//! The brokers of a cluster on this machine, as processes.
+//! The broker processes of a local cluster.
 //!
-//! They are in process groups of their own: Ctrl-C at the terminal reaches whoever started them, who
-//! asks them to stop; two signals would stop them at once.
+//! Each broker has its own process group. Ctrl-C therefore reaches only the parent, which asks the
+//! brokers to stop. A second signal would stop them immediately.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -16,23 +16,23 @@ use tokio::sync::oneshot;
 use super::local::{LocalCluster, Node};
 use crate::broker::{BIN_VARIABLE, Ready, await_ready_line, log_tail};
 
-/// How long a broker may take until it serves: far above what it needs.
+/// Startup timeout, far above the normal time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a broker may take to stop. It gives its leaders away first.
+/// Shutdown timeout, which includes handing over leaderships.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often a process is looked at.
+/// Polling interval for a process's status.
 const POLL: Duration = Duration::from_millis(20);
 
-/// What every environment variable of the broker starts with. Those of the caller are kept from it: they
-/// would be the same for all.
+/// The prefix of the broker's environment variables. The caller's are not passed on, because they
+/// would apply to all brokers alike.
 const ENVIRONMENT_PREFIX: &str = "MILLRACE_";
 
-/// A broker that was started here.
+/// A broker process that this program started.
 #[derive(Debug)]
 pub struct NodeProcess {
-    /// Which.
+    /// The broker ID.
     pub id: u32,
     child: Child,
     ready: Option<oneshot::Receiver<io::Result<Ready>>>,
@@ -58,10 +58,10 @@ impl NodeFiles {
 }
 
 impl NodeProcess {
-    /// Starts a broker and does not wait for it.
+    /// Starts a broker without waiting for it.
     ///
     /// # Errors
-    /// It cannot be started, or runs already.
+    /// The broker cannot be started or is already running.
     pub fn start(bin: &Path, cluster: &LocalCluster, node: &Node) -> io::Result<Self> {
         if let Some(pid) = running(cluster, node.id) {
             return Err(io::Error::other(format!(
@@ -104,10 +104,10 @@ impl NodeProcess {
         })
     }
 
-    /// Waits until the broker serves, once.
+    /// Waits until the broker is ready. May be called only once.
     ///
     /// # Errors
-    /// It ended, or was not ready in time; the error shows the end of its log.
+    /// The broker exited or was not ready in time. The error includes the end of its log.
     pub async fn ready(&mut self) -> io::Result<Ready> {
         let ready = self
             .ready
@@ -121,29 +121,29 @@ impl NodeProcess {
         }
     }
 
-    /// Its process.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status if the process has exited.
     ///
     /// # Errors
-    /// The system's.
+    /// The operating system's error.
     pub fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
         let ended = self.child.try_wait()?;
         if ended.is_some() {
-            // Whoever looks later sees that the process is gone, too.
+            // A stale PID file is harmless, because readers check the process too.
             let _ = fs::remove_file(&self.files.pid);
         }
         Ok(ended)
     }
 
-    /// Asks it to stop.
+    /// Asks the broker to stop.
     ///
     /// # Errors
-    /// It cannot be signalled.
+    /// The signal cannot be sent.
     pub fn ask_to_stop(&mut self) -> io::Result<()> {
         match self.ended()? {
             Some(_) => Ok(()),
@@ -151,10 +151,10 @@ impl NodeProcess {
         }
     }
 
-    /// Waits until it has ended.
+    /// Waits until the broker has exited.
     ///
     /// # Errors
-    /// It does not end in time, or not with success.
+    /// The broker does not exit in time, or exits with a failure.
     pub async fn stopped(&mut self) -> io::Result<()> {
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
@@ -167,9 +167,9 @@ impl NodeProcess {
         }
     }
 
-    /// Ends it at once.
+    /// Kills the broker.
     pub fn kill(&mut self) {
-        // It has ended already, then.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = fs::remove_file(&self.files.pid);
@@ -184,8 +184,8 @@ impl NodeProcess {
     }
 }
 
-/// The process of a broker, if it runs: the one that its file names, if that is still one with its
-/// settings.
+/// Returns a running broker's process ID from its PID file, provided that the process still uses
+/// the broker's configuration file.
 #[must_use]
 pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
     let files = NodeFiles::of(cluster, id);
@@ -198,10 +198,10 @@ pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
         .then_some(pid)
 }
 
-/// Waits until a broker that somebody else has started, and that was asked to stop, has ended.
+/// Waits for the exit of a broker that another process started and that has been asked to stop.
 ///
 /// # Errors
-/// It does not end in time.
+/// The broker does not exit in time.
 pub async fn gone(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
     let deadline = Instant::now() + STOP_TIMEOUT;
     while running(cluster, id) == Some(pid) {
@@ -216,10 +216,10 @@ pub async fn gone(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks a process to stop, with SIGTERM. The standard library sends no other signal than SIGKILL.
+/// Sends SIGTERM with `kill`, because the standard library can send only SIGKILL.
 ///
 /// # Errors
-/// It cannot be signalled.
+/// The signal cannot be sent.
 pub fn terminate(pid: u32) -> io::Result<()> {
     let asked = Command::new("kill").arg(pid.to_string()).status()?;
     match asked.success() {
@@ -230,11 +230,11 @@ pub fn terminate(pid: u32) -> io::Result<()> {
     }
 }
 
-/// The broker's binary: the one that `MILLRACE_BIN` names, the one beside this program, or the one in the
-/// path.
+/// Returns the broker binary: the path in `MILLRACE_BIN`, else the binary next to this program,
+/// else one in `PATH`.
 ///
 /// # Errors
-/// There is none.
+/// No binary is found.
 pub fn find_installed() -> io::Result<PathBuf> {
     if let Some(named) = std::env::var_os(BIN_VARIABLE) {
         return Ok(named.into());

@@ -1,13 +1,13 @@
-//! Compares what was read from a partition with the ledger. It knows nothing of brokers,
-//! clients or files, and trusts nothing but the ledger.
+//! Compares the records read from a partition with the ledger. The checker knows nothing of
+//! brokers, clients or files, and trusts only the ledger.
 //!
-//! Held for each partition, whatever was killed when:
-//! - offsets are dense from the log start to the end;
-//! - every record was sent by a lane of this partition, and has the value that was sent;
-//! - no record stands there twice;
-//! - the records of a lane stand in the order in which they were sent;
-//! - every record that was acknowledged before the read began is there, at the offset that
-//!   the acknowledgement named.
+//! For each partition, regardless of any kills:
+//! - offsets are contiguous from the log start to the end;
+//! - every record was sent by a lane of this partition and has the value that was sent;
+//! - no record appears twice;
+//! - the records of a lane are in the order in which they were sent;
+//! - every record that was acknowledged before the read began is present at the acknowledged
+//!   offset.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,19 +16,19 @@ use millrace_model::Offset;
 
 use super::ledger::{Ack, Ledger, RecordId, fingerprint};
 
-/// A record as it was read back, reduced to what the check needs.
+/// A record that was read back, reduced to what the check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRecord {
-    /// Where it stood.
+    /// The record's offset.
     pub offset: Offset,
-    /// Which one it says it is; `None` when its value is too short to say.
+    /// The ID in the value, or `None` if the value is too short.
     pub id: Option<RecordId>,
-    /// [`fingerprint`] of its value.
+    /// The [`fingerprint`] of the value.
     pub fingerprint: u64,
 }
 
 impl ReadRecord {
-    /// The record that stood at `offset` with this value.
+    /// Creates a record from its offset and value.
     #[must_use]
     pub fn new(offset: Offset, value: &[u8]) -> Self {
         Self {
@@ -39,60 +39,60 @@ impl ReadRecord {
     }
 }
 
-/// One promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// An offset is missing, or comes again.
+    /// An offset is missing or repeated.
     NotDense {
-        /// What should have come.
+        /// The expected offset.
         expected: Offset,
-        /// What came.
+        /// The actual offset.
         found: Offset,
     },
     /// The record was never sent to this partition.
     Foreign {
-        /// Where it stands.
+        /// The record's offset.
         offset: Offset,
     },
     /// The value is not what was sent.
     Altered {
-        /// Which record.
+        /// The record.
         id: RecordId,
-        /// Where it stands.
+        /// The record's offset.
         offset: Offset,
     },
-    /// The record stands there twice.
+    /// The record appears twice.
     Twice {
-        /// Which record.
+        /// The record.
         id: RecordId,
-        /// Where it stands first.
+        /// The offset of the first copy.
         first: Offset,
-        /// And again.
+        /// The offset of the second copy.
         second: Offset,
     },
-    /// The record stands after one that its lane sent later.
+    /// The record appears after one that its lane sent later.
     OutOfOrder {
-        /// Which record.
+        /// The record.
         id: RecordId,
-        /// Where it stands.
+        /// The record's offset.
         offset: Offset,
-        /// The number of the record of its lane before it.
+        /// The number of the preceding record of the same lane.
         after: u64,
     },
-    /// The record was acknowledged and is not there.
+    /// An acknowledged record is missing.
     Lost {
-        /// Which record.
+        /// The record.
         id: RecordId,
-        /// Its acknowledgement.
+        /// The acknowledgement.
         ack: Ack,
     },
-    /// The record stands at another offset than its acknowledgement said.
+    /// The record is not at its acknowledged offset.
     Moved {
-        /// Which record.
+        /// The record.
         id: RecordId,
-        /// The offset of its acknowledgement.
+        /// The acknowledged offset.
         acked_at: Offset,
-        /// Where it stands.
+        /// The actual offset.
         found: Offset,
     },
 }
@@ -150,9 +150,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Everything that is wrong with one partition. `before` is the ledger as it was before the
-/// read began, `after` as it was when the read had ended; `read` is the whole partition from
-/// `start`, in the order it was read.
+/// Returns all violations in one partition. `before` and `after` are the ledger before and after
+/// the read, and `read` is the whole partition from `start`, in read order.
 #[must_use]
 pub fn check(
     partition: usize,
@@ -253,8 +252,8 @@ mod tests {
         RecordId { lane, number }
     }
 
-    /// Two lanes into partition 0 and one into partition 1, all acknowledged but the last
-    /// record of lane 0; and what partition 0 holds.
+    /// Returns a ledger with two lanes into partition 0 and one into partition 1, and the contents
+    /// of partition 0. All records are acknowledged except the last one of lane 0.
     fn history() -> (Ledger, Vec<ReadRecord>) {
         let mut ledger = Ledger::default();
         let mut read = Vec::new();
@@ -286,7 +285,7 @@ mod tests {
         check(0, ledger, ledger, Offset(0), read)
     }
 
-    /// Gives the records dense offsets again after one was taken or added.
+    /// Makes the offsets contiguous again after a record was removed or added.
     fn renumber(read: &mut [ReadRecord]) {
         for (offset, record) in (0..).zip(read) {
             record.offset = Offset(offset);
@@ -365,7 +364,7 @@ mod tests {
                 .iter()
                 .any(|v| matches!(v, Violation::Moved { .. }))
         );
-        // The same without acknowledgements: order holds for what is there.
+        // The order is checked even without acknowledgements.
         for sent in ledger.lanes.iter_mut().flat_map(|lane| &mut lane.sent) {
             sent.ack = Ack::Awaited;
         }

@@ -1,12 +1,12 @@
-//! The crash test of topics that come and go: the broker is killed while topics are created
-//! and deleted.
+//! The crash test for topic churn, which kills the broker while topics are created and deleted.
 //!
-//! After each restart a topic is whole or gone:
-//! - one whose creation was answered exists, unless its deletion was asked for since;
-//! - one whose deletion was answered does not exist, unless its creation was asked for since;
-//! - one whose request was cut off by the kill is either;
-//! - each that exists takes a record in every partition and gives it back;
-//! - no directory remains of one that does not.
+//! After each restart, every topic is either complete or absent:
+//! - a topic whose creation was acknowledged exists, unless its deletion has been requested since;
+//! - a topic whose deletion was acknowledged does not exist, unless its creation has been requested
+//!   since;
+//! - a topic whose request was interrupted by the kill may or may not exist;
+//! - every existing topic accepts a record in each partition and returns it;
+//! - a deleted topic leaves no directory behind.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,28 +27,28 @@ use tokio::task::JoinSet;
 use super::run::{Failed, Options, Totals};
 use crate::broker::{BrokerCommand, BrokerProcess};
 
-/// Names that are created and deleted over and over.
+/// Number of topic names that are repeatedly created and deleted.
 const NAMES: usize = 12;
 
-/// Tasks that create and delete at the same time, each with names of its own.
+/// Number of concurrent tasks, each with its own names.
 const CHURNERS: usize = 4;
 
-/// The most partitions of a topic.
+/// Maximum number of partitions per topic.
 const MAX_PARTITIONS: u32 = 4;
 
-/// The longest that the broker runs before it is killed.
+/// Maximum time for which the broker runs before it is killed.
 const MAX_RUN: Duration = Duration::from_millis(150);
 
-/// How long a request may take. A kill cuts requests off, and the next cycle need not wait.
+/// Request timeout. The next cycle does not wait for requests that a kill interrupted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the directories of deleted topics may remain after a start.
+/// Time for which the directories of deleted topics may remain after a start.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often they are looked for.
+/// Polling interval for those directories.
 const CLEANUP_POLL: Duration = Duration::from_millis(20);
 
-/// What is known of a name.
+/// The expected state of a topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
     Exists,
@@ -58,7 +58,7 @@ enum Known {
 
 type Names = Arc<Mutex<BTreeMap<String, Known>>>;
 
-/// The crash test of topics that come and go.
+/// The crash test for topic churn.
 #[derive(Debug)]
 pub struct ChurnTest {
     options: Options,
@@ -69,7 +69,7 @@ pub struct ChurnTest {
 }
 
 impl ChurnTest {
-    /// A test with these options; `writers` is not used.
+    /// Creates the test. The `writers` option is ignored.
     #[must_use]
     pub fn new(options: Options) -> Self {
         let command = BrokerCommand {
@@ -93,10 +93,10 @@ impl ChurnTest {
         }
     }
 
-    /// Runs all cycles, telling `progress` after each.
+    /// Runs all cycles, calling `progress` after each.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// The first failure.
     pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
         while self.totals.cycles < self.options.cycles {
             let outcome = self.cycle().await;
@@ -110,7 +110,7 @@ impl ChurnTest {
         Ok(self.totals)
     }
 
-    /// Start, check what is there, create and delete until the kill.
+    /// Starts the broker, checks its topics, and creates and deletes topics until the kill.
     async fn cycle(&mut self) -> Result<(), String> {
         let started = Instant::now();
         let (broker, address) = self.command.start().await.map_err(in_words)?;
@@ -137,7 +137,7 @@ impl ChurnTest {
         tokio::time::sleep(MAX_RUN.mul_f64(self.rng.f64())).await;
         broker.kill().map_err(in_words)?;
         self.totals.kills += 1;
-        // What is still under way ends as cut off: the name's state is `Either` by then.
+        // Abort the requests in flight. Their names are already marked as `Either`.
         churners.abort_all();
         while let Some(ended) = churners.join_next().await {
             match ended {
@@ -175,7 +175,7 @@ impl ChurnTest {
         self.no_orphans(&metadata.topics).await
     }
 
-    /// Waits until only directories of these topics are left.
+    /// Waits until only the directories of these topics remain.
     async fn no_orphans(&self, topics: &[Topic]) -> Result<(), String> {
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
         loop {
@@ -191,7 +191,7 @@ impl ChurnTest {
     }
 }
 
-/// Creates and deletes the names of one churner until something is cut off.
+/// Creates and deletes one task's topics until a request is interrupted.
 async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Result<(), String> {
     let ours = |number: usize| number % CHURNERS == index;
     let set = |name: &str, known| {
@@ -227,7 +227,7 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
             Err(_) => return Ok(()),
         }
         if !existed && rng.bool() {
-            // Some topics have data when they go.
+            // Give some topics data before they are deleted.
             let _ = is_whole_named(&client, &name).await;
         }
     }
@@ -266,7 +266,7 @@ async fn is_whole(client: &Client, topic: &Topic) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Directories under `logs` that belong to none of these topics.
+/// Returns the directories under `logs` that belong to none of these topics.
 fn orphans(logs: &PathBuf, topics: &[Topic]) -> Result<Vec<String>, String> {
     let entries = match std::fs::read_dir(logs) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,6 +1,6 @@
-//! A consumer that follows every topic from its start through all kills, and must see every
-//! record once and in order: nothing is delivered that a crash can still take away, and a
-//! consumer that reconnects goes on where it was.
+//! Consumers that tail every topic from its start across all kills. They must see every record once
+//! and in order: no record is delivered that a crash can still remove, and a consumer resumes at
+//! its position after a reconnect.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use super::checker::ReadRecord;
 use super::reader::{check_topic, open};
 use super::writers::{SharedLedger, WrittenTopic};
 
-/// How long the followers may take to see the last records.
+/// Timeout for the consumers to see the last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often they are asked.
+/// Polling interval for their progress.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 
 /// The records of each partition of a topic.
 type Seen = Arc<Mutex<Vec<Vec<ReadRecord>>>>;
 
-/// Running followers, one a topic.
+/// The running consumers, one per topic.
 #[derive(Debug)]
 pub(super) struct Followers(Vec<Follower>);
 
@@ -33,7 +33,7 @@ struct Follower {
 }
 
 impl Followers {
-    /// Starts to follow these topics.
+    /// Starts consuming these topics.
     pub(super) fn start(client: &Client, topics: &[WrittenTopic]) -> Self {
         Self(
             topics
@@ -43,10 +43,10 @@ impl Followers {
         )
     }
 
-    /// Waits until everything in the ledger was seen, checks it, and ends.
+    /// Waits until every record in the ledger has been seen, checks the records and stops.
     ///
     /// # Errors
-    /// What is wrong, in words.
+    /// A description of the failure.
     pub(super) async fn finish(self, ledger: &SharedLedger) -> Result<(), String> {
         let ledger = ledger.snapshot();
         for mut follower in self.0 {
@@ -66,7 +66,7 @@ impl Follower {
         Self { topic, seen, task }
     }
 
-    /// Waits until `count` records were seen; what was seen then.
+    /// Waits until `count` records have been seen, and returns them.
     async fn wait_for(&mut self, count: usize) -> Result<Vec<Vec<ReadRecord>>, String> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
@@ -100,6 +100,6 @@ async fn follow(client: Client, topic: WrittenTopic, seen: Seen) -> Result<(), C
 }
 
 fn lock(seen: &Seen) -> MutexGuard<'_, Vec<Vec<ReadRecord>>> {
-    // A follower that panicked has failed the test already.
+    // A consumer that panicked has already failed the test.
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,20 +1,20 @@
-//! What the writers of the crash test sent, and what of it was acknowledged where.
+//! The ledger of the records that the crash test's writers sent, and their acknowledged offsets.
 //!
-//! A *lane* is one writer's stream into one partition. Its records are numbered from 0
-//! without gaps; number and lane stand at the start of each value, so that a record that is
-//! read back says itself which one it is.
+//! A *lane* is one writer's stream into one partition. Its records are numbered consecutively
+//! from 0. Each value starts with the lane and the number, so a record that is read back identifies
+//! itself.
 
 use std::hash::{DefaultHasher, Hasher as _};
 
 use millrace_model::Offset;
 
-/// Length of lane and number at the start of a value.
+/// Length of the lane and number at the start of a value.
 pub const RECORD_ID_LEN: usize = 12;
 
-/// The longest value of the crash test: small and large batches, several segments.
+/// Maximum value length, chosen to produce both small and large batches and several segments.
 pub const MAX_VALUE_LEN: usize = 4_000;
 
-/// Identity of a record: which lane, and the how-many-eth in it.
+/// Identifies a record by its lane and its number in that lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordId {
     /// Index of the lane in the ledger.
@@ -24,7 +24,7 @@ pub struct RecordId {
 }
 
 impl RecordId {
-    /// A value that starts with this id, followed by `noise`.
+    /// Returns a value that consists of this ID followed by `noise`.
     #[must_use]
     pub fn value(self, noise: &[u8]) -> Vec<u8> {
         let mut value = Vec::with_capacity(RECORD_ID_LEN + noise.len());
@@ -34,7 +34,7 @@ impl RecordId {
         value
     }
 
-    /// The id that `value` starts with.
+    /// Parses the ID at the start of `value`.
     #[must_use]
     pub fn of_value(value: &[u8]) -> Option<Self> {
         let (lane, rest) = value.split_first_chunk()?;
@@ -46,7 +46,7 @@ impl RecordId {
     }
 }
 
-/// What is remembered of a value.
+/// Returns the hash of a value that the ledger stores.
 #[must_use]
 pub fn fingerprint(value: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -57,21 +57,21 @@ pub fn fingerprint(value: &[u8]) -> u64 {
 /// A record that a writer handed to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// [`fingerprint`] of its value.
+    /// The [`fingerprint`] of the value.
     pub fingerprint: u64,
-    /// Whether it was acknowledged, and where.
+    /// The acknowledgement, if any.
     pub ack: Ack,
 }
 
 /// The acknowledgement of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
-    /// None yet, or never.
+    /// Not acknowledged so far.
     Awaited,
     /// Stored at this offset.
     At(Offset),
-    /// Stored, but where is not known: a batch that was sent again, stored before, and older
-    /// than those whose place the broker remembers.
+    /// Stored at an unknown offset. This happens for a duplicate batch that is older than those
+    /// whose offsets the broker remembers.
     Somewhere,
 }
 
@@ -80,23 +80,23 @@ pub enum Ack {
 pub struct Lane {
     /// Index of the partition in the test.
     pub partition: usize,
-    /// Its records by number.
+    /// The lane's records, indexed by number.
     pub sent: Vec<Sent>,
 }
 
 /// All lanes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// By [`RecordId::lane`].
+    /// The lanes, indexed by [`RecordId::lane`].
     pub lanes: Vec<Lane>,
     acknowledged: u64,
 }
 
 impl Ledger {
-    /// Adds an empty lane into this partition; its index.
+    /// Adds an empty lane into this partition and returns its index.
     ///
     /// # Panics
-    /// With more than 2^32 lanes.
+    /// If there are more than 2^32 lanes.
     pub fn open_lane(&mut self, partition: usize) -> u32 {
         self.lanes.push(Lane {
             partition,
@@ -105,7 +105,7 @@ impl Ledger {
         u32::try_from(self.lanes.len() - 1).expect("a test has few lanes")
     }
 
-    /// The id of the next record of a lane.
+    /// Returns the ID of a lane's next record.
     #[must_use]
     pub fn next_id(&self, lane: u32) -> RecordId {
         RecordId {
@@ -114,10 +114,10 @@ impl Ledger {
         }
     }
 
-    /// Enters a record before it is handed to the producer.
+    /// Records a record as sent, before it is handed to the producer.
     ///
     /// # Panics
-    /// If it is not the lane's next.
+    /// If `id` is not the lane's next ID.
     pub fn sent(&mut self, id: RecordId, value: &[u8]) {
         assert_eq!(id, self.next_id(id.lane), "records are entered in order");
         let record = Sent {
@@ -127,7 +127,7 @@ impl Ledger {
         self.lanes[id.lane as usize].sent.push(record);
     }
 
-    /// Enters an acknowledgement.
+    /// Records an acknowledgement.
     ///
     /// # Panics
     /// If the record was never sent.
@@ -136,14 +136,13 @@ impl Ledger {
         self.acknowledged += 1;
     }
 
-    /// Acknowledgements entered, over all lanes.
+    /// Returns the number of acknowledgements across all lanes.
     #[must_use]
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// For each lane that awaits acknowledgements: the lane, its first record that does, and
-    /// how many do.
+    /// Returns, for each lane with unacknowledged records, the first such record and their count.
     pub fn awaiting(&self) -> impl Iterator<Item = (RecordId, usize)> {
         (0..)
             .zip(&self.lanes)
@@ -158,7 +157,7 @@ impl Ledger {
             })
     }
 
-    /// What was entered for this record.
+    /// Returns the ledger entry of a record.
     #[must_use]
     pub fn record(&self, id: RecordId) -> Option<&Sent> {
         self.lanes

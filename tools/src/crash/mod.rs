@@ -1,14 +1,13 @@
-//! The crash test: the real broker, killed with SIGKILL at random moments, while writers keep
-//! a ledger of what was acknowledged, and a checker that compares the ledger with what can be
-//! read.
+//! The crash test. A real broker is killed with SIGKILL at random moments while writers keep a
+//! ledger of acknowledged records, and a checker compares the ledger with what can be read.
 //!
-//! The broker is a child process on real files and a real socket. Writers and ledger live in
-//! this process, which is not killed; the writers are ordinary clients that reconnect by
-//! themselves and are never told of a kill. See [`checker`] for what must hold, [`plan`] for
-//! when the broker is killed, and [`churn`] for the same with topics that come and go.
+//! The broker is a child process with real files and sockets. The writers and the ledger are in
+//! this process, which is not killed. The writers are ordinary clients that reconnect on their own
+//! and are never notified of a kill. See [`checker`] for the guarantees, [`plan`] for the kill
+//! schedule, and [`churn`] for the variant that creates and deletes topics.
 //!
-//! What this cannot show: SIGKILL takes the process, not the machine, so what was written
-//! and not yet durable survives. Lost and torn writes are the matter of the simulator.
+//! SIGKILL stops the process but not the machine, so data that was written but not synced survives.
+//! The simulator covers lost and torn writes.
 
 pub mod checker;
 pub mod churn;

@@ -1,55 +1,55 @@
-//! When the broker is killed: a plan for each cycle, from the seed.
+//! The kill schedule for each cycle, derived from the seed.
 //!
-//! The plan repeats with the seed; what the broker does at that moment does not, for the
-//! machine has a part in it.
+//! A seed reproduces the schedule, but not what the broker is doing at each kill, which depends on
+//! the machine's timing.
 
 use std::time::Duration;
 
 use fastrand::Rng;
 
-/// The longest that a broker runs in a cycle before it is killed.
+/// Maximum time for which a broker runs in a cycle before it is killed.
 const MAX_RUN: Duration = Duration::from_millis(250);
 
-/// How often, in percent, a start is cut short by a kill.
+/// Percentage of starts that a kill interrupts.
 const EARLY_KILL_PERCENT: u8 = 30;
 
-/// How often, in percent, the writers are awaited before the run begins.
+/// Percentage of cycles that wait for the writers before the run begins.
 const AWAIT_WRITERS_PERCENT: u8 = 80;
 
-/// Kills in a row before a start is left alone.
+/// Maximum number of consecutive interrupted starts.
 const MAX_EARLY_KILLS: usize = 3;
 
-/// An early kill comes up to this many times the usual time to ready after the start: mostly
-/// during start and recovery, sometimes just after the broker began to serve.
+/// Latest time of an early kill, as a multiple of the usual startup time. Most kills hit startup
+/// and recovery, and some come just after the broker is ready.
 const EARLY_KILL_SPAN: f64 = 1.3;
 
-/// One cycle: starts that are cut short, then one that serves and is killed, too.
+/// One cycle: some interrupted starts, and one run in which the broker serves and is then killed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cycle {
-    /// For each start that is cut short: when, as a share of the usual time to ready.
+    /// The kill time of each interrupted start, as a fraction of the usual startup time.
     pub early_kills: Vec<f64>,
-    /// Whether the run begins when the writers are connected again, so that the kill meets a
-    /// broker under load, or at once, so that it meets clients that connect.
+    /// Whether the run begins after the writers have reconnected, so that the kill hits a loaded
+    /// broker. Otherwise it begins immediately and the kill hits connecting clients.
     pub await_writers: bool,
-    /// How long the broker serves before it is killed.
+    /// Time for which the broker serves before it is killed.
     pub run: Duration,
-    /// Whether everything is read and checked while it serves.
+    /// The check to perform while the broker serves.
     pub check: Check,
 }
 
-/// What is read in a cycle.
+/// The check that a cycle performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// Nothing.
+    /// Read nothing.
     Skip,
-    /// Everything, before the kill.
+    /// Read everything before the kill.
     Whole,
-    /// Everything, by readers that the kill interrupts and that go on after the restart.
+    /// Read everything with readers that the kill interrupts and that resume after the restart.
     Interrupted,
 }
 
 impl Cycle {
-    /// The next cycle.
+    /// Generates the next cycle.
     #[must_use]
     pub fn random(rng: &mut Rng) -> Self {
         let mut early_kills = Vec::new();
@@ -69,7 +69,7 @@ impl Cycle {
         }
     }
 
-    /// Kills in this cycle.
+    /// Returns the number of kills in this cycle.
     #[must_use]
     pub fn kills(&self) -> u64 {
         self.early_kills.len() as u64 + 1

@@ -9,20 +9,20 @@ use super::checker::{ReadRecord, check};
 use super::ledger::Ledger;
 use super::writers::{SharedLedger, WrittenTopic};
 
-/// Violations that are told; one is enough, and the thousandth tells nothing new.
+/// Maximum number of violations reported. More would add no information.
 const TOLD_VIOLATIONS: usize = 10;
 
-/// How long opening a consumer is tried.
+/// Timeout for opening a consumer, including retries.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause between two tries.
+/// Pause between attempts.
 const OPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Reads every topic from its start to what was the end when the read began, and checks it
-/// against the ledger as it was before and is after; the number of records read.
+/// Reads every topic from its start to its current end, and checks it against the ledger from
+/// before and after the read. Returns the number of records read.
 ///
 /// # Errors
-/// What was found wrong, in words.
+/// A description of the failure.
 pub(super) async fn check_everything(
     client: Client,
     topics: Vec<WrittenTopic>,
@@ -72,7 +72,7 @@ pub(super) fn check_topic(
     Ok(())
 }
 
-/// The records of each partition.
+/// Reads the records of each partition.
 async fn read_topic(
     client: &Client,
     topic: &WrittenTopic,
@@ -86,8 +86,8 @@ async fn read_topic(
     Ok(read)
 }
 
-/// Opens a consumer of the whole topic. Opening is a request, which a kill may cut off; what
-/// is open goes on by itself.
+/// Opens a consumer of the whole topic, retrying because a kill may interrupt the request. An open
+/// consumer reconnects on its own.
 pub(super) async fn open(client: &Client, topic: &WrittenTopic) -> Result<Consumer, ClientError> {
     let deadline = Instant::now() + OPEN_TIMEOUT;
     loop {

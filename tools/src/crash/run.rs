@@ -1,8 +1,8 @@
-//! The crash test's cycles: serve, kill, perhaps kill again while it starts, serve.
+//! The crash test's cycles: serve, kill, possibly kill again during startup, and serve again.
 //!
-//! A *generation* of topics and writers lasts a number of cycles, so that what there is to
-//! read stays small, however many cycles there are; then everything that was sent must be
-//! acknowledged and there, and the topics are deleted.
+//! A *generation* of topics and writers lasts for a fixed number of cycles, which keeps the data to
+//! read small however long the test runs. At its end, every record sent must be acknowledged and
+//! present, and the topics are deleted.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -20,17 +20,17 @@ use super::reader::check_everything;
 use super::writers::{SharedLedger, Writers, WrittenTopic};
 use crate::broker::{BrokerCommand, BrokerProcess};
 
-/// Cycles that a generation of topics lasts.
+/// Number of cycles per generation of topics.
 const GENERATION_CYCLES: u64 = 12;
 
-/// How long the broker may take, once it serves, until a writer has something acknowledged.
+/// Timeout for the first acknowledgement after the broker is ready.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often that is looked at.
+/// Polling interval for that acknowledgement.
 const WRITE_POLL: Duration = Duration::from_millis(2);
 
-/// A handshake that a kill has cut off is given up soon, and tried again soon: otherwise most
-/// kills would meet a broker that no client has found yet.
+/// A short timeout and backoff for handshakes that a kill interrupted. Otherwise most kills would
+/// hit a broker that no client has reached yet.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(5);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(40);
@@ -38,8 +38,8 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// A topic's name, its partitions and its settings.
 type TopicSpec = (&'static str, u32, &'static [(&'static str, &'static str)]);
 
-/// The topics of a generation. Segments as small as they may be, so that kills
-/// meet every step of a segment's life, and large ones, so that recovery scans much.
+/// The topics of a generation. Minimal segments let kills hit every stage of a segment's lifecycle,
+/// and large ones make recovery scan a lot of data.
 const TOPICS: [TopicSpec; 3] = [
     ("small-segments", 3, &[("segment.bytes", "65536")]),
     ("large-segments", 2, &[]),
@@ -50,43 +50,45 @@ const TOPICS: [TopicSpec; 3] = [
     ),
 ];
 
-/// With many partitions, one start in so many draws its number of shards anew, up to [`MOST_SHARDS`].
+/// With the many-partition topic, one in this many restarts picks a new shard count, up to
+/// [`MOST_SHARDS`].
 const RESHARD_ONE_IN: u8 = 8;
 const MOST_SHARDS: u8 = 3;
 
-/// What to run.
+/// The options of a crash test.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The broker's binary.
     pub bin: PathBuf,
-    /// An empty directory for the data and the broker's log. It is left behind.
+    /// An empty directory for the data and the broker's log. The test does not remove it.
     pub dir: PathBuf,
-    /// How many cycles.
+    /// The number of cycles.
     pub cycles: u64,
-    /// Of the plan and the records.
+    /// The seed of the kill schedule and the records.
     pub seed: u64,
-    /// How many writers.
+    /// The number of writers.
     pub writers: usize,
-    /// Partitions of one more topic, or 0. With it small batches go through the journals, and the number of shards changes now and then.
+    /// The number of partitions of an additional topic, or 0 for none. With this topic, small
+    /// batches go through the journals and the shard count changes occasionally.
     pub partitions: u32,
 }
 
-/// What was done.
+/// The statistics of a test run.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Totals {
-    /// Cycles.
+    /// Number of completed cycles.
     pub cycles: u64,
-    /// Times that the broker was killed.
+    /// Number of kills.
     pub kills: u64,
-    /// Of those, during a start.
+    /// Number of kills during startup.
     pub kills_during_start: u64,
-    /// Times that everything was read and compared.
+    /// Number of full checks.
     pub checks: u64,
-    /// Records acknowledged.
+    /// Number of acknowledged records.
     pub acknowledged: u64,
-    /// Records read and compared, each as often as it was.
+    /// Number of records checked, counting repeats.
     pub records_checked: u64,
-    /// The longest time from start to ready.
+    /// The longest startup time.
     pub longest_start: Duration,
 }
 
@@ -107,12 +109,12 @@ impl fmt::Display for Totals {
     }
 }
 
-/// Why the test failed, in words for the engineer who repeats it.
+/// A test failure, described for the engineer who reproduces it.
 #[derive(Clone, Debug)]
 pub struct Failed {
-    /// In which cycle, counted from 0.
+    /// The failing cycle, counted from 0.
     pub cycle: u64,
-    /// What was wrong.
+    /// A description of the failure.
     pub what: String,
 }
 
@@ -130,7 +132,7 @@ pub struct CrashTest {
     options: Options,
     rng: Rng,
     command: BrokerCommand,
-    /// How long the last start took until the broker served.
+    /// The duration of the last startup.
     usual_start: Duration,
     totals: Totals,
 }
@@ -144,7 +146,7 @@ struct Generation {
 }
 
 impl CrashTest {
-    /// A test with these options.
+    /// Creates the test.
     #[must_use]
     pub fn new(options: Options) -> Self {
         let command = BrokerCommand {
@@ -165,10 +167,10 @@ impl CrashTest {
         }
     }
 
-    /// Runs all cycles, telling `progress` after each.
+    /// Runs all cycles, calling `progress` after each.
     ///
     /// # Errors
-    /// The first thing that is wrong. The directory then shows the rest.
+    /// The first failure. The directory keeps the data and the log for analysis.
     pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
         let outcome = self.run_cycles(&mut progress).await;
         outcome.map_err(|what| Failed {
@@ -309,8 +311,8 @@ impl CrashTest {
         Ok(())
     }
 
-    /// The state of a broker that serves and yet does not acknowledge, for the engineer who
-    /// looks for the reason. Its metrics are kept beside its log.
+    /// Describes a broker that is running but does not acknowledge, for debugging. Also saves its
+    /// metrics next to its log.
     async fn describe(
         &self,
         client: &Client,
@@ -379,7 +381,8 @@ impl Generation {
     }
 }
 
-/// Those of the broker. With `shards` there are so many, each with a journal.
+/// Returns the broker's arguments. If `shards` is given, the broker runs that many shards, each
+/// with a journal.
 fn arguments(shards: Option<u8>) -> Vec<OsString> {
     let mut all = vec!["--http=127.0.0.1:0".into(), "--kafka=none".into()];
     if let Some(shards) = shards {

@@ -1,5 +1,5 @@
-//! Writers: ordinary clients that produce without pause and enter into the ledger what they
-//! sent and what was acknowledged. Nobody tells them when the broker is killed.
+//! Writers: ordinary clients that produce continuously and record in the ledger what they sent and
+//! what was acknowledged. They are not notified when the broker is killed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,18 +16,18 @@ use tokio::task::JoinHandle;
 
 use super::ledger::{Ledger, MAX_VALUE_LEN, RECORD_ID_LEN, RecordId};
 
-/// Records that a writer may have sent and not yet seen acknowledged.
+/// Maximum number of unacknowledged records per writer.
 const MAX_OUTSTANDING: usize = 2_000;
 
-/// The most records that a writer sends in one go.
+/// Maximum number of records in one burst.
 const MAX_BURST: usize = 25;
 
-/// The longest pause between two bursts. It bounds what there is to check, and lets batches
-/// of all sizes come about.
+/// Maximum pause between bursts. The pauses limit the data to check and produce batches of all
+/// sizes.
 const MAX_PAUSE: Duration = Duration::from_millis(16);
 
-/// How long a record may take, far beyond any outage of the test: a record that fails is a
-/// fault of the broker or the client.
+/// Delivery timeout, far above any outage in the test. A failed record is therefore a bug in the
+/// broker or the client.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ledger, shared by the writers and the checks.
@@ -41,7 +41,7 @@ impl SharedLedger {
         use_it(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The ledger as it is now.
+    /// Returns a copy of the current ledger.
     pub(super) fn snapshot(&self) -> Ledger {
         self.with(|ledger| ledger.clone())
     }
@@ -50,16 +50,16 @@ impl SharedLedger {
 /// A topic that the writers write to.
 #[derive(Clone, Debug)]
 pub(super) struct WrittenTopic {
-    /// Its name.
+    /// The topic name.
     pub(super) name: String,
-    /// Index, in the ledger, of its partition 0; the others follow.
+    /// The ledger index of partition 0. The other partitions follow it.
     pub(super) first_partition: usize,
-    /// Its number of partitions.
+    /// The number of partitions.
     pub(super) partitions: u32,
 }
 
 impl WrittenTopic {
-    /// Records that were sent to this topic.
+    /// Returns the number of records sent to this topic.
     pub(super) fn records_in(&self, ledger: &Ledger) -> usize {
         let partitions = self.first_partition..self.first_partition + self.partitions as usize;
         let lanes = ledger
@@ -91,7 +91,7 @@ struct Writer {
 }
 
 impl Writers {
-    /// Starts `count` writers, each with a connection of its own.
+    /// Starts `count` writers, each with its own connection.
     pub(super) async fn start(
         count: usize,
         options: &ConnectOptions,
@@ -122,10 +122,10 @@ impl Writers {
         Ok(Self { stop, tasks })
     }
 
-    /// Whether all writers still write.
+    /// Checks that all writers are still running.
     ///
     /// # Errors
-    /// Why one ended, in words.
+    /// A description of why a writer stopped.
     pub(super) async fn failure(&mut self) -> Result<(), String> {
         let Some(ended) = self.tasks.iter_mut().find(|task| task.is_finished()) else {
             return Ok(());
@@ -195,11 +195,12 @@ impl Writer {
             let mut partition = self.rng.u32(..stream.lanes.len() as u32);
             for _ in 0..self.rng.usize(1..=MAX_BURST) {
                 if stream.lanes.len() > MAX_BURST {
-                    // Of many partitions many are to be written to at a time.
+                    // With many partitions, spread each burst so that many are written
+                    // concurrently.
                     partition = self.rng.u32(..stream.lanes.len() as u32);
                 }
                 self.rng.fill(&mut noise[..64]);
-                // Mostly short values, now and then a long one.
+                // Mostly short values, with an occasional long one.
                 let len = (self.rng.f64().powi(4) * noise.len() as f64) as usize;
                 let (id, value) = self.ledger.with(|ledger| {
                     let id = ledger.next_id(stream.lanes[partition as usize]);
@@ -210,7 +211,7 @@ impl Writer {
                 let record = ProducerRecord::new(value).to_partition(PartitionId(partition));
                 let delivery = stream.producer.send(record).await?;
                 if deliveries.send((id, delivery)).await.is_err() {
-                    // The other half has failed, and says why.
+                    // The acknowledgement task has failed and reports the error.
                     return Ok(());
                 }
             }

@@ -1,9 +1,9 @@
-//! Fuzz runs: the fuzz bodies of the crates, fed with inputs that are nearly valid.
+//! Runs the crates' fuzz bodies with nearly valid inputs.
 //!
-//! A body is a public function of its crate that must not panic, whatever it is given; it
-//! asserts by itself what must hold of what it accepted. A run is repeatable: the same target
-//! and seed give the same inputs. No coverage is measured; `tools/guided-fuzz` calls the same
-//! bodies guided by it.
+//! A body is a public function of its crate that must not panic on any input, and that asserts the
+//! properties of any input it accepts. Runs are reproducible: the same target and seed produce the
+//! same inputs. Coverage is not measured; `tools/guided-fuzz` runs the same bodies with coverage
+//! guidance.
 
 pub mod mutate;
 mod targets;
@@ -15,7 +15,7 @@ use fastrand::Rng;
 
 pub use targets::targets;
 
-/// Runs between two looks at the clock.
+/// Number of runs between clock reads.
 const RUNS_PER_LOOK: u64 = 256;
 
 /// A fuzz body and inputs that it accepts.
@@ -29,12 +29,12 @@ pub struct Target {
     pub corpus: Vec<Vec<u8>>,
 }
 
-/// How long to go on.
+/// The length of a fuzz run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Budget {
-    /// This many inputs.
+    /// A number of inputs.
     Runs(u64),
-    /// This long.
+    /// A duration.
     Time(Duration),
 }
 
@@ -45,21 +45,21 @@ pub struct Finding {
     pub target: &'static str,
     /// The input.
     pub input: Vec<u8>,
-    /// How many runs came before it.
+    /// The number of preceding runs.
     pub run: u64,
 }
 
 impl Target {
-    /// A target with these valid inputs.
+    /// Creates a target with these valid inputs.
     #[must_use]
     pub fn new(name: &'static str, body: fn(&[u8]), corpus: Vec<Vec<u8>>) -> Self {
         Self { name, body, corpus }
     }
 
-    /// Feeds the body until the budget is spent; the number of runs.
+    /// Runs the body until the budget is spent, and returns the number of runs.
     ///
     /// # Errors
-    /// The first input that makes it panic.
+    /// The first input that causes a panic.
     pub fn fuzz(&self, seed: u64, budget: Budget) -> Result<u64, Finding> {
         let mut rng = Rng::with_seed(seed);
         for (run, valid) in (0..).zip(&self.corpus) {
@@ -74,10 +74,10 @@ impl Target {
         Ok(run)
     }
 
-    /// Feeds the body one input.
+    /// Runs the body with one input.
     ///
     /// # Errors
-    /// The input, when it makes the body panic.
+    /// The input, if it causes a panic.
     pub fn run_one(&self, input: &[u8], run: u64) -> Result<(), Finding> {
         catch_unwind(AssertUnwindSafe(|| (self.body)(input))).map_err(|_| Finding {
             target: self.name,
@@ -102,7 +102,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// Accepts what starts with the right four bytes, and trips over a length above 200.
+    /// Accepts inputs with the right four-byte magic, and panics on a length above 200.
     fn planted(input: &[u8]) {
         if let Some([b'M', b'R', b'Q', b'1', len, ..]) = input.get(..8) {
             assert!(*len <= 200, "a planted bug");

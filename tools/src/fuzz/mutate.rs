@@ -1,18 +1,18 @@
-//! Makes inputs that are nearly valid: a valid one with a few things changed. Most bugs of a
-//! decoder lie behind its first checks, where random bytes never come.
+//! Generates nearly valid inputs by applying a few mutations to a valid one. Most decoder bugs are
+//! behind the first checks, which random bytes never pass.
 
 use fastrand::Rng;
 
-/// The longest input. Enough for several frames; what is longer only costs time.
+/// Maximum input length. It fits several frames; longer inputs would only cost time.
 const MAX_INPUT_LEN: usize = 64 << 10;
 
-/// The most changes to one input.
+/// Maximum number of mutations per input.
 const MAX_CHANGES: usize = 6;
 
-/// The longest run of bytes that one change inserts, copies or removes.
+/// Maximum number of bytes that one mutation inserts, copies or removes.
 const MAX_RUN_LEN: usize = 64;
 
-/// Numbers at the edges of what lengths, counts and offsets can be.
+/// Boundary values for lengths, counts and offsets.
 const EDGES: [u64; 14] = [
     0,
     1,
@@ -30,11 +30,11 @@ const EDGES: [u64; 14] = [
     u64::MAX,
 ];
 
-/// An input made from `corpus` with the chances of `rng`.
+/// Generates a random input from `corpus`.
 #[must_use]
 pub fn input(rng: &mut Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
     let mut input = rng.choice(corpus).cloned().unwrap_or_default();
-    // Now and then a valid one, or two of them in a row.
+    // Occasionally return a valid input unchanged, or splice two together.
     if rng.u8(..) < 8 {
         return input;
     }
@@ -78,7 +78,7 @@ fn change(rng: &mut Rng, input: &mut Vec<u8>) {
     }
 }
 
-/// Writes an edge of the numbers over 1, 2, 4 or 8 bytes, in either order of bytes.
+/// Overwrites 1, 2, 4 or 8 bytes with a boundary value, in either byte order.
 fn write_edge(rng: &mut Rng, input: &mut [u8], at: usize) {
     let width = (1 << rng.usize(..4)).min(input.len() - at);
     let edge = EDGES[rng.usize(..EDGES.len())];
@@ -90,7 +90,7 @@ fn write_edge(rng: &mut Rng, input: &mut [u8], at: usize) {
     input[at..at + width].copy_from_slice(&bytes[..width]);
 }
 
-/// Adds a little to, or takes a little from, what may be a number.
+/// Adds a small positive or negative amount to a byte that may be part of a number.
 fn nudge(rng: &mut Rng, input: &mut [u8], at: usize) {
     input[at] = input[at].wrapping_add_signed(rng.i8(-4..=4));
 }

@@ -22,7 +22,7 @@ enum Standing {
     /// The log writes directly.
     #[default]
     Outside,
-    /// The log is obtaining the ID by which the journal refers to it.
+    /// The log is durably recording that it uses the journal.
     Joining,
     /// The log's batches can be journaled.
     Inside,

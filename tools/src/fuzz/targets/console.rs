@@ -1,8 +1,8 @@
-//! What people look for in records.
+//! Fuzz targets for the console's record search queries.
 
 use super::super::Target;
 
-/// The targets of `millrace-console`.
+/// Returns the targets of `millrace-console`.
 pub(super) fn targets() -> Vec<Target> {
     let seeds: [&[u8]; 3] = [
         b"key:user-17 -value.items[0].id>=42.50 \"any text\" size>1MB\0{\"items\":[{\"id\":1e3}]}",

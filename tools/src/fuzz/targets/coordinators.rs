@@ -1,4 +1,4 @@
-//! Records of transactions, as coordinators of any broker may find them in their log.
+//! Fuzz targets for the transaction records that a coordinator reads from its log.
 
 use millrace_model::coordinator::Record;
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
@@ -8,7 +8,7 @@ use millrace_transactions::{
 
 use super::super::Target;
 
-/// The targets of `millrace-transactions`.
+/// Returns the targets of `millrace-transactions`.
 pub(super) fn targets() -> Vec<Target> {
     vec![
         Target::new("transactions::record", fuzz::record, records()),
@@ -16,7 +16,7 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// A record in each state and version: the length of the key, the key, the value.
+/// Returns a record for each state and version, as the key length, the key and the value.
 fn records() -> Vec<Vec<u8>> {
     let each = TransactionState::ALL.into_iter().flat_map(|state| {
         let record = TransactionRecord {

@@ -1,4 +1,4 @@
-//! Messages of the Kafka protocol: every API in every version, filled.
+//! Fuzz targets for the Kafka protocol, with populated messages for every API and version.
 
 use fastrand::Rng;
 use millrace_kafka::fuzz::{self, sample_request, sample_response};
@@ -10,10 +10,10 @@ use millrace_kafka::{
 
 use super::super::Target;
 
-/// Messages of each API in each version, each with more in it than the one before.
+/// Number of samples per API and version, each larger than the previous one.
 const SAMPLES: usize = 4;
 
-/// The targets of `millrace-kafka`.
+/// Returns the targets of `millrace-kafka`.
 pub(super) fn targets() -> Vec<Target> {
     vec![
         Target::new("kafka::request", fuzz::request, requests()),
@@ -27,8 +27,8 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// Each API and version with the bytes that choose the content of its messages, in front of them
-/// the two that choose it.
+/// Returns each API and version with the bytes that determine a sample message. The first two bytes
+/// select the API and the version.
 fn samples() -> Vec<(ApiKey, i16, Vec<u8>)> {
     let mut rng = Rng::with_seed(1);
     let mut samples = Vec::new();

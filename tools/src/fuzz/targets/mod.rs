@@ -11,7 +11,7 @@ mod wire_groups;
 
 use super::Target;
 
-/// Every target.
+/// Returns all targets.
 #[must_use]
 pub fn targets() -> Vec<Target> {
     [

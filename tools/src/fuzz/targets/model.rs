@@ -1,4 +1,4 @@
-//! Frames, batches, compression and settings.
+//! Fuzz targets for frames, batches, compression and settings.
 
 use bytes::BytesMut;
 use millrace_model::{
@@ -8,7 +8,7 @@ use millrace_model::{
 
 use super::super::Target;
 
-/// The targets of `millrace-model`.
+/// Returns the targets of `millrace-model`.
 pub(super) fn targets() -> Vec<Target> {
     vec![
         Target::new("model::frame", fuzz::frame, frames()),
@@ -19,7 +19,7 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// A batch with a bit of everything: null, empty and repeated parts.
+/// Returns a batch with null, empty and repeated parts.
 fn batch_of_everything() -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let headers = [
@@ -93,7 +93,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     specs().map(frame).collect()
 }
 
-/// The number of the compression, and what it made of the records.
+/// Returns inputs that consist of a codec ID and the records compressed with that codec.
 fn compressed() -> Vec<Vec<u8>> {
     let records = |batch: Vec<u8>| [&[batch[22] & 7], &batch[BATCH_HEADER_LEN..]].concat();
     batches().into_iter().map(records).collect()

@@ -1,14 +1,14 @@
-//! What strangers send to log in, and what administrators write.
+//! Fuzz targets for unauthenticated login data and for security configuration.
 
 use millrace_security::fuzz;
 
 use super::super::Target;
 
-/// The targets of `millrace-security`.
+/// Returns the targets of `millrace-security`.
 pub(super) fn targets() -> Vec<Target> {
     let owned = |seeds: &[&[u8]]| seeds.iter().map(|seed| seed.to_vec()).collect();
     vec![
-        // The first byte chooses the mechanism, and 0xfe stands between messages.
+        // The first byte selects the mechanism, and 0xfe separates messages.
         Target::new(
             "security::login",
             fuzz::login,

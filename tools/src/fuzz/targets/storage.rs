@@ -1,7 +1,7 @@
-//! Footers, trailers, the log-start file, producer snapshots and segments.
+//! Fuzz targets for footers, trailers, the log-start file, producer snapshots and segments.
 //!
-//! A checksum would stop nearly every input, so each body gets the bytes as they are, and
-//! once more with length and checksum made right.
+//! A checksum would reject nearly every input, so each body runs twice: with the raw bytes, and
+//! with the length and checksum corrected.
 
 use millrace_model::{FrameHeader, LogId, Offset, Timestamp, WriteHeader};
 use millrace_storage::fuzz;
@@ -12,13 +12,13 @@ const FOOTER: [u8; 4] = *b"MRX1";
 const TRAILER: [u8; 4] = *b"MRT1";
 const START_FILE: [u8; 4] = *b"MRS1";
 
-/// Bytes of magic and checksum before what is sealed.
+/// Size of the magic and checksum that precede sealed data.
 const SEAL_LEN: usize = 8;
 
 /// Length of a trailer: one block.
 const TRAILER_LEN: usize = millrace_storage::disk::BLOCK_LEN;
 
-/// The targets of `millrace-storage`.
+/// Returns the targets of `millrace-storage`.
 pub(super) fn targets() -> Vec<Target> {
     vec![
         Target::new("storage::footer", footer, footers()),
@@ -52,7 +52,7 @@ fn start_file(bytes: &[u8]) {
     fuzz::start_file(&[copy.clone(), copy].concat());
 }
 
-/// The bytes with their length first, sealed.
+/// Returns the bytes with their leading length field corrected, sealed with the magic and checksum.
 fn sealed(magic: [u8; 4], bytes: &[u8]) -> Vec<u8> {
     let len = u32::try_from(SEAL_LEN + bytes.len()).unwrap_or(u32::MAX);
     let mut with_len = bytes.to_vec();
@@ -69,8 +69,8 @@ fn words(numbers: &[u32]) -> Vec<u8> {
         .collect()
 }
 
-/// Length, zero, the numbers of index entries, epochs, bytes of producers and zero, the
-/// offsets of the segment, and those parts.
+/// Returns footers: the length, zero, the counts of index entries, epochs and producer bytes, zero,
+/// the segment's offsets, and then the counted parts.
 fn footers() -> Vec<Vec<u8>> {
     let snapshot = snapshots().remove(0);
     let producers = u32::try_from(snapshot.len()).expect("a small snapshot");
@@ -88,8 +88,8 @@ fn trailers() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Length, zero, log start, the offset to truncate to and the end of what was deleted (all
-/// ones for none), and the numbers of epochs and bytes of producers.
+/// Returns log-start files: the length, zero, the log start offset, the truncation offset and the
+/// end of the deleted range (all ones for none), and the counts of epochs and producer bytes.
 fn start_files() -> Vec<Vec<u8>> {
     let none = u32::MAX;
     vec![
@@ -98,15 +98,15 @@ fn start_files() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A producer with one batch.
+/// Returns a snapshot of one producer with one batch, and an empty one.
 fn snapshots() -> Vec<Vec<u8>> {
     let batch = words(&[0, 4, 0, 0, 5, 0, 1_000, 0]);
     let producer = [7_u64.to_le_bytes().as_slice(), &[0, 0, 1, 0], &batch].concat();
     vec![[words(&[1]), producer].concat(), words(&[0])]
 }
 
-/// Blocks of a journal, by what the body makes of them: whether a write begins there, its serial less one, the serial and
-/// the block of the tail, the epoch, its length, and whether it has a run.
+/// Returns journal blocks in the fuzz body's input format: whether a write begins there, its serial
+/// minus one, the tail's serial and block, the epoch, the length, and whether it has a run.
 fn journals() -> Vec<Vec<u8>> {
     let block = |serial: u8, has_run: u8| {
         let mut fields = vec![1, serial, 1, 2, 0, 0, 0, has_run];
@@ -119,7 +119,7 @@ fn journals() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A write with a frame, sealed for the log that the body assumes.
+/// Returns segments of one write with one frame, sealed for the log that the body assumes.
 fn segments() -> Vec<Vec<u8>> {
     let seed = LogId::default().checksum_seed();
     let segment = |frame: Vec<u8>| {

@@ -1,4 +1,5 @@
-//! Messages, streams that open, frames in pieces, acknowledgements.
+//! Fuzz targets for the native protocol: messages, stream openings, chunked frames and
+//! acknowledgements.
 
 use millrace_model::{
     BrokerId, ErrorCode, FrameHeader, LeaderEpoch, LogId, Offset, PartitionId, ProducerEpoch,
@@ -15,11 +16,11 @@ use millrace_wire::{
 use super::super::Target;
 use super::wire_groups;
 
-/// Starts an input of the bodies that feed a reader in pieces: pieces of 11 bytes, and
+/// The first input byte for bodies that feed a reader in chunks. It selects 11-byte chunks and
 /// frames sealed with seed 0.
 const PIECES: u8 = 10;
 
-/// The targets of `millrace-wire`.
+/// Returns the targets of `millrace-wire`.
 pub(super) fn targets() -> Vec<Target> {
     vec![
         Target::new("wire::messages", fuzz::messages, messages()),
@@ -161,7 +162,7 @@ fn encoded<M: Message>(kind: StreamKind, message: &M) -> Vec<u8> {
         .to_vec()
 }
 
-/// Messages without their preface.
+/// Returns messages without their preface.
 fn messages() -> Vec<Vec<u8>> {
     let log = log();
     let opened = ConsumeOpened {
@@ -219,7 +220,7 @@ fn openings() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Two frames in a row, sealed for the reader that the body makes.
+/// Returns pairs of frames, sealed for the reader that the body creates.
 fn frames() -> Vec<Vec<u8>> {
     let seed = LogId::default().checksum_seed();
     let resealed = |mut frame: Vec<u8>| {
@@ -245,7 +246,7 @@ fn acks() -> Vec<Vec<u8>> {
     vec![[&[PIECES], bytes.as_slice()].concat()]
 }
 
-/// Messages of a quorum, and the name of a broker.
+/// Returns quorum messages and a broker name.
 fn quorum() -> Vec<Vec<u8>> {
     let mut messages = bytes::BytesMut::from(&[PIECES][..]);
     for message in [&b"pre-vote"[..], b"", b"append"] {
@@ -255,7 +256,7 @@ fn quorum() -> Vec<Vec<u8>> {
     vec![messages.to_vec(), name.to_vec()]
 }
 
-/// One direction of a replica stream each: records, and frames where they are announced.
+/// Returns both directions of a replica stream: records, and the frames that they announce.
 fn records() -> Vec<Vec<u8>> {
     let (log, session) = (log(), 3);
     let followers = [FollowerSaid::Progress(Offset(9)), FollowerSaid::Unsubscribe];

@@ -1,4 +1,4 @@
-//! Messages of consumer groups, for the fuzzer to start from.
+//! Consumer group messages for the fuzzer's corpus.
 
 use millrace_model::{LeaderEpoch, Offset, TopicId};
 use millrace_wire::{
