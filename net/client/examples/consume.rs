@@ -1,4 +1,4 @@
-//! Prints what is in a topic, then the first record once more.
+//! Prints all records of a topic, then seeks back and prints the first record again.
 //!
 //! ```sh
 //! cargo run -p millrace-client --example consume -- greetings

@@ -1,5 +1,6 @@
-//! Reads a topic as a member of a group, writes each record in capitals to another topic, and commits records and offsets
-//! together: however often it is killed and started again, each record has one answer.
+//! Reads a topic as a group member, writes each record in upper case to another topic, and commits
+//! records and offsets in one transaction. Each input record yields exactly one output record, even
+//! if the program is killed and restarted.
 //!
 //! ```sh
 //! cargo run -p millrace-client --example exactly_once -- greetings shouts
@@ -14,10 +15,10 @@ use millrace_client::{
     TransactionError, TransactionalOptions, Trust,
 };
 
-/// How long without a record is the end of it.
+/// The program exits after this long without a record.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// Records in a transaction.
+/// Maximum number of records in a transaction.
 const MOST: usize = 1_000;
 
 #[tokio::main]
@@ -29,12 +30,12 @@ async fn main() -> Result<(), ClientError> {
     let options = ConnectOptions::trusting(Trust::FirstUse("known_brokers".into()));
     let client = Client::connect_to(&brokers, options).await?;
 
-    // Offsets are committed by the transactions alone.
+    // Only the transactions commit offsets.
     let member = GroupOptions::new("shouters")
         .topic(from)
         .commit(CommitMode::Manual);
     let mut member = client.group_consumer(member).await?;
-    // A second instance of this program needs an id of its own.
+    // Each instance of this program needs its own transactional id.
     let options = TransactionalOptions::new("shouter-1");
     let mut producer = client.transactional_producer(options).await?;
 
@@ -55,12 +56,12 @@ async fn main() -> Result<(), ClientError> {
         };
         match committed {
             Ok(()) => println!("{} records", records.len()),
-            // Nothing of it counts: the same records come again.
+            // The transaction had no effect, so read the same records again.
             Err(TransactionError::Aborted(why)) => {
                 println!("once more: {why}");
                 member.rewind();
             }
-            // Another instance has the id, or the cluster was out of reach: start again.
+            // The producer was fenced or the cluster was unreachable; a restart is required.
             Err(error) => return Err(error.into()),
         }
     }

@@ -1,5 +1,5 @@
-//! Reads a topic as a member of a group until nothing comes for a while. Start it twice: the members share the
-//! partitions.
+//! Reads a topic as a group member until no records arrive for a while. Start it twice to see the
+//! members share the partitions.
 //!
 //! ```sh
 //! cargo run -p millrace-client --example group -- greetings readers
@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_lite::StreamExt as _;
 use millrace_client::{Client, ClientError, ConnectOptions, GroupOptions, OffsetReset, Trust};
 
-/// How long without a record is the end of it.
+/// The program exits after this long without a record.
 const QUIET: Duration = Duration::from_secs(5);
 
 #[tokio::main]
@@ -28,7 +28,7 @@ async fn main() -> Result<(), ClientError> {
         .topic(topic)
         .offset_reset(OffsetReset::Earliest);
     let mut member = client.group_consumer(options).await?;
-    // A stream as of the crate `futures`, with all its adaptors. To ask for more says that what came is processed.
+    // A `futures` stream. Requesting the next record marks the earlier ones as processed.
     let mut records = member.stream();
     while let Ok(Some(next)) = tokio::time::timeout(QUIET, records.next()).await {
         let record = next?.record;
@@ -36,7 +36,7 @@ async fn main() -> Result<(), ClientError> {
         println!("{}/{} {value}", record.partition, record.offset);
     }
     drop(records);
-    // Commits, and leaves the partitions to the others at once.
+    // Commits and leaves the group, so the partitions are reassigned immediately.
     member.close().await?;
     client.close().await;
     Ok(())

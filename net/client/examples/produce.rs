@@ -1,4 +1,4 @@
-//! Stores a few records and says where they are.
+//! Produces a few records and prints their partitions and offsets.
 //!
 //! ```sh
 //! millrace &                                          # a broker on this machine
@@ -33,7 +33,7 @@ async fn main() -> Result<(), ClientError> {
         let record = ProducerRecord::new(value)
             .with_key(key)
             .with_header("from", "an example");
-        // Handed over; many may be on their way at once.
+        // `send` only queues the record, so many records can be in flight.
         deliveries.push(producer.send(record).await?);
     }
     for delivery in deliveries {

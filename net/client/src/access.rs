@@ -1,4 +1,4 @@
-//! What administrators ask of users and access rules.
+//! Admin requests for users and access rules.
 
 use millrace_wire::{
     AccessAsk, AccessRule, AccessTold, Explained, Request, Response, RuleFilter, StoredPassword,
@@ -8,10 +8,10 @@ use millrace_wire::{
 use crate::{Client, ClientError, control};
 
 impl Client {
-    /// Who has a password.
+    /// Lists the users that have a password.
     ///
     /// # Errors
-    /// See [`ClientError`]; so for all that follow.
+    /// See [`ClientError`]. These errors also apply to the methods below.
     pub async fn users(&self) -> Result<Vec<UserEntry>, ClientError> {
         match self.ask_access(AccessAsk::ListUsers).await? {
             AccessTold::Users(users) => Ok(users),
@@ -19,11 +19,13 @@ impl Client {
         }
     }
 
-    /// Makes a user, of whose password the cluster gets what checks it. An administrator may do everything, and so may the first
-    /// user, unless the broker's `security` is `open`.
+    /// Creates a user. The cluster receives only a verifier of the password.
+    ///
+    /// An administrator has all permissions. So does the first user, unless the broker's `security`
+    /// is `open`.
     ///
     /// # Errors
-    /// `DUPLICATE_RESOURCE` where there is one of this name, `UNACCEPTABLE_CREDENTIAL`.
+    /// `DUPLICATE_RESOURCE` if the user exists, `UNACCEPTABLE_CREDENTIAL`.
     pub async fn create_user(
         &self,
         name: &str,
@@ -39,7 +41,7 @@ impl Client {
         self.ask_access(ask).await.map(drop)
     }
 
-    /// Gives a user another password, which counts for new connections.
+    /// Changes a user's password. The change takes effect for new connections.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND`, `UNACCEPTABLE_CREDENTIAL`.
@@ -53,17 +55,17 @@ impl Client {
         self.ask_access(ask).await.map(drop)
     }
 
-    /// Deletes a user, who loses all connections. Rules for this name stay.
+    /// Deletes a user and closes the user's connections. Access rules for the name are kept.
     ///
     /// # Errors
-    /// `RESOURCE_NOT_FOUND`; `INVALID_REQUEST` for the last.
+    /// `RESOURCE_NOT_FOUND`; `INVALID_REQUEST` for the last user.
     pub async fn delete_user(&self, name: &str) -> Result<(), ClientError> {
         let name = name.to_owned();
         let ask = AccessAsk::DeleteUser { name };
         self.ask_access(ask).await.map(drop)
     }
 
-    /// The access rules that a filter finds.
+    /// Returns the access rules that match a filter.
     ///
     /// # Errors
     /// `INVALID_REQUEST`.
@@ -74,7 +76,8 @@ impl Client {
         }
     }
 
-    /// Removes the rules that these filters find and adds others, as one change. Returns what each filter has removed.
+    /// Atomically removes the rules that match the filters and adds new rules. Returns the rules
+    /// removed by each filter.
     ///
     /// # Errors
     /// `INVALID_REQUEST`.
@@ -90,7 +93,7 @@ impl Client {
         }
     }
 
-    /// Which rule decides, for [`AccessAsk::Explain`].
+    /// Returns the rule that decides an [`AccessAsk::Explain`] request.
     ///
     /// # Errors
     /// `INVALID_REQUEST`.

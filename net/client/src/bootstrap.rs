@@ -1,7 +1,7 @@
-//! Where a client begins: brokers as people and scripts name them, with commas between, as in Kafka's
-//! `bootstrap.servers`.
+//! Bootstrap brokers: a comma-separated list, as in Kafka's `bootstrap.servers`.
 //!
-//! A name is looked up again whenever no broker answers that is known by address: what it stands for may have moved.
+//! Host names are resolved again whenever no known broker address responds, because the addresses
+//! may have changed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::ClientError;
 
-/// A host and the port of the native protocol.
+/// A host and its native protocol port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bootstrap {
     pub(crate) host: String,
@@ -19,7 +19,7 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Every broker of `host:port,host,...`.
+    /// Parses `host:port,host,...`.
     pub(crate) fn list(brokers: &str) -> Result<Vec<Self>, ClientError> {
         let named = brokers.split(',').map(str::trim);
         let list: Vec<Self> = named
@@ -35,13 +35,13 @@ impl Bootstrap {
         }
     }
 
-    /// Its addresses, IPv4 first, for that is where a broker listens that was told nothing else.
+    /// Resolves the host. IPv4 addresses come first because brokers listen on IPv4 by default.
     pub(crate) async fn resolve(&self) -> Result<Vec<SocketAddr>, ClientError> {
         if let Ok(ip) = self.host.parse() {
             return Ok(vec![SocketAddr::new(reachable(ip), self.port)]);
         }
         if self.host.eq_ignore_ascii_case("localhost") {
-            // Both, whatever the system's files say: a broker may listen at either.
+            // Ignore the hosts file and try both: the broker may listen on either.
             let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             return Ok(loopback.map(|ip| SocketAddr::new(ip, self.port)).into());
         }
@@ -49,12 +49,12 @@ impl Bootstrap {
             host: self.host.clone(),
             reason,
         };
-        // The system's resolver blocks, and there may be no other thread to do it on.
+        // The system resolver blocks, and the runtime may have only one thread.
         let (tell, told) = oneshot::channel();
         let wanted = (self.host.clone(), self.port);
         let look_up = move || {
             let found = wanted.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-            // Who does not wait any more does not mind.
+            // The caller may have stopped waiting.
             let _ = tell.send(found);
         };
         std::thread::Builder::new()
@@ -75,8 +75,8 @@ impl Bootstrap {
 impl FromStr for Bootstrap {
     type Err = ClientError;
 
-    /// `host:port`, `host`, `:port`, `[v6]:port`, `[v6]` or a bare IPv6 address. A scheme in front, as in Kafka's
-    /// listeners, means nothing.
+    /// Parses `host:port`, `host`, `:port`, `[v6]:port`, `[v6]` or a bare IPv6 address. A scheme
+    /// prefix, as in Kafka's listeners, is ignored.
     fn from_str(text: &str) -> Result<Self, ClientError> {
         let wrong = |reason: &str| ClientError::Options {
             name: "brokers",
@@ -129,7 +129,7 @@ impl FromStr for Bootstrap {
     }
 }
 
-/// The addresses of brokers as [`crate::Client::connect_to`] takes them, in its order.
+/// Resolves a broker list to addresses, in the order that [`crate::Client::connect_to`] tries them.
 ///
 /// # Errors
 /// [`ClientError::UnknownHost`], [`ClientError::Options`].
@@ -141,7 +141,8 @@ pub async fn broker_addresses(brokers: &str) -> Result<Vec<SocketAddr>, ClientEr
     Ok(addresses)
 }
 
-/// A broker says that it listens at 0.0.0.0. Who copies that means this machine.
+/// Maps the unspecified address to loopback, because users copy `0.0.0.0` from a broker's listen
+/// address.
 fn reachable(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -1,4 +1,4 @@
-//! The client: what can be asked of a cluster.
+//! The client, which is the entry point for all requests to a cluster.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,56 +21,58 @@ use crate::{
     FrameSender, IsolationLevel, Producer, ProducerOptions, control, streams,
 };
 
-/// An offset that was asked for.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     /// The offset.
     pub offset: Offset,
-    /// The timestamp of its record, or [`Timestamp::NONE`] unless found by timestamp.
+    /// The record's timestamp, or [`Timestamp::NONE`] unless the lookup was by timestamp.
     pub timestamp: Timestamp,
     /// The leader epoch of that offset.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A client of a cluster, or of a broker alone. Cheap to clone; clones share their connections, of
-/// which there is one for each shard of each broker that was needed. They close when the last clone,
-/// producer and consumer is dropped.
+/// A client for a cluster or a single broker.
 ///
-/// It begins at one broker and learns of the others from it. What concerns a partition goes to its
-/// leader; what any broker can answer goes to another when the first is silent.
+/// Cloning is cheap. Clones share their connections, one for each broker shard in use. The
+/// connections close when the last clone, producer and consumer is dropped.
+///
+/// The client discovers the cluster from one bootstrap broker. Partition requests go to the leader.
+/// Requests that any broker can serve fail over to another broker if the first does not respond.
 #[derive(Clone, Debug)]
 pub struct Client {
     links: Arc<Links>,
     isolation_level: IsolationLevel,
 }
 
-/// How long [`Client::close`] waits at most. The goodbye is on its way within a fraction of a
-/// millisecond; waiting for stragglers after it, as QUIC's draining does, is for those who stay.
+/// Maximum time that [`Client::close`] waits for connections to close. The close frame is sent in
+/// under a millisecond, and an exiting process does not need QUIC's draining period.
 const FAREWELL: Duration = Duration::from_millis(10);
 
-/// A broker of a cluster from which nothing was heard for so long, while something is due, may have
-/// died: another one is asked who leads. Several times what a durable batch takes, and short
-/// beside the time in which a cluster elects.
+/// If a broker in a cluster is silent this long while a response is due, the client asks another
+/// broker for the current leader. This is several times the latency of a durable write, and short
+/// compared with a leader election.
 pub(crate) const SILENCE: Duration = Duration::from_millis(400);
 
-/// How often a partition's leader is looked for, at [`LEADER_BACKOFF`]: longer than a cluster takes to
-/// elect one.
+/// Number of attempts to find a partition's leader, [`LEADER_BACKOFF`] apart. Together they outlast
+/// a leader election.
 const LEADER_ATTEMPTS: u32 = 20;
 
-/// The same for a broker that does not know the topic: one that has just come to lead a partition of it learns of it
-/// within milliseconds, and a topic that is gone is to be told of soon.
+/// Number of attempts when the broker does not know the topic. A new leader learns of the topic
+/// within milliseconds, and a deleted topic should be reported promptly.
 const TOPIC_ATTEMPTS: u32 = 3;
 
 /// Kafka's `retry.backoff.ms`.
 const LEADER_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Closes all connections and gives the goodbye time to leave: for a process that is about
-    /// to end. Without it the broker holds the connections until their idle timeout. Producers
-    /// and consumers of this client fail from here on.
+    /// Closes all connections and waits briefly for the close frames to be sent.
     ///
-    /// What producers were given that are dropped by now, or that ask for no acknowledgements, is sent before. That
-    /// takes [`ConnectOptions::request_timeout`] at most.
+    /// Call this before the process exits; otherwise the broker keeps the connections until their
+    /// idle timeout. This client's producers and consumers fail afterwards.
+    ///
+    /// Records queued in dropped producers, or in producers that request no acknowledgements, are
+    /// sent first. This takes at most [`ConnectOptions::request_timeout`].
     pub async fn close(self) {
         let shared = self.shared();
         let bound = shared.options.request_timeout;
@@ -88,7 +90,8 @@ impl Client {
         self.shared().runtime.timeout(FAREWELL, gone).await;
     }
 
-    /// A clone whose consumers, members of groups and raw consume streams read at this level.
+    /// Returns a clone whose consumers, group members and raw consume streams use this isolation
+    /// level.
     ///
     /// ```no_run
     /// # use millrace_client::{Client, ClientError, Consumer, ConsumerOptions, IsolationLevel};
@@ -105,13 +108,13 @@ impl Client {
         }
     }
 
-    /// The level at which its consumers read.
+    /// Returns the isolation level of this client's consumers.
     #[must_use]
     pub fn isolation_level(&self) -> IsolationLevel {
         self.isolation_level
     }
 
-    /// Whether it says to brokers who its user is.
+    /// Returns whether the client logs in to brokers with credentials.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
         self.shared().options.credentials.is_some()
@@ -126,10 +129,12 @@ impl Client {
         Self::begin(options, Vec::new()).await
     }
 
-    /// Connects to the first that answers of these brokers: `host:port` or `host`, with commas between, as in Kafka's
-    /// `bootstrap.servers`. Without a port it is 9644. They take the place of [`ConnectOptions::broker`].
+    /// Connects to the first of these brokers that responds.
     ///
-    /// Names are looked up again when no broker answers that is known, so a broker may move.
+    /// `brokers` is a comma-separated list of `host:port` or `host`, as in Kafka's
+    /// `bootstrap.servers`, and replaces [`ConnectOptions::broker`]. The default port is 9644.
+    ///
+    /// Host names are resolved again when no known broker responds, so broker addresses may change.
     ///
     /// ```no_run
     /// # use millrace_client::{Client, ClientError, ConnectOptions, Trust};
@@ -140,7 +145,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Those of [`Client::connect`], [`ClientError::UnknownHost`], and [`ClientError::Options`] for what names no broker.
+    /// The errors of [`Client::connect`], [`ClientError::UnknownHost`], and
+    /// [`ClientError::Options`] if the list is empty or malformed.
     pub async fn connect_to(brokers: &str, options: ConnectOptions) -> Result<Self, ClientError> {
         Self::begin(options, Bootstrap::list(brokers)?).await
     }
@@ -153,10 +159,10 @@ impl Client {
         })
     }
 
-    /// The topics of these names, or all. Unknown ones are missing.
+    /// Returns metadata for the named topics, or for all topics. Unknown topics are omitted.
     ///
     /// # Errors
-    /// See [`ClientError`]; so for all that follow.
+    /// See [`ClientError`]. These errors also apply to the methods below.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, ClientError> {
         let topics: Option<Vec<String>> =
             topics.map(|names| names.iter().map(|&name| name.to_owned()).collect());
@@ -194,8 +200,8 @@ impl Client {
         }
     }
 
-    /// Finds an offset. Nothing as late as a timestamp gives the end of the log.
-    /// At either isolation level, that is before the first open transaction.
+    /// Looks up an offset. If no record is at or after a given timestamp, returns the end of the
+    /// log. At both isolation levels, that end is before the first open transaction.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`, `UNKNOWN_TOPIC_ID`.
@@ -221,7 +227,7 @@ impl Client {
         }
     }
 
-    /// The state of one partition's log.
+    /// Returns the state of a partition's log.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_ID`, `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -233,7 +239,7 @@ impl Client {
         }
     }
 
-    /// The broker's counters and histograms as Prometheus text.
+    /// Returns the broker's counters and histograms in Prometheus text format.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -244,12 +250,12 @@ impl Client {
         }
     }
 
-    /// What the broker tells of its own work, by a path that it serves over HTTP too: `/hist` and `/slow`, with
-    /// their queries.
+    /// Returns a diagnostic report from the broker. `path` is the same as over HTTP: `/hist` or
+    /// `/slow`, with an optional query.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` for a path or a query that it does not know, `UNKNOWN_TOPIC_OR_PARTITION`,
-    /// `THROTTLING_QUOTA_EXCEEDED` when too many topics are observed.
+    /// `INVALID_REQUEST` for an unknown path or query, `UNKNOWN_TOPIC_OR_PARTITION`,
+    /// `THROTTLING_QUOTA_EXCEEDED` if too many topics are observed.
     pub async fn observe(&self, path: impl Into<String>) -> Result<String, ClientError> {
         let path = path.into();
         match self.request(&Request::Observe { path }).await? {
@@ -258,10 +264,11 @@ impl Client {
         }
     }
 
-    /// As [`Client::observe`], but of this broker and no other.
+    /// Like [`Client::observe`], but queries the given broker.
     ///
     /// # Errors
-    /// As [`Client::observe`]; `BROKER_ID_NOT_REGISTERED` for one that does not serve, as far as is known.
+    /// The errors of [`Client::observe`]; `BROKER_ID_NOT_REGISTERED` if the cached metadata does
+    /// not list the broker as serving.
     pub async fn observe_at(
         &self,
         broker: BrokerId,
@@ -288,7 +295,7 @@ impl Client {
         }
     }
 
-    /// A producer to one topic.
+    /// Creates a producer for one topic.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`, [`ClientError::Options`].
@@ -296,17 +303,17 @@ impl Client {
         Producer::open(self.clone(), options).await
     }
 
-    /// A consumer of one topic.
+    /// Creates a consumer for one topic.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION`, [`ClientError::Options`], and what opening the streams
-    /// gives.
+    /// `UNKNOWN_TOPIC_OR_PARTITION`, [`ClientError::Options`], and any error from opening the
+    /// streams.
     pub async fn consumer(&self, options: ConsumerOptions) -> Result<Consumer, ClientError> {
         Consumer::open(self.clone(), options).await
     }
 
-    /// A raw produce stream, for load generators: whole frames to one partition, in order,
-    /// acknowledgements back in order. Nothing is repeated when it breaks.
+    /// Opens a raw produce stream to one partition, for load generators. Frames are sent and
+    /// acknowledged in order. Nothing is retried if the stream breaks.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_ID`, `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -320,8 +327,8 @@ impl Client {
         self.at_leader(log, open).await
     }
 
-    /// A raw consume stream: the frames of one partition as they become readable. The first
-    /// one may hold records before the wanted offset.
+    /// Opens a raw consume stream that yields a partition's frames as they become readable. The
+    /// first frame may contain records before the requested offset.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_ID`, `UNKNOWN_TOPIC_OR_PARTITION`, `OFFSET_OUT_OF_RANGE`.
@@ -336,7 +343,7 @@ impl Client {
         self.at_leader(log, open).await
     }
 
-    /// A new identity for an idempotent producer, for those who build their own frames.
+    /// Allocates a producer id and epoch, for idempotent producers that build their own frames.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -347,7 +354,7 @@ impl Client {
         }
     }
 
-    /// Sends any request and gives its answer, which is never [`Response::Error`].
+    /// Sends any request and returns its response, which is never [`Response::Error`].
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -355,7 +362,7 @@ impl Client {
         self.links.request(request).await
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -381,7 +388,7 @@ impl Client {
         self.links.shared()
     }
 
-    /// The error with the name of the partition's topic in the place of its id, where the name is known.
+    /// Replaces the topic id in an error message with the topic name, if the name is known.
     pub(crate) fn named(&self, log: LogId, error: ClientError) -> ClientError {
         let ClientError::Broker { code, message } = error else {
             return error;
@@ -397,13 +404,13 @@ impl Client {
         ClientError::Broker { code, message }
     }
 
-    /// The connection to the shard that serves this partition.
+    /// Returns the link to the shard that serves this partition.
     pub(crate) fn link(&self, log: LogId) -> Arc<Link> {
         self.links.of(log)
     }
 
-    /// The link to a replica of the partition that is in this rack and in sync, if there is one and the
-    /// leader is elsewhere.
+    /// Returns the link to an in-sync replica in this rack, if there is one and the leader is in
+    /// another rack.
     pub(crate) async fn replica_in(&self, log: LogId, rack: &str) -> Option<Arc<Link>> {
         let (near, name) = {
             let directory = self.shared().directory();
@@ -426,31 +433,31 @@ impl Client {
         let replicas = held.replicas.iter();
         let replicas = replicas.filter(|id| near.contains(id) && held.in_sync.contains(id));
         let replicas: Vec<_> = replicas.copied().collect();
-        // Partitions are spread over those that could serve them.
+        // Spread partitions across the candidate replicas.
         let chosen = partition.checked_rem(replicas.len())?;
         let place = self.shared().directory().place_at(replicas[chosen], log)?;
         Some(self.links.at(place))
     }
 
-    /// A link to each broker that serves.
+    /// Returns a link to each serving broker.
     pub(crate) fn all_brokers(&self) -> Vec<Arc<Link>> {
         self.links.candidates()
     }
 
-    /// Whether there are brokers besides the one that the client began with.
+    /// Returns whether more than one serving broker is known.
     pub(crate) fn has_others(&self) -> bool {
         self.shared().directory().has_others()
     }
 
-    /// Resolves when this is no longer the link to whom a partition's requests go: while it is
-    /// silent, who leads is asked again and again. Never, for a broker alone.
+    /// Polls the metadata and resolves when `link` no longer leads to the partition's leader. Never
+    /// resolves for a single broker.
     pub(crate) async fn led_elsewhere(&self, log: LogId, link: &Arc<Link>) {
         if !self.has_others() {
             return std::future::pending().await;
         }
         loop {
             self.shared().runtime.sleep(SILENCE).await;
-            // Nobody who knows is as good as no news.
+            // Treat a failed lookup as an unchanged leader.
             let _ = self.find_leader(log).await;
             if !Arc::ptr_eq(&self.link(log), link) {
                 return;
@@ -458,8 +465,8 @@ impl Client {
         }
     }
 
-    /// Does something at the partition's leader. A client that has not asked for the topic does not know
-    /// who that is, and one that has may find that another took over: then it asks, and tries again.
+    /// Runs `work` against the partition's leader. If the cached leader is missing or stale,
+    /// refreshes the metadata and retries.
     async fn at_leader<T, F>(
         &self,
         log: LogId,
@@ -494,8 +501,8 @@ impl Client {
         self.at_leader(log, ask).await
     }
 
-    /// Asks who leads a partition, after somebody has refused it or was silent. Whether that is
-    /// another broker, or in another epoch, than was known.
+    /// Refreshes a partition's leader after a rejection or a timeout. Returns whether the leader or
+    /// its epoch changed.
     pub(crate) async fn find_leader(&self, log: LogId) -> Result<bool, ClientError> {
         let (known, name) = {
             let directory = self.shared().directory();
@@ -510,7 +517,7 @@ impl Client {
     }
 }
 
-/// How often what a leader is asked for is tried in all, when it fails so.
+/// Returns the total number of attempts for a leader request that fails with `code`.
 fn attempts_after(code: ErrorCode) -> u32 {
     match code {
         ErrorCode::NotLeaderOrFollower => LEADER_ATTEMPTS,

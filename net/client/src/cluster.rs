@@ -1,4 +1,4 @@
-//! What administrators ask of a cluster.
+//! Admin requests for the cluster.
 
 use millrace_model::{BrokerId, LogId};
 use millrace_wire::{
@@ -8,10 +8,10 @@ use millrace_wire::{
 use crate::{Client, ClientError, control};
 
 impl Client {
-    /// The brokers of the cluster, its metadata quorum, and how its partitions are.
+    /// Describes the cluster's brokers, metadata quorum and partition health.
     ///
     /// # Errors
-    /// See [`ClientError`]; so for all that follow.
+    /// See [`ClientError`]. These errors also apply to the methods below.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
         match self.ask_cluster(ClusterAsk::Describe).await? {
             ClusterTold::Described(described) => Ok(described),
@@ -19,10 +19,10 @@ impl Client {
         }
     }
 
-    /// How the metadata quorum stands, by its leader.
+    /// Returns the state of the metadata quorum as reported by its leader.
     ///
     /// # Errors
-    /// `NOT_CONTROLLER` while it has none.
+    /// `NOT_CONTROLLER` while the quorum has no leader.
     pub async fn describe_voters(&self) -> Result<QuorumStanding, ClientError> {
         match self.ask_cluster(ClusterAsk::Voters).await? {
             ClusterTold::Voters(standing) => Ok(standing),
@@ -30,10 +30,11 @@ impl Client {
         }
     }
 
-    /// How the metadata of each broker is that this one knows, its own first.
+    /// Returns the state of each known broker's copy of the metadata, starting with the responding
+    /// broker.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` from a broker of a version that cannot compare it.
+    /// `INVALID_REQUEST` if the broker's version does not support the comparison.
     pub async fn compare_metadata(&self) -> Result<Vec<MetadataCopy>, ClientError> {
         match self.ask_cluster(ClusterAsk::Compare).await? {
             ClusterTold::Compared(copies) => Ok(copies),
@@ -41,27 +42,28 @@ impl Client {
         }
     }
 
-    /// Makes a broker that learns the metadata a voter of its quorum.
+    /// Promotes a learner to a voter of the metadata quorum.
     ///
     /// # Errors
-    /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` for one that votes already, does not serve or is to go;
-    /// `POLICY_VIOLATION` for one that lags, or while another change is under way.
+    /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` if the broker is already a voter, is not
+    /// serving or is being removed; `POLICY_VIOLATION` if it lags or another change is in progress.
     pub async fn add_voter(&self, broker: BrokerId) -> Result<(), ClientError> {
         let ask = ClusterAsk::AddVoter { broker };
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Makes a voter of the metadata quorum one that only learns.
+    /// Demotes a voter of the metadata quorum to a learner.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` for one that does not vote, and for the last; `POLICY_VIOLATION` if too few of
-    /// the others were alive, or while another change is under way.
+    /// `INVALID_REQUEST` if the broker is not a voter or is the last voter; `POLICY_VIOLATION` if
+    /// too few other voters are alive or another change is in progress.
     pub async fn remove_voter(&self, broker: BrokerId) -> Result<(), ClientError> {
         let ask = ClusterAsk::RemoveVoter { broker };
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Begins to empty a broker, which gets no new replicas from then on; or takes that back.
+    /// Cordons or uncordons a broker. Cordoning is the first step of draining: the broker receives
+    /// no new replicas.
     ///
     /// # Errors
     /// `BROKER_ID_NOT_REGISTERED`.
@@ -70,17 +72,17 @@ impl Client {
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Strikes a broker off that holds nothing and does not run.
+    /// Unregisters a stopped broker that holds no replicas.
     ///
     /// # Errors
-    /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` while it runs or holds something.
+    /// `BROKER_ID_NOT_REGISTERED`; `INVALID_REQUEST` if the broker is running or is not empty.
     pub async fn unregister_broker(&self, broker: BrokerId) -> Result<(), ClientError> {
         let ask = ClusterAsk::Unregister { broker };
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Begins to move a partition to these replicas, the preferred leader first; or, with `None`,
-    /// back to where it was.
+    /// Starts reassigning a partition to these replicas, preferred leader first. `None` cancels a
+    /// reassignment in progress.
     ///
     /// ```no_run
     /// use millrace_client::{BrokerId, Client, ClientError, LogId, PartitionId, TopicDescription};
@@ -110,7 +112,7 @@ impl Client {
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Gives partitions back to their preferred leaders.
+    /// Elects the preferred leaders of these partitions.
     ///
     /// # Errors
     /// `PREFERRED_LEADER_NOT_AVAILABLE`, `UNKNOWN_TOPIC_OR_PARTITION`.

@@ -1,4 +1,4 @@
-//! Requests on streams of their own, each bounded by the request timeout.
+//! Control requests. Each uses its own stream and is bounded by the request timeout.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::ClientError;
 use crate::link::{Link, Remote};
 use crate::streams::{self, READ_CHUNK_BYTES};
 
-/// How often a request that may be repeated is sent when its connection breaks.
+/// Maximum attempts for an idempotent request when the connection breaks.
 const ATTEMPTS: u32 = 3;
 
-/// Sends a request over the link and awaits its answer. A refusal by the broker is an
-/// error. A request without effect is repeated over a new connection when one breaks.
+/// Sends a request over the link and waits for the response. An error response becomes an `Err`. An
+/// idempotent request is retried on a new connection if the connection breaks.
 pub(crate) async fn request(link: &Link, request: &Request) -> Result<Response, ClientError> {
     let mut attempt = 1;
     loop {
@@ -29,7 +29,7 @@ pub(crate) async fn request(link: &Link, request: &Request) -> Result<Response, 
     }
 }
 
-/// Sends a request over this connection and awaits its answer.
+/// Sends a request over this connection and waits for the response.
 pub(crate) async fn exchange(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
@@ -49,7 +49,7 @@ pub(crate) async fn exchange(
     }
 }
 
-/// What to say to an answer to another question.
+/// Returns the error for a response that does not match the request.
 pub(crate) fn unexpected(response: Response) -> ClientError {
     let mut text = format!("{response:?}");
     text.truncate(text.find([' ', '(', '{']).unwrap_or(text.len()));
@@ -71,7 +71,7 @@ async fn converse(
     send.write_chunk(bytes)
         .await
         .map_err(|error| streams::write_error(remote, &error))?;
-    // An error means that the broker wants to read no more; what it answers says why.
+    // An error means that the broker stopped reading; its response gives the reason.
     let _ = send.finish();
     let mut reader = MessageReader::default();
     loop {
@@ -98,7 +98,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::InitProducerId
         | Request::Metrics
         | Request::Observe { .. } => true,
-        // Clients send no request of the last kind.
+        // Clients never send `Peer` requests.
         Request::CreateTopic { .. }
         | Request::DeleteTopic { .. }
         | Request::AlterTopic { .. }
@@ -107,7 +107,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::Relay(_)
         | Request::Peer(_) => false,
         Request::Transaction(request) => match request.as_ref() {
-            // Each has an epoch of its own, and the last one fences those before.
+            // Each attempt gets a new epoch, and the last one fences the earlier ones.
             TransactionRequest::Begin { producer: None, .. } => false,
             TransactionRequest::Begin { .. }
             | TransactionRequest::End { .. }
@@ -122,12 +122,12 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | AccessAsk::ChangePassword { .. }
             | AccessAsk::FindRules(_)
             | AccessAsk::Explain { .. } => true,
-            // The second time it is refused, or tells of nothing that was removed.
+            // A retry would be rejected, or would report that nothing was removed.
             AccessAsk::CreateUser { .. }
             | AccessAsk::DeleteUser { .. }
             | AccessAsk::ExchangeRules { .. } => false,
         },
-        // What they want is a state, which they may ask for twice.
+        // These requests read or set a state, so they are idempotent.
         Request::Cluster(
             ClusterAsk::Describe
             | ClusterAsk::Compare
@@ -136,7 +136,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | ClusterAsk::Reassign { .. }
             | ClusterAsk::ElectPreferred { .. },
         ) => true,
-        // The second time it is refused, for it is done.
+        // A retry would be rejected because the change was already made.
         Request::Cluster(
             ClusterAsk::Unregister { .. }
             | ClusterAsk::AddVoter { .. }
@@ -150,7 +150,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
             | GroupRequest::ListAfter { .. }
             | GroupRequest::Describe { .. }
             | GroupRequest::DeleteOffsets { .. } => true,
-            // A member repeats its heartbeat itself, with what is true by then.
+            // A member retries its own heartbeat, with its current state.
             GroupRequest::Heartbeat(_) | GroupRequest::Delete { .. } => false,
         },
     }

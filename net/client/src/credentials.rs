@@ -1,4 +1,4 @@
-//! A user and the password, and where programs find them.
+//! User credentials, and loading them from a file or the environment.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,17 +8,18 @@ use millrace_model::Secret;
 
 use crate::ClientError;
 
-/// Names the file of credentials where no option does.
+/// Environment variable with the path of the credentials file, used if no option sets it.
 const FILE_VARIABLE: &str = "MILLRACE_CREDENTIALS";
 
-/// The user and the password, where no file has them.
+/// Environment variables for the user and password, used if there is no file.
 const USER_VARIABLE: &str = "MILLRACE_USER";
 const PASSWORD_VARIABLE: &str = "MILLRACE_PASSWORD";
 
-/// The rights of everybody but the owner.
+/// Permission bits for group and others.
 const OTHERS: u32 = 0o077;
 
-/// Who a client is. The password is in no text that is made of it, and never leaves the process: the broker gets a proof.
+/// A user name and password. The password is never formatted and never leaves the process; the
+/// broker receives only a proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub(crate) user: String,
@@ -26,7 +27,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// This user with this password.
+    /// Creates credentials from a user name and password.
     #[must_use]
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self {
@@ -35,10 +36,10 @@ impl Credentials {
         }
     }
 
-    /// Those in a file with `name:password`, which nobody but its owner can read.
+    /// Reads `name:password` from a file that only its owner can access.
     ///
     /// # Errors
-    /// [`ClientError::Options`]: others can read it, it cannot be read, or has something else.
+    /// [`ClientError::Options`] if the file is accessible to other users, unreadable or malformed.
     pub fn from_file(file: impl AsRef<Path>) -> Result<Self, ClientError> {
         let file = file.as_ref();
         let refuse = |why: String| options_error(format!("{}: {why}", file.display()));
@@ -54,11 +55,11 @@ impl Credentials {
         Ok(Self { user, password })
     }
 
-    /// Those that the environment names: `MILLRACE_CREDENTIALS` is a file as for [`Credentials::from_file`]; without it
-    /// `MILLRACE_USER` and `MILLRACE_PASSWORD` count. `None` where nothing is set.
+    /// Reads credentials from the file in `MILLRACE_CREDENTIALS` (see [`Credentials::from_file`]),
+    /// or else from `MILLRACE_USER` and `MILLRACE_PASSWORD`. Returns `None` if none of them is set.
     ///
     /// # Errors
-    /// [`ClientError::Options`]: the file cannot be used, or one of the two is missing.
+    /// [`ClientError::Options`] if the file is unusable, or only one of user and password is set.
     pub fn from_environment() -> Result<Option<Self>, ClientError> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         if let Some(file) = variable(FILE_VARIABLE) {

@@ -1,8 +1,7 @@
-//! What a client knows of the cluster: where its brokers are, and who leads which partition.
+//! The client's metadata cache: broker addresses and partition leaders.
 //!
-//! It is filled by every answer with metadata, from whichever broker. A broker may lag behind the
-//! cluster, so what it says of a partition counts only if the leader epoch is not older than the one
-//! that is known.
+//! Every metadata response updates the cache. A broker's metadata may be stale, so a partition's
+//! leader is accepted only if its epoch is at least the cached epoch.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -13,20 +12,20 @@ use millrace_model::{
 };
 use millrace_wire::{Metadata, PartitionLeader, Topic};
 
-/// See the module's documentation.
+/// The cached brokers, partition leaders and topic names.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     brokers: HashMap<BrokerId, Known>,
     leaders: HashMap<LogId, PartitionLeader>,
     names: HashMap<TopicId, String>,
-    /// The topic of the coordinators of groups, and its partitions.
+    /// The id and partition count of the group offsets topic.
     coordinators: Option<(TopicId, u32)>,
 }
 
 #[derive(Clone, Debug)]
 struct Known {
     addr: SocketAddr,
-    /// What it calls its host.
+    /// The advertised host name.
     host: Option<String>,
     shards: ShardCount,
     serves: bool,
@@ -42,7 +41,7 @@ pub(crate) struct Place {
 }
 
 impl Directory {
-    /// Takes in what the broker at `reached` says.
+    /// Merges a metadata response from the broker at `reached`.
     pub(crate) fn learn(&mut self, metadata: &Metadata, reached: SocketAddr) {
         for broker in &metadata.brokers {
             let said = broker.address.as_ref().and_then(resolve);
@@ -90,13 +89,13 @@ impl Directory {
         }
     }
 
-    /// The shard that serves a partition, as far as is known.
+    /// Returns the shard that serves a partition, if known.
     pub(crate) fn place(&self, log: LogId) -> Option<Place> {
         let broker = self.leaders.get(&log)?.broker?;
         self.place_at(broker, log)
     }
 
-    /// The shard of this broker that would serve a partition.
+    /// Returns the shard that would serve a partition on this broker.
     pub(crate) fn place_at(&self, broker: BrokerId, log: LogId) -> Option<Place> {
         let known = self.brokers.get(&broker)?;
         Some(Place {
@@ -106,24 +105,24 @@ impl Directory {
         })
     }
 
-    /// The leader and its epoch, as far as they are known.
+    /// Returns the leader and leader epoch, if known.
     pub(crate) fn leader(&self, log: LogId) -> Option<(Option<BrokerId>, LeaderEpoch)> {
         let leader = self.leaders.get(&log)?;
         Some((leader.broker, leader.epoch))
     }
 
-    /// Shards of a broker.
+    /// Returns a broker's shard count.
     pub(crate) fn shards(&self, broker: BrokerId) -> ShardCount {
         let known = self.brokers.get(&broker);
         known.map_or(ShardCount::MIN, |known| known.shards)
     }
 
-    /// Whether another broker could take over from one. Asked often, so nothing is made for it.
+    /// Returns whether more than one broker is serving. Called often, so it does not allocate.
     pub(crate) fn has_others(&self) -> bool {
         self.brokers.values().filter(|known| known.serves).count() > 1
     }
 
-    /// The brokers that serve, and where.
+    /// Returns the serving brokers and their addresses.
     pub(crate) fn serving(&self) -> Vec<(BrokerId, SocketAddr)> {
         let serving = self.brokers.iter().filter(|(_, known)| known.serves);
         let mut serving: Vec<_> = serving.map(|(id, known)| (*id, known.addr)).collect();
@@ -131,27 +130,27 @@ impl Directory {
         serving
     }
 
-    /// What the broker at this address calls its host.
+    /// Returns the advertised host name of the broker at this address.
     pub(crate) fn host(&self, addr: SocketAddr) -> Option<String> {
         let mut known = self.brokers.values();
         known.find(|known| known.addr == addr)?.host.clone()
     }
 
-    /// The brokers in a rack that serve.
+    /// Returns the serving brokers in a rack.
     pub(crate) fn in_rack(&self, rack: &str) -> Vec<BrokerId> {
         let stands_here = |known: &Known| known.serves && known.rack.as_deref() == Some(rack);
         let near = self.brokers.iter().filter(|(_, known)| stands_here(known));
         near.map(|(id, _)| *id).collect()
     }
 
-    /// The log of a group's coordinator, if any group was ever used.
+    /// Returns the log of a group's coordinator, or `None` if the offsets topic is not known yet.
     pub(crate) fn coordinator(&self, group: &str) -> Option<LogId> {
         let (topic, partitions) = self.coordinators?;
         let partition = coordinator_partition(group, partitions);
         Some(LogId { topic, partition })
     }
 
-    /// The name of a topic that was asked for.
+    /// Returns the name of a cached topic.
     pub(crate) fn name(&self, topic: TopicId) -> Option<&str> {
         self.names.get(&topic).map(String::as_str)
     }
@@ -161,7 +160,7 @@ fn count(shards: u8) -> ShardCount {
     ShardCount::new(shards.max(1)).unwrap_or(ShardCount::MIN)
 }
 
-/// Addresses stand for themselves; a name is looked up by the system, which may take its time.
+/// Parses an IP address, or resolves a host name with the system resolver, which may block.
 fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
     match host.parse() {
         Ok(ip) => Some(SocketAddr::new(ip, *port)),

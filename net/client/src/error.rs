@@ -1,4 +1,4 @@
-//! What can go wrong, each with what the reader can do about it.
+//! Client errors.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -7,40 +7,40 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId};
 use millrace_wire::{DecodeError, WireError};
 
-/// Why something the client was asked for did not happen.
+/// An error from a client operation.
 ///
-/// One error may concern all records of a batch, so it can be cloned.
+/// The type is `Clone` because one error may apply to all records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// No connection came about.
+    /// The connection could not be established.
     #[error("cannot connect to {broker} over QUIC (UDP): {reason}")]
     Connect {
         /// The broker's address.
         broker: SocketAddr,
-        /// What was tried and what happened.
+        /// The attempts made and their results.
         reason: String,
     },
-    /// A broker's name has no address.
+    /// A broker's host name could not be resolved.
     #[error("the host {host} is not known: {reason}")]
     UnknownHost {
-        /// The name.
+        /// The host name.
         host: String,
-        /// What the system says.
+        /// The resolver's error.
         reason: String,
     },
-    /// The connection broke, or the stream did. A retry opens another.
+    /// The connection or stream broke. A retry opens a new one.
     #[error("the connection to {broker} broke: {reason}")]
     Disconnected {
         /// The broker's address.
         broker: SocketAddr,
-        /// What the transport says.
+        /// The transport's error.
         reason: String,
     },
-    /// The broker shows another certificate than the one that was pinned on first use.
+    /// The broker's certificate differs from the one pinned on first use.
     #[error(transparent)]
     CertificateChanged(Box<CertificateChange>),
-    /// The broker shows a certificate that is not among those to trust.
+    /// The broker's certificate is not trusted.
     #[error(
         "{broker} shows the certificate sha256:{found}, which is not the one to trust ({trusted})",
         found = Hex(found)
@@ -48,50 +48,50 @@ pub enum ClientError {
     CertificateUntrusted {
         /// The broker's address.
         broker: SocketAddr,
-        /// The fingerprint of the certificate that was shown.
+        /// The fingerprint of the presented certificate.
         found: [u8; 32],
-        /// What is trusted instead.
+        /// A description of the trusted certificates.
         trusted: String,
     },
-    /// The file that says whom to trust cannot be used.
+    /// The file of trusted certificates is unusable.
     #[error("{file}: {reason}", file = file.display())]
     TrustFile {
         /// The file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
-    /// The broker refused.
+    /// The broker returned an error.
     #[error("{code}: {message}")]
     Broker {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The broker's words.
+        /// The broker's error message.
         message: String,
     },
-    /// The answer did not come in time. Whether the broker did what it was asked is unknown.
+    /// The response did not arrive in time. The request may or may not have taken effect.
     #[error("{what} was not done after {after:?}")]
     TimedOut {
-        /// What was awaited.
+        /// The operation that timed out.
         what: &'static str,
-        /// How long.
+        /// The timeout.
         after: Duration,
     },
-    /// The broker does not speak the protocol as this client does.
+    /// The broker's response violates the protocol.
     #[error("the broker's answer cannot be read: {0}")]
     Protocol(String),
-    /// A frame that the broker sent is damaged.
+    /// The broker sent a corrupt frame.
     #[error("a damaged frame in {log} at or after offset {position}: {reason}")]
     Damaged {
         /// The partition.
         log: LogId,
         /// The position of the consumer.
         position: Offset,
-        /// What does not hold.
+        /// The check that failed.
         reason: String,
     },
-    /// Stored records were damaged, and no replica has them any more. A consumer hears of them once, and goes on with those
-    /// behind them.
+    /// Stored records were corrupted and no replica has a copy. The consumer reports the loss once
+    /// and continues with the following records.
     #[error(
         "{topic}-{partition}: the records from offset {from} to {to} are lost, for they were damaged on the broker's disk; \
          those behind them follow"
@@ -101,25 +101,25 @@ pub enum ClientError {
         topic: String,
         /// The partition.
         partition: PartitionId,
-        /// The first of them.
+        /// The first lost offset.
         from: Offset,
-        /// The last of them.
+        /// The last lost offset.
         to: Offset,
     },
-    /// A record, or a request, that no broker would take.
+    /// The client rejected a record or request that no broker would accept.
     #[error("{code}: {message}")]
     Refused {
-        /// Kafka's code for it.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// What is wrong with it.
+        /// A description of the problem.
         message: String,
     },
-    /// The options contradict themselves.
+    /// The options are invalid or inconsistent.
     #[error("option {name}: {reason}")]
     Options {
         /// The option.
         name: &'static str,
-        /// What is wrong with its value.
+        /// The problem with its value.
         reason: String,
     },
     /// The producer, consumer or client was closed.
@@ -127,7 +127,7 @@ pub enum ClientError {
     Closed,
 }
 
-/// A broker shows another certificate than the one that was pinned on first use.
+/// Details of a broker certificate that differs from the one pinned on first use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the certificate of {broker} has changed! Line {line} of {file} pins sha256:{pinned}, the \
@@ -140,16 +140,16 @@ pub struct CertificateChange {
     pub broker: SocketAddr,
     /// The file of known brokers.
     pub file: PathBuf,
-    /// Its line, counted from 1.
+    /// The line number of the pin, starting at 1.
     pub line: usize,
-    /// The fingerprint in that line.
+    /// The pinned fingerprint.
     pub pinned: [u8; 32],
-    /// The fingerprint of the certificate that was shown.
+    /// The fingerprint of the presented certificate.
     pub found: [u8; 32],
 }
 
 impl ClientError {
-    /// Kafka's code for this error.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -160,7 +160,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same may succeed later without any change.
+    /// Returns whether the same operation may succeed if retried.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
@@ -174,7 +174,7 @@ impl ClientError {
         }
     }
 
-    /// The partition is gone for ever: a topic made again has another id.
+    /// Returns whether the partition is permanently gone. A recreated topic has a different id.
     pub(crate) fn is_gone(&self) -> bool {
         let gone = [
             ErrorCode::UnknownTopicId,

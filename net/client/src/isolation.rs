@@ -1,22 +1,24 @@
-//! What consumers see of transactions.
+//! Consumer isolation levels.
 
 use millrace_model::{LogId, Offset};
 use millrace_wire::OffsetSpec;
 
 use crate::{Client, ClientError};
 
-/// What consumers see of transactions: Kafka's `isolation.level`. [`Client::with_isolation_level`] chooses.
+/// Controls which transactional records consumers see, like Kafka's `isolation.level`. Set it with
+/// [`Client::with_isolation_level`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// Records of committed transactions and of none. Reading waits at the first record of an open transaction.
+    /// Committed and non-transactional records. Reading blocks at the first record of an open
+    /// transaction.
     #[default]
     ReadCommitted,
-    /// Every record as soon as it is replicated, whatever becomes of its transaction.
+    /// Every record as soon as it is replicated, regardless of its transaction's outcome.
     ReadUncommitted,
 }
 
 impl Client {
-    /// Where a consumer of this client would begin.
+    /// Returns the offset at which a consumer of this client would start.
     pub(crate) async fn start_at(&self, log: LogId, at: OffsetSpec) -> Result<Offset, ClientError> {
         Ok(match self.isolation_level() {
             IsolationLevel::ReadCommitted => self.list_offset(log, at).await?.offset,

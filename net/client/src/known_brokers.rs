@@ -1,8 +1,8 @@
-//! The file of certificates trusted on first use: one line a broker,
-//! `host:port sha256:hex`. Lines that are empty or start with `#` mean nothing.
+//! The file of certificates trusted on first use. It has one `host:port sha256:hex` line per
+//! broker. Empty lines and lines that start with `#` are ignored.
 //!
-//! Every change writes the file anew under a lock beside it, so a crash leaves the old one or the new one, and two
-//! clients lose no line of each other.
+//! Every change replaces the file atomically while holding a lock file, so a crash leaves either
+//! the old or the new version, and concurrent clients do not lose each other's lines.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,41 +12,41 @@ use std::path::{Path, PathBuf};
 use crate::ClientError;
 use crate::error::Hex;
 
-/// Only the owner may read or write whom they trust.
+/// Only the owner may read or write the file.
 const FILE_MODE: u32 = 0o600;
 
 /// A line that pins a broker's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pin {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub(crate) line: usize,
     pub(crate) fingerprint: [u8; 32],
 }
 
-/// The file that a client with [`crate::Trust::FirstUse`] keeps, for programs that show it or forget of it.
+/// The file maintained by [`crate::Trust::FirstUse`], for programs that list or remove its entries.
 #[derive(Clone, Debug)]
 pub struct KnownBrokers(PathBuf);
 
 /// A broker whose certificate is pinned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownBroker {
-    /// Its address as the file has it.
+    /// The address as written in the file.
     pub broker: String,
-    /// The SHA-256 of its certificate.
+    /// The SHA-256 fingerprint of the certificate.
     pub fingerprint: [u8; 32],
 }
 
 impl KnownBrokers {
-    /// Those in this file, which need not exist.
+    /// Creates a handle for this file, which need not exist.
     #[must_use]
     pub fn in_file(file: impl Into<PathBuf>) -> Self {
         Self(file.into())
     }
 
-    /// All of them, in the order of the file.
+    /// Returns all entries in file order.
     ///
     /// # Errors
-    /// [`ClientError::TrustFile`]: the file, or a line of it, cannot be read.
+    /// [`ClientError::TrustFile`] if the file cannot be read or a line is malformed.
     pub fn list(&self) -> Result<Vec<KnownBroker>, ClientError> {
         let content = read(&self.0)?;
         let known = pins(&content).map(|pin| {
@@ -59,11 +59,11 @@ impl KnownBrokers {
         known.collect()
     }
 
-    /// Forgets the brokers at these addresses, so that the next certificate that each shows is trusted. Says how many
-    /// were known. Lines that cannot be read stay.
+    /// Removes the pins of these addresses, so that each broker's next certificate is trusted.
+    /// Returns the number of lines removed. Other lines are kept, even if malformed.
     ///
     /// # Errors
-    /// [`ClientError::TrustFile`]: the file cannot be read or written.
+    /// [`ClientError::TrustFile`] if the file cannot be read or written.
     pub fn forget(&self, brokers: &[String]) -> Result<usize, ClientError> {
         let mut forgotten = 0;
         change(&self.0, |content| {
@@ -79,7 +79,7 @@ impl KnownBrokers {
     }
 }
 
-/// The pin of this broker, if there is one.
+/// Returns this broker's pin, if any.
 pub(crate) fn find(file: &Path, broker: &str) -> Result<Option<Pin>, ClientError> {
     find_in(&read(file)?, broker).map_err(|error| in_line(file, error))
 }
@@ -94,12 +94,12 @@ fn in_line(file: &Path, (line, reason): Unreadable) -> ClientError {
 /// Pins a broker that has no line yet.
 pub(crate) fn add(file: &Path, broker: &str, fingerprint: &[u8; 32]) -> Result<(), ClientError> {
     change(file, |content| {
-        // A line that cannot be read may be the pin, and is never overruled.
+        // A malformed line may be this broker's pin, so never override it.
         matches!(find_in(content, broker), Ok(None)).then(|| with_pin(content, broker, fingerprint))
     })
 }
 
-/// Pins another certificate of a broker than before.
+/// Replaces a broker's pin.
 pub(crate) fn replace(
     file: &Path,
     broker: &str,
@@ -122,7 +122,7 @@ fn with_pin(content: &str, broker: &str, fingerprint: &[u8; 32]) -> String {
     format!("{content}{line_end}{broker} sha256:{}\n", Hex(fingerprint))
 }
 
-/// Puts what `edit` makes of the file in its place, if it makes anything of it.
+/// Replaces the file's content with the result of `edit`, unless that is `None`.
 fn change(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), ClientError> {
     let trouble = |error: io::Error| ClientError::TrustFile {
         file: file.to_owned(),
@@ -176,10 +176,10 @@ fn read(file: &Path) -> Result<String, ClientError> {
     }
 }
 
-/// A line, counted from 1, and what is wrong with it.
+/// A line number, starting at 1, and the parse error.
 type Unreadable = (usize, &'static str);
 
-/// A line that cannot be read is an error and not skipped: it may be the pin.
+/// Finds a broker's pin. A malformed line is an error because it may be that pin.
 fn find_in(content: &str, broker: &str) -> Result<Option<Pin>, Unreadable> {
     for pin in pins(content) {
         let (host, pin) = pin?;
@@ -190,7 +190,7 @@ fn find_in(content: &str, broker: &str) -> Result<Option<Pin>, Unreadable> {
     Ok(None)
 }
 
-/// Each broker with its pin.
+/// Parses each line into a broker and its pin.
 fn pins(content: &str) -> impl Iterator<Item = Result<(&str, Pin), Unreadable>> {
     let lines = (1..).zip(content.lines().map(str::trim));
     let lines = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));

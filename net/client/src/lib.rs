@@ -1,5 +1,5 @@
-//! Client of Millrace: producer, consumer and administration over QUIC, on tokio or inside
-//! a glommio executor (features `tokio`, the default, and `glommio`).
+//! The Millrace client: producer, consumer and admin operations over QUIC. It runs on tokio
+//! (feature `tokio`, the default) or in a glommio executor (feature `glommio`).
 //!
 //! ```no_run
 //! use millrace_client::{
@@ -28,22 +28,24 @@
 //! # }
 //! ```
 //!
-//! The folder `examples` has short programs that produce, consume, read as a group, and do all of it in transactions.
+//! The `examples` directory has short programs that produce, consume, read as a group and use
+//! transactions.
 //!
-//! What always holds:
-//! - A record's delivery completes once, with its place in the log or with the reason why
-//!   it has none. Records of one partition are stored in the order of `send`.
-//! - With idempotence, the default, nothing is stored twice, however often a connection
-//!   breaks: what is not acknowledged is sent again under the same sequence numbers.
-//! - Records without acknowledgements are sent before their producer, or the client, is closed.
-//! - A member of a group reads a partition alone, and what it has committed is where the next one
-//!   begins: each record is seen at least once.
-//! - Of a transaction ([`Client::transactional_producer`]) readers see all records or none, and its offsets count with them. Consumers
-//!   see committed records only.
-//! - A client begins at one broker of a cluster, learns of the others from it, and follows leaders
-//!   as they move.
-//! - Memory is bounded: `send` awaits room, and a consumer that stands still reads nothing.
-//! - Whatever a broker sends, the client answers with an error, never with a panic.
+//! Guarantees:
+//! - A record's delivery completes exactly once, with its position in the log or an error. Records
+//!   of one partition are stored in the order of `send`.
+//! - With idempotence (the default), broken connections cause no duplicates: unacknowledged batches
+//!   are resent with the same sequence numbers.
+//! - Records that request no acknowledgement are sent before their producer or the client is
+//!   closed.
+//! - In a group, only one member reads a partition at a time, and the next member starts at the
+//!   committed offset, so each record is seen at least once.
+//! - A transaction ([`Client::transactional_producer`]) makes its records and offsets visible
+//!   atomically. By default, consumers see only committed records.
+//! - The client discovers the cluster from one broker and follows leader changes.
+//! - Memory is bounded: `send` waits for buffer space, and a consumer that is not polled stops
+//!   reading.
+//! - Invalid data from a broker causes an error, never a panic.
 
 #[cfg(not(any(feature = "tokio", feature = "glommio")))]
 compile_error!("millrace-client needs a runtime: enable the feature `tokio` or `glommio`");

@@ -1,5 +1,5 @@
-//! One QUIC connection to one shard of a broker, opened when first needed and again when
-//! it broke.
+//! A link: one QUIC connection to one broker shard, opened on first use and reopened when it
+//! breaks.
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -20,15 +20,15 @@ use crate::tls::CertificateCheck;
 use crate::watch::{Probe, Watch};
 use crate::{ClientError, ConnectOptions, control, transport};
 
-/// Doublings of the back-off after which it no longer grows, whatever its bound.
+/// Maximum number of backoff doublings, regardless of the configured limit.
 const BACKOFF_DOUBLINGS_MAX: u32 = 16;
 
-/// What all connections of a client share.
+/// State shared by all connections of a client.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) options: ConnectOptions,
     pub(crate) runtime: Runtime,
-    /// The brokers that the client was sent to by name, if it was.
+    /// The bootstrap brokers; empty if the client was given a socket address.
     pub(crate) bootstrap: Vec<Bootstrap>,
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KnownKeys,
@@ -48,13 +48,13 @@ impl Shared {
         }
     }
 
-    /// What a certificate may say of the host at this address.
+    /// Returns the host names that a certificate for this address may have.
     fn hosts(&self, addr: SocketAddr) -> Vec<String> {
         let typed = self.bootstrap.iter().map(|named| named.host.clone());
         typed.chain(self.directory().host(addr)).collect()
     }
 
-    /// What is known of the cluster.
+    /// Locks the metadata cache.
     pub(crate) fn directory(&self) -> MutexGuard<'_, Directory> {
         self.directory
             .lock()
@@ -62,7 +62,7 @@ impl Shared {
     }
 }
 
-/// A broker, and what all connections share.
+/// A broker address together with the client's shared state.
 #[derive(Debug)]
 pub(crate) struct Remote {
     shared: Arc<Shared>,
@@ -86,12 +86,11 @@ impl Deref for Remote {
     }
 }
 
-/// A QUIC connection as a client makes it, with the same endpoint, transport settings and check of
-/// the certificate, on which nothing was said. It is what the protocol costs nothing of: load
-/// generators measure the transport with it.
+/// Opens an unused QUIC connection with the client's endpoint, transport settings and certificate
+/// check. Load generators use it to measure the transport without protocol overhead.
 ///
 /// # Errors
-/// Those of [`crate::Client::connect`], but for what a broker may answer.
+/// The errors of [`crate::Client::connect`], except error responses from the broker.
 pub async fn bare_connection(options: ConnectOptions) -> Result<quinn::Connection, ClientError> {
     let addr = options.broker;
     let link = Link::new(Arc::new(Shared::new(options, Vec::new())), addr);
@@ -99,23 +98,23 @@ pub async fn bare_connection(options: ConnectOptions) -> Result<quinn::Connectio
     link.shake_hands(&endpoint, &refusals).await
 }
 
-/// A connection to one shard, or to whichever comes first.
+/// A connection to a specific shard, or to whichever shard accepts it.
 #[derive(Debug)]
 pub(crate) struct Link {
     remote: Arc<Remote>,
-    /// Who answers there, once it is known.
+    /// The broker at the other end, once known.
     broker: OnceLock<BrokerId>,
-    /// Where to. Not known to a link to no shard in particular, which stays where it lands first.
+    /// The target shard. A link without a target keeps the shard that it first reaches.
     shard: OnceLock<ShardId>,
     endpoints: std::sync::Mutex<Endpoints>,
     state: Mutex<State>,
 }
 
-/// The endpoints of a link, of which there is a new one for each attempt to connect.
+/// A link's endpoint state. Each connection attempt uses a new endpoint.
 #[derive(Debug, Default)]
 struct Endpoints {
     last: Option<quinn::Endpoint>,
-    /// There will be no other.
+    /// Whether the link is closed, so that no new endpoint may be created.
     is_closed: bool,
 }
 
@@ -123,14 +122,14 @@ struct Endpoints {
 struct State {
     connection: Option<quinn::Connection>,
     _watch: Option<Watch>,
-    /// Attempts that failed since one succeeded.
+    /// Consecutive failed connection attempts.
     failures: u32,
-    /// No attempt before this time.
+    /// The earliest time for the next attempt.
     not_before: Option<Instant>,
 }
 
 impl Link {
-    /// A link to no shard in particular of the broker at this address.
+    /// Creates a link to any shard of the broker at this address.
     pub(crate) fn new(shared: Arc<Shared>, addr: SocketAddr) -> Self {
         Self {
             remote: Arc::new(Remote { shared, addr }),
@@ -141,7 +140,7 @@ impl Link {
         }
     }
 
-    /// A link to this shard.
+    /// Creates a link to this shard.
     pub(crate) fn to(shared: Arc<Shared>, place: Place) -> Self {
         Self {
             broker: OnceLock::from(place.broker),
@@ -154,23 +153,23 @@ impl Link {
         &self.remote
     }
 
-    /// The address that it connects to.
+    /// Returns the broker's address.
     pub(crate) fn addr(&self) -> SocketAddr {
         self.remote.addr
     }
 
-    /// The broker at the other end, once it is known.
+    /// Returns the broker at the other end, once known.
     pub(crate) fn broker(&self) -> Option<BrokerId> {
         self.broker.get().copied()
     }
 
-    /// The shard at the other end, once it is known.
+    /// Returns the shard at the other end, once known.
     pub(crate) fn shard(&self) -> Option<ShardId> {
         self.shard.get().copied()
     }
 
-    /// The connection, opened by one attempt when there is none that lives. An attempt that
-    /// follows a failed one waits for the back-off first.
+    /// Returns the live connection, or makes one attempt to open it. After a failure, the attempt
+    /// first waits for the backoff.
     pub(crate) async fn connection(&self) -> Result<quinn::Connection, ClientError> {
         let mut state = self.state.lock().await;
         if let Some(connection) = state.connection.as_ref() {
@@ -200,7 +199,7 @@ impl Link {
         }
     }
 
-    /// Closes the connection and makes no other.
+    /// Closes the connection and prevents reconnecting.
     pub(crate) fn close(&self) {
         let mut endpoints = self.endpoints();
         endpoints.is_closed = true;
@@ -209,7 +208,7 @@ impl Link {
         }
     }
 
-    /// Resolves when nothing is left of a closed connection.
+    /// Resolves when a closed connection has been fully shut down.
     pub(crate) async fn closed(&self) {
         let endpoint = self.endpoints().last.clone();
         if let Some(endpoint) = endpoint {
@@ -231,7 +230,7 @@ impl Link {
         Ok((connection, watch))
     }
 
-    /// A new connection on which nothing was said yet.
+    /// Opens a new connection and completes the handshake.
     async fn shake_hands(
         &self,
         endpoint: &quinn::Endpoint,
@@ -270,7 +269,7 @@ impl Link {
         Ok(connection)
     }
 
-    /// Says what the client calls itself. A broker that is too old to know why goes on without.
+    /// Sends the client id. An older broker that does not support the request is used without it.
     async fn introduce(
         &self,
         connection: &quinn::Connection,
@@ -289,7 +288,7 @@ impl Link {
         }
     }
 
-    /// Learns who answers and how many shards it has, which a restart may have changed.
+    /// Fetches the broker's id and shard count, which a restart may have changed.
     async fn greet(&self, connection: &quinn::Connection) -> Result<(), ClientError> {
         let request = Request::Metadata {
             topics: Some(Vec::new()),
@@ -312,9 +311,11 @@ impl Link {
         }
     }
 
-    /// An endpoint for one attempt to connect, with a socket of its own: the address of the one before may not be the host's any
-    /// more, and what lies between may have forgotten its port. The one before is not moved to another socket instead: quinn
-    /// (0.11) tells its connections of that, and panics over the answer of one that has just ended.
+    /// Creates an endpoint with a new socket for one connection attempt.
+    ///
+    /// The host may have lost the previous local address, or a middlebox may have dropped the port
+    /// mapping. The old endpoint is not rebound because quinn 0.11 notifies its connections of a
+    /// rebind and panics on the reply from one that has just ended.
     fn new_endpoint(&self) -> Result<(quinn::Endpoint, Refusals), ClientError> {
         let broker = self.addr();
         let failed = |reason: String| ClientError::Connect { broker, reason };
@@ -334,7 +335,7 @@ impl Link {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the connection watched, for longer than it is idle.
+    /// Starts monitoring the connection, to detect a failed broker before the idle timeout.
     fn watch(
         &self,
         connection: &quinn::Connection,
@@ -372,8 +373,8 @@ impl Link {
         config
     }
 
-    /// Exponential, at most the bound, the second half of it random, so that the clients of
-    /// a broker that restarts do not all come at once.
+    /// Returns a capped exponential backoff. Half of it is random, so that clients do not all
+    /// reconnect at once after a broker restart.
     fn backoff(&self, failures: u32) -> Duration {
         let options = &self.remote.options;
         let doublings = failures.min(BACKOFF_DOUBLINGS_MAX);

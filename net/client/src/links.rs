@@ -1,5 +1,5 @@
-//! The connections of a client: one to each shard of each broker that was needed, and the choice
-//! among brokers for what any of them can answer.
+//! The client's connection pool, with one link per broker shard in use. It also chooses the broker
+//! for requests that any broker can serve.
 
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
@@ -17,12 +17,11 @@ use crate::link::{Link, Shared};
 use crate::runtime::{Either, race};
 use crate::{ClientError, control};
 
-/// A broker that has not answered after so long is not waited for alone: another one is asked as
-/// well. Many times the round trip in any network that a cluster lives in, and short beside the
-/// time that clients may be without a leader.
+/// Delay after which a request is also sent to another broker. This is many times the round trip of
+/// any cluster network, and short compared with a leader failover.
 const HEDGE_AFTER: Duration = Duration::from_millis(250);
 
-/// See the module's documentation. They close when this is dropped.
+/// All links of a client. Dropping it closes them.
 #[derive(Debug)]
 pub(crate) struct Links {
     shared: Arc<Shared>,
@@ -31,9 +30,9 @@ pub(crate) struct Links {
 
 #[derive(Debug)]
 struct State {
-    /// For requests that any shard of any broker serves: the last one that answered.
+    /// The link that responded last, used for requests that any shard can serve.
     any: Arc<Link>,
-    /// One to no shard in particular of each broker that was asked instead.
+    /// Fallback links to other brokers, not tied to a shard.
     others: Vec<Arc<Link>>,
     by_place: HashMap<Place, Arc<Link>>,
 }
@@ -45,7 +44,8 @@ impl Drop for Links {
 }
 
 impl Links {
-    /// Connects to the broker that the options name, or to the first that answers of those that are named beside them.
+    /// Connects to the first bootstrap broker that responds, or to the address in the options if
+    /// there is no bootstrap list.
     pub(crate) async fn connect(shared: Arc<Shared>) -> Result<Self, ClientError> {
         let any = match shared.bootstrap.is_empty() {
             true => reach(&shared, shared.options.broker).await?,
@@ -66,15 +66,15 @@ impl Links {
         &self.shared
     }
 
-    /// Every link that was made.
+    /// Returns all links created so far.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         let state = self.state();
         let links = state.by_place.values().chain(&state.others);
         links.chain([&state.any]).cloned().collect()
     }
 
-    /// The link to whom a partition's requests go: the leader's owning shard, or where the
-    /// present broker would have it, while no leader is known. That one will say who leads.
+    /// Returns the link to the leader's shard for a partition. If the leader is unknown, returns
+    /// the link to the matching shard of the current broker, which will report the leader.
     pub(crate) fn of(&self, log: LogId) -> Arc<Link> {
         let mut state = self.state();
         let place = {
@@ -88,7 +88,7 @@ impl Links {
         }
     }
 
-    /// The link to a shard of a broker.
+    /// Returns the link to a broker's shard.
     pub(crate) fn at(&self, place: Place) -> Arc<Link> {
         self.link_to(&mut self.state(), place)
     }
@@ -96,7 +96,7 @@ impl Links {
     fn link_to(&self, state: &mut State, place: Place) -> Arc<Link> {
         let State { any, by_place, .. } = state;
         let link = by_place.entry(place).or_insert_with(|| {
-            // A link to no shard in particular serves the shard where it landed as well.
+            // Reuse the general link if it is connected to this shard.
             let landed = any.broker() == Some(place.broker) && any.shard() == Some(place.shard);
             match landed && any.addr() == place.addr {
                 true => Arc::clone(any),
@@ -106,8 +106,8 @@ impl Links {
         Arc::clone(link)
     }
 
-    /// Sends a request that any broker can answer. One that may be repeated goes to a second
-    /// broker when the first is silent, and to each in turn when connections break.
+    /// Sends a request that any broker can serve. An idempotent request is also sent to a second
+    /// broker if the first is slow, and to each broker in turn if connections break.
     pub(crate) async fn request(&self, request: &Request) -> Result<Response, ClientError> {
         let candidates = self.candidates();
         let answered = match control::repeatable(request) {
@@ -116,7 +116,7 @@ impl Links {
         };
         let (link, response) = match answered {
             Ok((link, response)) => (Arc::clone(link), response),
-            // It has not left. The names that the client began with may stand for others by now.
+            // The request was not sent. The bootstrap names may now resolve to other addresses.
             Err(error @ ClientError::Connect { .. }) => {
                 let known: Vec<_> = candidates.iter().map(|link| link.addr()).collect();
                 let Ok(link) = first_of(&self.shared, &known).await else {
@@ -137,12 +137,12 @@ impl Links {
         Ok(response)
     }
 
-    /// The link that answered last.
+    /// Returns the link that responded last.
     pub(crate) fn answered(&self) -> Arc<Link> {
         Arc::clone(&self.state().any)
     }
 
-    /// The link that answered last, then one to each other broker that serves.
+    /// Returns the link that responded last, followed by one to each other serving broker.
     pub(crate) fn candidates(&self) -> Vec<Arc<Link>> {
         let serving = self.shared.directory().serving();
         let mut state = self.state();
@@ -173,7 +173,7 @@ async fn reach(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Arc<Link>, Clie
     Ok(link)
 }
 
-/// A link to the first broker that answers of those that were named, but for the addresses that were tried.
+/// Connects to the first bootstrap broker that responds, skipping the addresses in `tried`.
 async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link>, ClientError> {
     let mut failed = ClientError::Closed;
     for named in &shared.bootstrap {
@@ -194,7 +194,7 @@ async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link
     Err(failed)
 }
 
-/// The error that a person can do more about; the first, where they are of a kind.
+/// Returns the more actionable of two errors, or the first if they are equally useful.
 fn telling(before: ClientError, now: ClientError) -> ClientError {
     let is_silence = |error: &ClientError| {
         matches!(
@@ -211,7 +211,8 @@ fn telling(before: ClientError, now: ClientError) -> ClientError {
 
 type Answered<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
 
-/// Whether another broker may do better: this one is not reached, or is not in its cluster.
+/// Returns whether another broker may succeed, because this one is unreachable or cut off from its
+/// cluster.
 fn may_be_better_elsewhere(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { .. }
@@ -222,7 +223,7 @@ fn may_be_better_elsewhere(error: &ClientError) -> bool {
     }
 }
 
-/// Asks one after the other, and goes on only if the request has not left.
+/// Tries the candidates in order, moving on only if the request was not sent.
 async fn in_turn<'a>(candidates: &'a [Arc<Link>], request: &Request) -> Answered<'a> {
     let mut last = ClientError::Closed;
     for link in candidates {
@@ -234,7 +235,7 @@ async fn in_turn<'a>(candidates: &'a [Arc<Link>], request: &Request) -> Answered
     Err(last)
 }
 
-/// Asks the first, and the others as well when it is silent or its connection breaks.
+/// Sends to the first candidate, and also to the others if it is slow or its connection breaks.
 fn hedged<'a>(
     shared: &'a Shared,
     candidates: &'a [Arc<Link>],
@@ -262,7 +263,8 @@ fn hedged<'a>(
     })
 }
 
-/// What the first of two gives that is more than a broken connection.
+/// Returns the first result that is not a reason to try another broker, or the last error if both
+/// are.
 async fn either<'a>(
     first: impl Future<Output = Answered<'a>>,
     second: impl Future<Output = Answered<'a>>,

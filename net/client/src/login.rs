@@ -1,4 +1,4 @@
-//! The client's side of a login: SCRAM (RFC 5802), bound to the connection by a key of TLS (RFC 9266).
+//! Client-side login: SCRAM (RFC 5802) with TLS exporter channel binding (RFC 9266).
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -17,13 +17,15 @@ use crate::credentials::Credentials;
 use crate::link::Remote;
 use crate::{ClientError, control};
 
-/// Rounds that a broker may ask for: fewer make passwords easy to find, and more keep the client busy for seconds.
+/// Accepted iteration counts. Fewer make passwords easy to guess; more would keep the client busy
+/// for seconds.
 const ROUNDS: RangeInclusive<u32> = 4_096..=1_000_000;
 
-/// Random bytes of a nonce, which no text of this length has to be padded for.
+/// Random bytes in a nonce. This length needs no Base64 padding.
 const NONCE_LEN: usize = 24;
 
-/// What was computed for the last login. A client has many connections, and the broker tells the same salt on each.
+/// The keys derived for the last login. They are cached because the broker sends the same salt on
+/// all of a client's connections.
 #[derive(Debug, Default)]
 pub(crate) struct KnownKeys(Mutex<Option<Arc<Keys>>>);
 
@@ -34,7 +36,7 @@ struct Keys {
     server: Secret,
 }
 
-/// What the keys follow from, beside the password.
+/// The key derivation parameters, apart from the password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Challenge {
     mechanism: i8,
@@ -42,7 +44,7 @@ struct Challenge {
     rounds: NonZeroU32,
 }
 
-/// Says on a new connection who the client is. A broker where nobody has to, or that is too old to know how, lets everybody go on.
+/// Logs in on a new connection. Also succeeds if the broker does not require or support logins.
 pub(crate) async fn log_in(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
@@ -86,7 +88,8 @@ pub(crate) async fn log_in(
     }
 }
 
-/// Whether a refusal says that nobody has to log in: the latter comes from brokers that do not know the request.
+/// Returns whether an error means that no login is required. `INVALID_REQUEST` comes from brokers
+/// that do not support the request.
 fn needs_none(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -125,12 +128,12 @@ fn key_of(connection: &quinn::Connection) -> Result<[u8; LOGIN_KEY_LEN], ClientE
         .map_err(|_| ClientError::Protocol("TLS gives no key to bind a login to".to_owned()))
 }
 
-/// A name between commas.
+/// Escapes a user name for a SCRAM message.
 fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// `r=nonces,s=salt,i=rounds`.
+/// Parses `r=nonces,s=salt,i=rounds`.
 fn challenge(mechanism: i8, told: &str) -> Option<(&str, Challenge)> {
     let mut parts = told.split(',');
     let nonces = parts.next()?.strip_prefix("r=")?;
@@ -153,7 +156,7 @@ fn unreadable() -> ClientError {
 }
 
 impl KnownKeys {
-    /// The keys for this challenge, which take some milliseconds to compute.
+    /// Returns the keys for this challenge. Deriving them takes a few milliseconds.
     fn of(&self, challenge: Challenge, password: &Secret) -> Result<Arc<Keys>, ClientError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = lock().as_ref().filter(|known| known.challenge == challenge) {
@@ -180,7 +183,7 @@ impl KnownKeys {
     }
 }
 
-/// The functions of a mechanism.
+/// The hash functions of a SCRAM mechanism.
 struct Functions {
     hmac: hmac::Algorithm,
     digest: &'static digest::Algorithm,

@@ -1,4 +1,4 @@
-//! How to reach a broker, and how to know that it is the right one.
+//! Options for connecting to a broker and verifying its identity.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -8,8 +8,8 @@ use millrace_wire::DEFAULT_PORT;
 
 use crate::Credentials;
 
-/// Time for the QUIC handshake. QUIC has no refusal of a connection: a port where nobody
-/// listens looks like a packet lost, so this is how soon that becomes an error.
+/// Default timeout for the QUIC handshake. QUIC cannot refuse a connection, so a closed port may
+/// look like packet loss until this time has passed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Kafka's `request.timeout.ms`.
@@ -21,52 +21,52 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 /// Kafka's `reconnect.backoff.max.ms`.
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A broker that was silent for this long, although asked for a sign of life, is gone.
+/// Default time after which a broker that does not respond to keep-alives is considered gone.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes that the broker may send ahead on one stream: 2 MiB are 2 GB/s at a round trip of
-/// a millisecond. A consumer that stands still holds this much per partition.
+/// Default receive window per stream. 2 MiB allows 2 GB/s at a round trip of one millisecond. A
+/// stalled consumer holds this much per partition.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// How to reach a broker.
+/// Options for connecting to a broker.
 #[derive(Clone, Debug)]
 pub struct ConnectOptions {
-    /// The broker's address, native protocol.
+    /// The broker's native protocol address.
     pub broker: SocketAddr,
-    /// How to know that it is the right one.
+    /// The method for verifying the broker's certificate.
     pub trust: Trust,
-    /// Who the client is. `None` where nobody has to log in.
+    /// The user's credentials; `None` if the cluster requires no login.
     pub credentials: Option<Credentials>,
-    /// What the client calls itself, as Kafka's `client.id`: quotas go by it, and the broker's log names it.
+    /// The client id, like Kafka's `client.id`. It is used for quotas and in the broker's log.
     pub client_id: Option<String>,
-    /// What runs this client's tasks and timers.
+    /// The runtime for this client's tasks and timers.
     pub runtime: RuntimeKind,
-    /// Bound on the handshake of a connection.
+    /// Timeout for a connection's handshake.
     pub connect_timeout: Duration,
-    /// Bound on a request, from sending it to having the answer.
+    /// Timeout from sending a request to receiving its response.
     pub request_timeout: Duration,
-    /// A broker that was silent for this long is gone: the connection is opened anew. An
-    /// idle connection asks for a sign of life three times in this time.
+    /// The connection is reopened if the broker is silent for this long. An idle connection sends
+    /// three keep-alives in this time.
     pub idle_timeout: Duration,
-    /// Wait before the second attempt to connect; it doubles with each, and half of it is
+    /// Delay before the second connection attempt. It doubles with each attempt, and half of it is
     /// random.
     pub reconnect_backoff: Duration,
-    /// The longest wait between two attempts.
+    /// Maximum delay between connection attempts.
     pub reconnect_backoff_max: Duration,
-    /// Bytes that the broker may send ahead on one stream. A consumer that stands still
-    /// holds this much per partition.
+    /// Bytes that the broker may send ahead on one stream. A stalled consumer holds this much per
+    /// partition.
     pub stream_window_bytes: u32,
 }
 
 impl ConnectOptions {
-    /// The defaults with this trust, for [`crate::Client::connect_to`], which takes the names of brokers. Without
-    /// them, the broker is that of this machine at the usual port.
+    /// Returns default options with this trust, for use with [`crate::Client::connect_to`]. If no
+    /// broker list is given, the client connects to localhost on the default port.
     #[must_use]
     pub fn trusting(trust: Trust) -> Self {
         Self::new((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), trust)
     }
 
-    /// The defaults for this broker.
+    /// Returns default options for this broker.
     #[must_use]
     pub fn new(broker: SocketAddr, trust: Trust) -> Self {
         Self {
@@ -85,33 +85,33 @@ impl ConnectOptions {
     }
 }
 
-/// How a client knows a broker. Names and dates mean nothing in a certificate that is known itself: a
-/// broker is whoever holds its key.
+/// The method for verifying a broker's certificate. For a directly trusted certificate, names and
+/// validity dates are ignored: the broker only has to hold its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Trust the certificate that the broker shows first, remember its fingerprint in this
-    /// file, and refuse another one later. Lines of `host:port sha256:hex`.
+    /// Trust the broker's first certificate, pin its fingerprint in this file, and reject a
+    /// different one later. The file has `host:port sha256:hex` lines.
     ///
-    /// A broker on a loopback address may have another certificate if it is a process of the same user: it was set up
-    /// anew. The file then has the new one, and the log a warning.
+    /// A broker on a loopback address may change its certificate if the same user runs it, because
+    /// it is assumed to have been reinstalled. The pin is then replaced and a warning is logged.
     FirstUse(PathBuf),
-    /// Trust the certificates in this PEM file, and those that an authority among them has signed for a broker of a
-    /// cluster, or for the host that the client wants to reach.
+    /// Trust the certificates in this PEM file, and any certificate that a CA in the file has
+    /// issued for a cluster broker or for the host being contacted.
     File(PathBuf),
-    /// Trust the certificate with this SHA-256.
+    /// Trust the certificate with this SHA-256 fingerprint.
     Fingerprint([u8; 32]),
 }
 
-/// What runs a client's tasks and timers. The client must be made and used inside of it.
+/// The runtime for a client's tasks and timers. The client must be created and used inside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RuntimeKind {
-    /// The tokio runtime that the caller is in.
+    /// The caller's tokio runtime.
     #[cfg(feature = "tokio")]
     Tokio,
-    /// The glommio executor that the caller is in. Build it with a preemption timer that does
-    /// not fire (`millrace_net::PREEMPTION_TIMER`): one that fires early makes glommio 0.9
-    /// sleep on tasks that can run.
+    /// The caller's glommio executor. Build it with a preemption timer that never fires
+    /// (`millrace_net::PREEMPTION_TIMER`), because an early timer makes glommio 0.9 sleep while
+    /// tasks are runnable.
     #[cfg(feature = "glommio")]
     Glommio,
 }

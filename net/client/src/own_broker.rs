@@ -1,25 +1,27 @@
-//! Whether the broker at a loopback address is one that this user runs, for then a new certificate is no sign of
-//! somebody in between: it was set up anew.
+//! Checks whether the current user runs the broker at a loopback address. If so, a changed
+//! certificate indicates a reinstalled broker and not a man-in-the-middle attack.
 //!
-//! The kernel says whose sockets receive what is sent to an address. All of them must be this user's, and a process
-//! that holds one must be a Millrace program, so that a tunnel to a broker elsewhere is not taken for one here. Nobody
-//! but the user, and root, who could read the user's memory too, can make that true.
+//! The kernel lists the owners of the sockets that receive datagrams for an address. All of them
+//! must belong to this user, and one must be held by a Millrace program, so that a tunnel to a
+//! remote broker does not qualify. Only the user, or root (who can read the user's memory anyway),
+//! can satisfy both conditions.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// What the programs are called that hold a broker.
+/// The name prefix of programs that can host a broker.
 const PROGRAM: &str = "millrace";
 
-/// See the module's documentation. False where it cannot be known.
+/// Returns whether the current user runs the broker at this loopback address; false if that cannot
+/// be determined.
 pub(crate) fn is_own(broker: SocketAddr) -> bool {
     process_of(broker).is_some()
 }
 
-/// The process of the broker at a loopback address, if this user runs it. `None` where that cannot be known: without
-/// `/proc`, or when the broker is behind a forwarded port.
+/// Returns the process id of the broker at a loopback address, if the current user runs it. Returns
+/// `None` if that cannot be determined: without `/proc`, or behind a forwarded port.
 #[must_use]
 pub fn process_of(broker: SocketAddr) -> Option<u32> {
     if !broker.ip().is_loopback() {
@@ -42,7 +44,7 @@ pub fn process_of(broker: SocketAddr) -> Option<u32> {
     holder(&inodes)
 }
 
-/// A socket that receives from everybody, as the kernel lists it.
+/// An unconnected UDP socket from the kernel's socket table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Receiver {
     at: SocketAddr,
@@ -51,12 +53,12 @@ struct Receiver {
 }
 
 impl Receiver {
-    /// `sl local_address rem_address st tx:rx tr:when retrnsmt uid timeout inode ...`; addresses are hexadecimal, in
-    /// words of 32 bits in the order of the processor.
+    /// Parses `sl local_address rem_address st tx:rx tr:when retrnsmt uid timeout inode ...`.
+    /// Addresses are hexadecimal 32-bit words in native byte order.
     fn parse(line: &str) -> Option<Self> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let peer = address(fields.get(2)?)?;
-        // A connected socket is a client's.
+        // A connected socket belongs to a client.
         (peer.port() == 0).then_some(Self {
             at: address(fields.get(1)?)?,
             user: fields.get(7)?.parse().ok()?,
@@ -86,7 +88,7 @@ fn address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, port))
 }
 
-/// The Millrace program that holds one of these sockets.
+/// Returns the Millrace process that holds one of these sockets.
 fn holder(inodes: &[u64]) -> Option<u32> {
     let wanted: Vec<String> = inodes
         .iter()
@@ -104,7 +106,7 @@ fn holder(inodes: &[u64]) -> Option<u32> {
     })
 }
 
-/// `millrace`, or `millrace-bench` and its like, also when the file was replaced by a newer build.
+/// Matches `millrace` and `millrace-*`, even if a newer build has replaced the file.
 fn is_program(name: &str) -> bool {
     let name = name.trim_end_matches(" (deleted)");
     let rest = name.strip_prefix(PROGRAM);
@@ -168,7 +170,8 @@ mod tests {
         }
     }
 
-    /// This test is a process of the user, and no broker; and what is elsewhere is nobody's here.
+    /// The test process belongs to the user but is not a broker, and a remote address never
+    /// qualifies.
     #[test]
     fn other_programs_and_other_hosts_are_not_own_brokers() {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -1,6 +1,7 @@
-//! Why a broker cannot store or read a partition.
+//! Asks a broker why it cannot write or read a partition.
 //!
-//! An acknowledgement has room for a code only, and so has the end of a stream. The broker that gave it knows more, and is asked.
+//! Acknowledgements and stream resets carry only an error code, so the details need a separate
+//! request.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use millrace_wire::{Request, Response};
 
 use crate::{Client, control};
 
-/// Who waits for the reason has waited for the answer itself before.
+/// Kept short because the caller has already waited for the failed operation.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// What the broker that leads a partition says is wrong with its log, if it says anything soon. Earlier versions do not.
+    /// Returns the leader's description of the problem with a partition's log, if it responds
+    /// quickly. Older brokers provide none.
     pub(crate) async fn reason(&self, log: LogId) -> Option<String> {
         let path = {
             let directory = self.shared().directory();

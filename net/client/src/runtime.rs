@@ -1,7 +1,7 @@
-//! Tasks and timers of whichever runtime the client lives in.
+//! Tasks and timers on the client's runtime.
 //!
-//! quinn's `Runtime` already has both; this only makes them pleasant. Everything spawned
-//! is `Send`, which a glommio executor does not need and does not mind.
+//! This is a convenience wrapper around quinn's `Runtime`. All spawned tasks are `Send`, although
+//! glommio does not require that.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -45,7 +45,7 @@ impl Runtime {
         self.sleep_until(self.now() + time)
     }
 
-    /// What the future yields, or `None` when the time is over first.
+    /// Returns the future's output, or `None` on timeout.
     pub(crate) async fn timeout<T>(
         &self,
         time: Duration,
@@ -58,13 +58,15 @@ impl Runtime {
     }
 }
 
-/// How often [`wait_at_end`] looks.
+/// The polling interval of [`wait_at_end`].
 #[cfg(feature = "tokio")]
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Blocks this thread until something holds, or the time is over, where a program may end next and take its tasks with
-/// it: in the future that a runtime of several threads was started for. Such a thread runs no task, so nobody waits for it.
-/// Anywhere else it returns at once.
+/// Blocks the thread until `holds` returns true or `time` has passed, so that tasks can finish
+/// before the program exits.
+///
+/// It blocks only in the main future of a multi-threaded runtime, whose thread runs no other tasks.
+/// Elsewhere it returns immediately.
 #[cfg(feature = "tokio")]
 pub(crate) fn wait_at_end(time: Duration, holds: impl Fn() -> bool) {
     use tokio::runtime::{Handle, RuntimeFlavor};
@@ -78,11 +80,11 @@ pub(crate) fn wait_at_end(time: Duration, holds: impl Fn() -> bool) {
     }
 }
 
-/// An executor of one thread runs nothing while that is blocked.
+/// Does nothing, because a single-threaded executor cannot make progress while blocked.
 #[cfg(not(feature = "tokio"))]
 pub(crate) fn wait_at_end(_time: Duration, _holds: impl Fn() -> bool) {}
 
-/// Completes when its time has come.
+/// A future that resolves at a deadline.
 #[derive(Debug)]
 pub(crate) struct Sleep(Pin<Box<dyn quinn::AsyncTimer>>);
 
@@ -94,13 +96,13 @@ impl Future for Sleep {
     }
 }
 
-/// The first of two to complete.
+/// The output of whichever of two futures completed first.
 pub(crate) enum Either<A, B> {
     Left(A),
     Right(B),
 }
 
-/// Polls both, the first one first, and drops the one that loses.
+/// Polls both futures in order, returns the first output and drops the other future.
 pub(crate) async fn race<A, B>(
     first: impl Future<Output = A>,
     second: impl Future<Output = B>,

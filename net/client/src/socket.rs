@@ -1,8 +1,10 @@
-//! The client's UDP socket. It is connected to the broker's address, so the kernel hands over what the network says of
-//! datagrams that were sent: above all that nobody listens at the port, which is how the end of a broker's process shows
-//! while no other has taken its place.
+//! The client's UDP socket.
 //!
-//! Such a report never ends the endpoint: it is told to whoever has a connection there, and they decide.
+//! The socket is connected to the broker's address, so the kernel reports ICMP errors. "Port
+//! unreachable" shows that the broker's process has exited and no other has taken its port.
+//!
+//! Such an error never closes the endpoint. It is passed to the connection's owner, which decides
+//! how to react.
 
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
@@ -18,15 +20,16 @@ use tokio::sync::watch;
 
 use crate::runtime::Runtime;
 
-/// Reports in a row that one look at the socket passes over. More are an error of the socket itself.
+/// Maximum number of consecutive ICMP errors skipped in one poll. Any more are treated as a socket
+/// error.
 const MAX_REPORTS: u32 = 16;
 
-/// Where it is told that nobody listens at the broker's port.
+/// Broadcasts "port unreachable" errors for the broker's port.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Refusals(watch::Sender<()>);
 
 impl Refusals {
-    /// What is told from now on.
+    /// Subscribes to future errors.
     pub(crate) fn later(&self) -> Refused {
         Refused(self.0.subscribe())
     }
@@ -36,28 +39,28 @@ impl Refusals {
     }
 }
 
-/// See [`Refusals::later`].
+/// The receiver returned by [`Refusals::later`].
 #[derive(Debug)]
 pub(crate) struct Refused(watch::Receiver<()>);
 
 impl Refused {
-    /// Resolves when it is told.
+    /// Resolves on the next "port unreachable" error.
     pub(crate) async fn told(&mut self) {
         if self.0.changed().await.is_err() {
-            // The endpoint is gone, and nothing will be told.
+            // The endpoint is gone, so no error will follow.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// See the module's documentation.
+/// A connected UDP socket that reports ICMP errors instead of failing.
 #[derive(Debug)]
 pub(crate) struct Socket {
     inner: Arc<dyn AsyncUdpSocket>,
-    /// The same socket, to ask for its pending error.
+    /// A clone of the socket, for reading its pending error.
     reports: UdpSocket,
     refusals: Refusals,
-    /// Something was sent since something was received. Only then a report may wait.
+    /// Whether a datagram was sent since the last receive. Only then can an error be pending.
     is_unanswered: AtomicBool,
 }
 
@@ -90,7 +93,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        // The next send would take the report for its own failure, and pass over it.
+        // Read the pending error first, because the send would consume and ignore it.
         if self.is_unanswered.swap(true, Ordering::Relaxed)
             && let Ok(Some(report)) = self.reports.take_error()
         {
@@ -130,7 +133,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        // Otherwise 13 MB would be set aside for each socket.
+        // Without this limit, 13 MB would be allocated for each socket.
         MAX_RECEIVED_TRAIN.min(self.inner.max_receive_segments())
     }
 

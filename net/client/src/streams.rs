@@ -1,5 +1,5 @@
-//! The streams of one partition, raw: frames as bytes, acknowledgements as they come. The
-//! producer and the consumer stand on these; load generators use them directly.
+//! Raw produce and consume streams for one partition. The producer and consumer are built on them,
+//! and load generators use them directly.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::ClientError;
 use crate::IsolationLevel;
 use crate::link::{Link, Remote};
 
-/// Most bytes taken off a stream at once.
+/// Maximum bytes read from a stream at once.
 pub(crate) const READ_CHUNK_BYTES: usize = 1 << 20;
 
-/// Chunks taken off a stream at once: quinn hands out one a packet.
+/// Maximum chunks read from a stream at once. quinn returns one per packet.
 const READ_CHUNKS: usize = 64;
 
 /// The sending half of a produce stream.
@@ -30,12 +30,11 @@ pub struct FrameSender {
 }
 
 impl FrameSender {
-    /// Sends one whole frame, by reference. Completes when the transport has it, so it
-    /// awaits the broker's flow control.
+    /// Sends a whole frame without copying. Completes when the transport has accepted it, subject
+    /// to the broker's flow control.
     ///
     /// # Errors
-    /// [`ClientError::Broker`] when the broker ended the stream,
-    /// [`ClientError::Disconnected`].
+    /// [`ClientError::Broker`] if the broker ended the stream, [`ClientError::Disconnected`].
     pub async fn send(&mut self, mut frame: Bytes) -> Result<(), ClientError> {
         while !frame.is_empty() {
             self.send_some(&mut frame).await?;
@@ -43,14 +42,14 @@ impl FrameSender {
         Ok(())
     }
 
-    /// Sends a first part of `bytes` and takes it off. Cancelled, it has sent nothing.
+    /// Sends a prefix of `bytes` and removes it. Sends nothing if cancelled.
     pub(crate) async fn send_some(&mut self, bytes: &mut Bytes) -> Result<(), ClientError> {
         let sent = self.send.write_chunks(std::slice::from_mut(bytes)).await;
         sent.map(drop)
             .map_err(|error| write_error(&self.remote, &error))
     }
 
-    /// Says that no frame follows. Acknowledgements of those sent still come.
+    /// Signals that no more frames follow. Outstanding acknowledgements still arrive.
     pub fn finish(&mut self) {
         // An error means that the stream has ended already.
         let _ = self.send.finish();
@@ -66,11 +65,11 @@ pub struct AckReceiver {
 }
 
 impl AckReceiver {
-    /// The next acknowledgement, or `None` when the broker has ended the stream.
+    /// Returns the next acknowledgement, or `None` if the broker has ended the stream.
     ///
     /// # Errors
-    /// [`ClientError::Broker`] when the broker reset the stream,
-    /// [`ClientError::Disconnected`], [`ClientError::Protocol`].
+    /// [`ClientError::Broker`] if the broker reset the stream, [`ClientError::Disconnected`],
+    /// [`ClientError::Protocol`].
     pub async fn next(&mut self) -> Result<Option<Ack>, ClientError> {
         loop {
             if let Some(ack) = self.reader.next_ack() {
@@ -88,28 +87,28 @@ impl AckReceiver {
         }
     }
 
-    /// What it means that the stream is at its end.
+    /// Returns the error for a stream that the broker ended.
     pub(crate) fn ended(&self) -> ClientError {
         self.remote.disconnected("the broker ended the stream")
     }
 
-    /// An acknowledgement that has arrived already.
+    /// Returns the next acknowledgement if it has already arrived.
     pub fn next_ready(&mut self) -> Option<Ack> {
         self.reader.next_ack()
     }
 }
 
-/// A frame as it came, of which only the header has been checked.
+/// A received frame. Only its header has been validated.
 #[derive(Clone, Debug)]
 pub struct ReceivedFrame {
-    /// Its header.
+    /// The frame header.
     pub header: FrameHeader,
-    /// All its bytes, header included, in the pieces in which they came.
+    /// All bytes of the frame, including the header, in the chunks in which they arrived.
     pub chunks: Vec<Bytes>,
 }
 
 impl ReceivedFrame {
-    /// The frame in one piece: by reference when it came so.
+    /// Returns the frame as one buffer, without copying if it arrived in one chunk.
     #[must_use]
     pub fn into_bytes(mut self) -> Bytes {
         if self.chunks.len() == 1 {
@@ -129,19 +128,19 @@ pub struct FrameReceiver {
     remote: Arc<Remote>,
     recv: RecvStream,
     reader: FrameReader,
-    /// Held so that the broker sees the stream open; it ends when dropped.
+    /// Keeps the stream open on the broker's side until dropped.
     _send: SendStream,
     connection: Connection,
 }
 
 impl FrameReceiver {
-    /// The header of the next frame, whose body may still be on its way, or `None` when the
+    /// Returns the next frame's header, possibly before its body has arrived, or `None` if the
     /// broker has ended the stream.
     ///
     /// # Errors
-    /// [`ClientError::Broker`] when the broker reset the stream, for example with
-    /// `OFFSET_OUT_OF_RANGE`; [`ClientError::Disconnected`]; [`ClientError::Protocol`] for
-    /// bytes that are no frame of this partition.
+    /// [`ClientError::Broker`] if the broker reset the stream, for example with
+    /// `OFFSET_OUT_OF_RANGE`; [`ClientError::Disconnected`]; [`ClientError::Protocol`] if the bytes
+    /// are not a frame of this partition.
     pub async fn next_header(&mut self) -> Result<Option<FrameHeader>, ClientError> {
         loop {
             let header = self.reader.next_header();
@@ -158,10 +157,10 @@ impl FrameReceiver {
         }
     }
 
-    /// The next frame, or `None` when the broker has ended the stream.
+    /// Returns the next frame, or `None` if the broker has ended the stream.
     ///
     /// # Errors
-    /// As for [`FrameReceiver::next_header`].
+    /// Same as [`FrameReceiver::next_header`].
     pub async fn next(&mut self) -> Result<Option<ReceivedFrame>, ClientError> {
         let Some(header) = self.next_header().await? else {
             return Ok(None);
@@ -176,12 +175,12 @@ impl FrameReceiver {
         }
     }
 
-    /// What it means that the stream is at its end.
+    /// Returns the error for a stream that the broker ended.
     pub(crate) fn ended(&self) -> ClientError {
         self.remote.disconnected("the broker ended the stream")
     }
 
-    /// Datagrams that came from the broker so far, on any stream: a sign of life.
+    /// Returns the number of datagrams received on the whole connection, as a liveness signal.
     pub(crate) fn datagrams(&self) -> u64 {
         self.connection.stats().udp_rx.datagrams
     }
@@ -194,7 +193,7 @@ impl FrameReceiver {
     }
 }
 
-/// Opens a produce stream over the link, for transactions under an id if one is given.
+/// Opens a produce stream over the link. The stream is transactional if an id is given.
 pub(crate) async fn open_produce(
     link: &Link,
     log: LogId,
@@ -243,7 +242,7 @@ pub(crate) async fn open_consume(
     open_frames(link, kind, ConsumeOpen { log, from }).await
 }
 
-/// Opens a consume stream at a broker that need not lead, at an offset.
+/// Opens a consume stream at an offset, on a replica that need not be the leader.
 pub(crate) async fn open_consume_replica(
     link: &Link,
     log: LogId,
@@ -352,7 +351,7 @@ fn refusal(response: Response) -> ClientError {
     }
 }
 
-/// Refuses a stream of another kind, once its preface is there.
+/// Fails if the preface has arrived and has another stream kind.
 pub(crate) fn expect_kind(
     reader: &mut MessageReader,
     expected: StreamKind,
@@ -372,7 +371,7 @@ enum Read {
     End,
 }
 
-/// Takes what has arrived, at least a chunk.
+/// Reads the available chunks, waiting for at least one.
 async fn read(
     remote: &Arc<Remote>,
     recv: &mut RecvStream,
@@ -390,7 +389,7 @@ async fn read(
     Ok(Read::More)
 }
 
-/// What it means that a stream cannot be read.
+/// Converts a stream read error.
 pub(crate) fn read_error(remote: &Remote, error: &ReadError) -> ClientError {
     match error {
         ReadError::Reset(code) => reset(remote, *code),
@@ -399,7 +398,7 @@ pub(crate) fn read_error(remote: &Remote, error: &ReadError) -> ClientError {
     }
 }
 
-/// What it means that a stream cannot be written.
+/// Converts a stream write error.
 pub(crate) fn write_error(remote: &Remote, error: &WriteError) -> ClientError {
     match error {
         WriteError::Stopped(code) => reset(remote, *code),

@@ -1,11 +1,12 @@
-//! Who the broker is: a certificate known by its SHA-256, or one that a known authority has signed.
+//! Verifies a broker's certificate, by SHA-256 fingerprint or against a trusted CA.
 //!
-//! The handshake's signature is always verified, so whoever shows the certificate also holds its key. Of a certificate
-//! that is known itself, names, dates and issuers are not looked at: the fingerprint says more. One that is known by its
-//! authority must be in date, and be that of a Millrace broker ([`PeerName`]) or of a host that the client wants to reach.
+//! The handshake signature is always verified, which proves that the broker holds the certificate's
+//! key. For a certificate trusted by fingerprint, names, dates and issuers are ignored. A CA-issued
+//! certificate must be within its validity period and name either a Millrace broker ([`PeerName`])
+//! or a host that the client is contacting.
 //!
-//! A pinned broker that shows another certificate is refused, but for one on this machine that the same user runs
-//! ([`own_broker`]).
+//! A pinned broker with a different certificate is rejected, unless the same user runs it on this
+//! machine ([`own_broker`]).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,10 +25,10 @@ use crate::error::{CertificateChange, Hex};
 use crate::known_brokers::{self, Pin};
 use crate::{ClientError, Trust, own_broker};
 
-/// What this crate needs of TLS 1.3, the only version that QUIC has.
+/// The error for TLS 1.2 signatures. QUIC supports only TLS 1.3.
 const NOT_TLS12: &str = "QUIC has no TLS 1.2";
 
-/// The SHA-256 of a certificate in DER.
+/// Returns the SHA-256 fingerprint of a DER-encoded certificate.
 #[must_use]
 pub fn certificate_fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256
@@ -37,16 +38,16 @@ pub fn certificate_fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     digest.as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
 
-/// What a broker must show, read from the files that say so.
+/// The certificate that a broker must present, as loaded from the trust files.
 #[derive(Clone, Debug)]
 enum Expected {
-    /// The first certificate is to be remembered in this file.
+    /// Any certificate, which is then pinned in this file.
     First(PathBuf),
-    /// This one, by a line of this file.
+    /// The certificate pinned in this file.
     Pinned(PathBuf, Pin),
-    /// This one.
+    /// The certificate with this fingerprint.
     Fingerprint([u8; 32]),
-    /// One of those in this file, or one that an authority in it has signed.
+    /// A certificate in this file, or one issued by a CA in it.
     File(PathBuf, Vec<[u8; 32]>, Arc<RootCertStore>),
 }
 
@@ -78,7 +79,7 @@ impl Expected {
         })
     }
 
-    /// Whether the certificate itself is known, or any will do.
+    /// Returns whether the certificate is trusted directly or on first use.
     fn knows(&self, fingerprint: &[u8; 32]) -> bool {
         match self {
             Self::First(_) => true,
@@ -89,7 +90,7 @@ impl Expected {
     }
 }
 
-/// The certificates in a file as people have them: PEM, also with the byte order mark of an editor, or one in DER.
+/// Parses a certificate file: PEM, with or without a byte order mark, or a single DER certificate.
 fn certificates_in(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     const SEQUENCE: u8 = 0x30;
     let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
@@ -115,12 +116,13 @@ fn has_key(content: &[u8]) -> bool {
     content.windows(KEY.len()).any(|part| part == KEY)
 }
 
-/// Whether a certificate may sign others. Nobody else shall, although a key can: who pins a broker trusts it alone.
+/// Returns whether a certificate is a CA. Other certificates must not act as issuers, because
+/// trusting one broker's certificate should trust only that broker.
 fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else {
         return false;
     };
-    // An authority cannot be a server, and this is how the library says that a certificate is one.
+    // webpki reveals the CA flag only by rejecting the certificate as an end entity.
     let as_server = parsed.verify_for_usage(
         ring::default_provider()
             .signature_verification_algorithms
@@ -135,19 +137,19 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     matches!(as_server, Err(webpki::Error::CaUsedAsEndEntity))
 }
 
-/// What a broker has shown.
+/// The certificate that a broker presented.
 #[derive(Clone, Debug)]
 struct Seen {
     fingerprint: [u8; 32],
-    /// Why its authority does not help, or that nothing is wrong.
+    /// The verification result, with the reason for a rejection.
     verdict: Result<(), String>,
 }
 
-/// The check of one broker's certificate in one connection attempt.
+/// The certificate verifier for one connection attempt.
 #[derive(Debug)]
 pub(crate) struct CertificateCheck {
     broker: SocketAddr,
-    /// What the broker's host is called, by those who sent the client there.
+    /// The broker's host names, from the bootstrap list and the metadata.
     hosts: Vec<String>,
     expected: Expected,
     seen: Mutex<Option<Seen>>,
@@ -155,7 +157,7 @@ pub(crate) struct CertificateCheck {
 }
 
 impl CertificateCheck {
-    /// Reads what is trusted now, so that a file mended by hand counts at the next attempt.
+    /// Loads the trust files. Each attempt rereads them, so manual fixes take effect.
     pub(crate) fn new(
         trust: &Trust,
         broker: SocketAddr,
@@ -172,7 +174,7 @@ impl CertificateCheck {
         }))
     }
 
-    /// The TLS configuration that applies this check.
+    /// Returns a TLS configuration that uses this verifier.
     pub(crate) fn config(self: &Arc<Self>) -> rustls::ClientConfig {
         let provider = Arc::new(provider());
         let verifier: Arc<dyn ServerCertVerifier> = Arc::<Self>::clone(self);
@@ -186,7 +188,7 @@ impl CertificateCheck {
         config
     }
 
-    /// To be called when the handshake is done: remembers what was trusted on first use, or is new.
+    /// Pins a first-use or replaced certificate. Call this after the handshake.
     pub(crate) fn accepted(&self) -> Result<(), ClientError> {
         let Some(Seen { fingerprint, .. }) = self.seen() else {
             return Ok(());
@@ -202,7 +204,7 @@ impl CertificateCheck {
         }
     }
 
-    /// Why the handshake failed, when the certificate was the reason.
+    /// Returns the error if the handshake failed because of the certificate.
     pub(crate) fn refusal(&self) -> Option<ClientError> {
         let seen = self.seen()?;
         let (found, broker) = (seen.fingerprint, self.broker);
@@ -237,7 +239,7 @@ impl CertificateCheck {
         seen.clone()
     }
 
-    /// Whether the certificate is to be trusted, or why not.
+    /// Verifies the certificate, and returns the reason if it is rejected.
     fn judge(
         &self,
         certificate: &CertificateDer<'_>,
@@ -287,15 +289,15 @@ impl CertificateCheck {
     }
 }
 
-/// Whether it has the name of a broker of a cluster, which no authority of the Internet signs.
+/// Returns whether the certificate has a cluster broker's name, which no public CA issues.
 fn is_of_broker(certificate: &CertificateDer<'_>) -> bool {
     let parsed = webpki::EndEntityCert::try_from(certificate);
     let is_peer = |name: &str| name.parse::<PeerName>().is_ok();
     parsed.is_ok_and(|certificate| certificate.valid_dns_names().any(is_peer))
 }
 
-/// ring, with AES-128-GCM first: the broker follows its clients, and this is the cheapest suite on
-/// processors with AES instructions, and beyond what anybody breaks.
+/// Returns the ring provider with AES-128-GCM first. The broker follows the client's preference,
+/// and this suite is both secure and the cheapest on processors with AES instructions.
 fn provider() -> CryptoProvider {
     use ring::cipher_suite;
     CryptoProvider {

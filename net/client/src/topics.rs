@@ -1,4 +1,4 @@
-//! What administrators ask of topics.
+//! Admin requests for topics.
 
 use millrace_model::{LogId, Offset, TopicId};
 use millrace_wire::{Request, Response, TopicDescription};
@@ -6,12 +6,11 @@ use millrace_wire::{Request, Response, TopicDescription};
 use crate::{Client, ClientError, control};
 
 impl Client {
-    /// Makes a topic and says its id. Without a number of partitions the broker's
-    /// `num.partitions` is in force; settings have Kafka's names.
+    /// Creates a topic and returns its id. `partitions` defaults to the broker's `num.partitions`.
+    /// Settings use Kafka's names.
     ///
     /// # Errors
-    /// `TOPIC_ALREADY_EXISTS`, `INVALID_TOPIC_EXCEPTION`, `INVALID_PARTITIONS`,
-    /// `INVALID_CONFIG`.
+    /// `TOPIC_ALREADY_EXISTS`, `INVALID_TOPIC_EXCEPTION`, `INVALID_PARTITIONS`, `INVALID_CONFIG`.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -22,11 +21,11 @@ impl Client {
             .await
     }
 
-    /// As [`Self::create_topic`], with a number of replicas for each partition. Without one the
-    /// broker's `default.replication.factor` is in force.
+    /// Like [`Self::create_topic`], with a replication factor. It defaults to the broker's
+    /// `default.replication.factor`.
     ///
     /// # Errors
-    /// As [`Self::create_topic`], and `INVALID_REPLICATION_FACTOR`.
+    /// The errors of [`Self::create_topic`], and `INVALID_REPLICATION_FACTOR`.
     pub async fn create_replicated_topic(
         &self,
         name: &str,
@@ -53,7 +52,7 @@ impl Client {
         }
     }
 
-    /// Removes a topic and its data.
+    /// Deletes a topic and its data.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -64,8 +63,8 @@ impl Client {
         .await
     }
 
-    /// Changes a topic's settings (`None` resets one to the broker's default), or grows its
-    /// partitions.
+    /// Changes a topic's settings or increases its partition count. A value of `None` resets a
+    /// setting to the broker's default.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`, `INVALID_PARTITIONS`, `INVALID_CONFIG`.
@@ -88,7 +87,7 @@ impl Client {
         .await
     }
 
-    /// All settings of a topic that are in force, and who holds its partitions.
+    /// Returns a topic's effective settings and the replicas of its partitions.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -104,8 +103,8 @@ impl Client {
         }
     }
 
-    /// Raises the log start offset to `before`, or to the high watermark, and says the new
-    /// one.
+    /// Advances the log start offset to `before`, or to the high watermark if `None`. Returns the
+    /// new log start offset.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`, `UNKNOWN_TOPIC_ID`.

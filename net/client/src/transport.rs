@@ -1,4 +1,4 @@
-//! What a client asks of QUIC.
+//! The client's QUIC configuration.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -17,28 +17,29 @@ use crate::ConnectOptions;
 use crate::runtime::Runtime;
 use crate::socket::{Refusals, Socket};
 
-/// Bytes that may be on their way to the broker, over all streams of a connection.
+/// Maximum unacknowledged bytes across all streams of a connection.
 const SEND_WINDOW_BYTES: u64 = 16 << 20;
 
-/// Keep-alives in an idle timeout, so that two may be lost.
+/// Keep-alives per idle timeout, so that two may be lost.
 const KEEP_ALIVES_PER_TIMEOUT: u32 = 3;
 
-/// How often a silent connection to a broker of a cluster asks for a sign of life: another broker
-/// can take over, so it is worth a packet to know soon. Where there is no other, nothing is gained.
+/// Keep-alive interval for brokers in a cluster. Detecting a failure early is worth the packets
+/// only if another broker can take over.
 pub(crate) const SIGN_OF_LIFE: Duration = Duration::from_millis(500);
 
-/// What is taken for the round trip before it is known. RFC 9002 says 333 ms, which makes
-/// one lost packet at the start cost a second; brokers are mostly near.
+/// The initial round trip estimate. With the 333 ms of RFC 9002, one lost packet at the start costs
+/// a second, and brokers are usually close.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// Asked of the kernel for the socket; it gives what `net.core.rmem_max` allows.
+/// The requested socket buffer size. The kernel caps it at `net.core.rmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-/// RFC 9000 wants at least 8 unpredictable bytes; the first one is steered, hence more.
+/// RFC 9000 requires at least 8 unpredictable bytes. The id is longer because its first byte
+/// selects the shard.
 const INITIAL_ID_LEN: usize = 16;
 
-/// The transport's settings. A connection's window is the sum of its streams' windows, so
-/// that a consumer that stands still never keeps another stream's bytes away.
+/// Returns the transport settings. Only the stream windows limit the connection, so a stalled
+/// consumer never blocks other streams.
 pub(crate) fn config(
     options: &ConnectOptions,
     broker: SocketAddr,
@@ -69,13 +70,13 @@ pub(crate) fn config(
         .mtu_discovery_config(Some(mtu))
         .congestion_controller_factory(Arc::new(congestion));
     if broker.ip().is_loopback() {
-        // Known to pass, and the search for them is half of what a new connection costs.
+        // Loopback supports this size, and MTU discovery is half the cost of a new connection.
         transport.initial_mtu(MAX_DATAGRAM_LEN);
     }
     Arc::new(transport)
 }
 
-/// An endpoint on a socket of its own, and where it is told that nobody listens at the broker's port.
+/// Creates an endpoint with its own socket, and the channel for its "port unreachable" errors.
 pub(crate) fn endpoint(
     broker: SocketAddr,
     runtime: &Runtime,
@@ -91,7 +92,7 @@ pub(crate) fn endpoint(
     Ok((endpoint, refusals))
 }
 
-/// A socket of the broker's address family, which hears from there only.
+/// Creates a UDP socket connected to the broker.
 fn socket(
     broker: SocketAddr,
     runtime: &Runtime,
@@ -104,18 +105,18 @@ fn socket(
     let socket = UdpSocket::bind(any)?;
     socket.connect(broker)?;
     let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-    // A smaller buffer costs speed, nothing else.
+    // A smaller buffer only reduces throughput.
     let _ = state.set_recv_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
     let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
     Socket::new(socket, runtime, refusals.clone())
 }
 
-/// An initial connection id that the broker's kernel steers to this shard: its first byte
-/// modulo the number of shards is the shard.
+/// Returns an initial connection id that the broker's kernel steers to this shard. The shard is the
+/// first byte modulo the shard count.
 pub(crate) fn steered_id(shard: u8, shards: u8) -> ConnectionId {
     let mut id = [0; INITIAL_ID_LEN];
     id.iter_mut().for_each(|byte| *byte = fastrand::u8(..));
-    // The better source; where the system has none, the handshake fails anyway.
+    // Prefer secure randomness. Without it the handshake fails anyway.
     let _ = ring::default_provider().secure_random.fill(&mut id);
     let shards = shards.max(1);
     let shard = shard % shards;
@@ -123,7 +124,7 @@ pub(crate) fn steered_id(shard: u8, shards: u8) -> ConnectionId {
     ConnectionId::new(&id)
 }
 
-/// An initial connection id that may land anywhere.
+/// Returns an initial connection id that may reach any shard.
 pub(crate) fn random_id() -> ConnectionId {
     steered_id(0, 1)
 }

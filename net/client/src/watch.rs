@@ -1,14 +1,15 @@
-//! Notices that a broker is gone before the connection's idle timeout does.
+//! Detects a failed broker before the connection's idle timeout.
 //!
-//! | what happens | how it shows | what follows |
+//! | failure | symptom | reaction |
 //! | --- | --- | --- |
-//! | the process ends and another takes its port | a stateless reset, with the next datagram | quinn ends the connection |
-//! | the process ends, nobody has its port | the network says so of the next datagram | the connection is closed at once |
-//! | the host, or the way there, is silent | what was sent is not acknowledged for [`SILENCE`] | another connection is tried |
+//! | the process exits and another takes its port | a stateless reset after the next datagram | quinn closes the connection |
+//! | the process exits and its port is closed | "port unreachable" after the next datagram | the connection is closed immediately |
+//! | the host or the network is down | no acknowledgement for [`SILENCE`] | a probe connection is attempted |
 //!
-//! A silent broker may come back, so its connection is not given up for silence alone. It is when another can be made, for
-//! then the broker lives and has lost this one; or when none can be made for [`PROBE_TIME`] either. If the broker is heard
-//! meanwhile, all stays as it is.
+//! A silent broker may recover, so silence alone does not close the connection. It is closed when
+//! the probe succeeds, because the broker has then lost the old connection, or when the probe has
+//! not succeeded within [`PROBE_TIME`]. If the broker responds on the old connection in the
+//! meantime, that connection is kept.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -19,33 +20,34 @@ use tokio::sync::oneshot;
 use crate::runtime::{Either, Runtime, race};
 use crate::socket::Refused;
 
-/// A broker that acknowledges nothing for this long is silent: what was sent was repeated several times by then.
+/// A broker is silent if it acknowledges nothing for this long, which covers several
+/// retransmissions.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// On slow ways, it is so many round trips if that is longer.
+/// The silence limit in round trips, used on slow paths where it is longer.
 const SILENCE_ROUND_TRIPS: u32 = 8;
 
-/// Time between two looks.
+/// Interval between checks.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// How long another connection is tried.
+/// Timeout for the probe connection.
 const PROBE_TIME: Duration = Duration::from_secs(2);
 
-/// Another connection to the same broker.
+/// The parameters for a probe connection to the same broker.
 pub(crate) struct Probe {
     pub(crate) endpoint: quinn::Endpoint,
     pub(crate) config: quinn::ClientConfig,
     pub(crate) broker: SocketAddr,
 }
 
-/// A connection is watched until this is dropped.
+/// A guard that monitors a connection until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Watch {
     _watched: oneshot::Sender<()>,
 }
 
 impl Watch {
-    /// Watches the connection.
+    /// Starts monitoring the connection.
     pub(crate) fn begin(
         runtime: &Runtime,
         connection: Connection,
@@ -71,7 +73,7 @@ impl Watch {
     }
 }
 
-/// Resolves when the connection is to be given up for silence.
+/// Resolves when the connection should be closed because the broker is silent.
 async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
     let mut ear = Ear::default();
     loop {
@@ -87,7 +89,7 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
                     .endpoint
                     .connect_with(probe.config.clone(), probe.broker, &probe.name())
             {
-                // Whether it can be made or not, the one that is silent is given up.
+                // The silent connection is closed whether or not the probe succeeds.
                 let _ = runtime.timeout(PROBE_TIME, connecting).await;
             }
         };
@@ -110,12 +112,12 @@ impl Probe {
     }
 }
 
-/// What a connection has done so far.
+/// A snapshot of a connection's counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Heard {
     /// Datagrams received.
     received: u64,
-    /// Frames sent that the other end must acknowledge.
+    /// Ack-eliciting frames sent.
     asked: u64,
 }
 
@@ -124,7 +126,7 @@ impl Heard {
         let sent = &stats.frame_tx;
         Self {
             received: stats.udp_rx.datagrams,
-            // A probe of what was lost is a PING or an IMMEDIATE_ACK.
+            // A loss probe is a PING or an IMMEDIATE_ACK.
             asked: sent.stream
                 + sent.ping
                 + sent.immediate_ack
@@ -134,12 +136,12 @@ impl Heard {
     }
 }
 
-/// Tells how long a connection is silent that is expected to say something.
+/// Measures how long a connection has been silent while an acknowledgement is due.
 #[derive(Debug, Default)]
 struct Ear {
-    /// When something was received last: how much had been asked, as far as the look after that tells.
+    /// The counters at the first check after the last received datagram.
     last: Option<Heard>,
-    /// Since when something is asked and nothing received.
+    /// The time at which an unacknowledged frame was first noticed.
     waits_since: Option<Instant>,
 }
 
@@ -168,7 +170,8 @@ impl Ear {
 mod tests {
     use super::*;
 
-    /// Looks a second apart: what was received and asked by then; whether it is silent.
+    /// Runs one check per second on (received, sent) counters and returns whether each found
+    /// silence.
     fn looks(all: &[(u64, u64)]) -> Vec<bool> {
         let mut ear = Ear::default();
         let start = Instant::now();

@@ -1,6 +1,8 @@
-//! The task of one partition: reads its consume stream while there is room, and opens it
-//! anew where it stopped when it breaks. A consumer that says where it is reads from a replica there
-//! (`nearby`), and from the leader while there is none.
+//! The fetcher task of one partition.
+//!
+//! The task reads the consume stream while the consumer has buffer space, and reopens a broken
+//! stream at the current position. If the consumer has a rack, the task prefers a replica in that
+//! rack (`nearby`) and falls back to the leader.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -18,33 +20,32 @@ use crate::streams::{FrameReceiver, open_consume};
 use crate::transport::SIGN_OF_LIFE;
 use crate::{Client, ClientError};
 
-/// Wait before a stream that the broker refused or ended is opened again: Kafka's
-/// `retry.backoff.ms`.
+/// Delay before reopening a stream that the broker rejected or ended. Kafka's `retry.backoff.ms`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// After so many errors of the broker's disk at one place, two seconds' worth, the partition fails: what
-/// is damaged on the broker's disk does not heal, and its reader must know.
+/// The partition fails after this many storage errors at the same position (two seconds), because
+/// corruption on the broker's disk is permanent and must be reported.
 const STORAGE_ATTEMPTS: u32 = 20;
 
-/// How often a stream is opened for the first time when its connection breaks. Later on
-/// there is no bound.
+/// Attempts to open the initial stream when the connection breaks. Reopening is retried without
+/// limit.
 const OPEN_ATTEMPTS: u32 = 3;
 
-/// How often it is opened for the first time at a leader that does not know yet what is committed, half a
-/// minute's worth: it learns that from its followers, or when those of them that are gone are fenced.
+/// Attempts (30 seconds) to open the initial stream on a leader that does not know its high
+/// watermark yet. The leader learns it from its followers, or when the failed followers are fenced.
 const UNKNOWN_END_ATTEMPTS: u32 = 300;
 
-/// A broker of a cluster that has sent nothing at all for so long may have died: it was asked for
-/// a sign of life meanwhile.
+/// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
+/// sent in the meantime.
 const SILENCE: Duration = SIGN_OF_LIFE.saturating_mul(2);
 
-/// What a partition's task tells the consumer.
+/// A message from a fetcher to the consumer.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// The stream is open for the first time.
+    /// The stream was opened for the first time.
     Opened(ConsumeOpened),
     Frame(Fetched),
-    /// Nothing more will come.
+    /// The partition failed; no more items follow.
     Failed(ClientError),
 }
 
@@ -52,48 +53,49 @@ pub(crate) enum Item {
 #[derive(Debug)]
 pub(crate) struct Fetched {
     pub(crate) bytes: Bytes,
-    /// What stands before it ended with `CORRUPT_MESSAGE`: if it has no records, they are lost.
+    /// Whether the stream ended with `CORRUPT_MESSAGE` just before this frame. If so, an empty
+    /// frame marks lost records.
     pub(crate) is_behind_damage: bool,
-    /// Its share of the memory and of the partition's turn, returned when dropped.
+    /// The frame's buffer permits, released on drop.
     pub(crate) room: Room,
 }
 
-/// What a frame occupies until its records were handed out.
+/// The permits that a frame holds until its records have been returned to the application.
 #[derive(Debug)]
 pub(crate) struct Room {
     _bytes: OwnedSemaphorePermit,
     _turn: OwnedSemaphorePermit,
 }
 
-/// What to do when a stream cannot be opened for the first time.
+/// The retry policy for opening the initial stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Opening {
-    /// Tell whoever waits for it.
+    /// Report the error to the caller.
     Once,
-    /// Try again until it succeeds or the partition is given up: so does a member of a group,
-    /// whose coordinator takes partitions that are gone away from it.
+    /// Retry until the stream opens or the partition is revoked. Used by group members, because the
+    /// coordinator revokes deleted partitions.
     Patient,
 }
 
-/// See the module.
+/// The task that reads one partition and sends its frames to the consumer.
 pub(crate) struct Fetcher {
     pub(crate) client: Client,
     pub(crate) log: LogId,
-    /// Which of the consumer's partitions.
+    /// Identifies this task's items to the consumer.
     pub(crate) index: usize,
     pub(crate) reset: OffsetReset,
     pub(crate) opening: Opening,
     pub(crate) items: flume::Sender<(usize, Item)>,
-    /// Bytes that the consumer may hold, over all partitions.
+    /// The consumer's buffer budget in bytes, shared by all partitions.
     pub(crate) bytes: Arc<Semaphore>,
     pub(crate) buffer_bytes: usize,
-    /// Frames of this partition that the consumer may hold.
+    /// Limits the number of buffered frames of this partition.
     pub(crate) turns: Arc<Semaphore>,
-    /// Where the consumer is.
+    /// The consumer's rack.
     pub(crate) rack: Option<Arc<str>>,
 }
 
-/// Whom frames come from.
+/// The replica that frames are read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Leader,
@@ -162,8 +164,8 @@ impl Fetcher {
         }
     }
 
-    /// Hands frames on until the stream ends; says why it did. Dropped before, it has lost nothing
-    /// that the position does not tell of.
+    /// Forwards frames until the stream ends, and returns the reason. Cancel safe: `position`
+    /// covers exactly the forwarded frames.
     pub(super) async fn forward(
         &self,
         link: &Arc<Link>,
@@ -182,8 +184,8 @@ impl Fetcher {
         }
     }
 
-    /// Waits for the header of the next frame. While none comes and the connection is silent, too,
-    /// it asks whether another broker leads by now; of a replica it wants no more.
+    /// Waits for the next frame header. If the whole connection is silent, checks for a leader
+    /// change, or gives up on a follower.
     async fn next_header(
         &self,
         link: &Arc<Link>,
@@ -209,7 +211,7 @@ impl Fetcher {
             if source == Source::Nearby {
                 return Err(link.remote().disconnected("the replica has fallen silent"));
             }
-            // Nobody who knows is as good as no news.
+            // Treat a failed lookup as an unchanged leader.
             let _ = self.client.find_leader(self.log).await;
             if !Arc::ptr_eq(&self.client.link(self.log), link) {
                 return Err(link.remote().disconnected("another broker leads by now"));
@@ -217,7 +219,8 @@ impl Fetcher {
         }
     }
 
-    /// Room comes first: without it the stream is not read, and the broker waits.
+    /// Forwards one frame. Buffer space is acquired before reading, so a full buffer applies
+    /// backpressure to the broker.
     async fn forward_one(
         &self,
         link: &Arc<Link>,
@@ -264,7 +267,7 @@ impl Fetcher {
                 tracing::warn!(log = %self.log, ?position, "out of range, going to the latest");
                 After::Elsewhere(OffsetSpec::Latest)
             }
-            // Whoever opens a consumer is told at once; one that ran goes on.
+            // An error during the initial open is reported; an established consumer retries.
             _ if position.is_some() && error.is_retriable() && !error.is_gone() => After::Again,
             _ if self.opening == Opening::Patient && error.is_retriable() => After::Again,
             _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
@@ -275,7 +278,7 @@ impl Fetcher {
         }
     }
 
-    /// The error with the broker's own words for it, if it has any.
+    /// Adds the broker's explanation to the error, if there is one.
     async fn explained(&self, error: ClientError) -> ClientError {
         let ClientError::Broker { code, .. } = error else {
             return error;
@@ -294,12 +297,12 @@ impl Fetcher {
     }
 
     pub(super) fn tell(&self, item: Item) {
-        // Without a receiver the consumer is gone, and so is this task soon.
+        // A send fails only if the consumer was dropped, which also ends this task.
         let _ = self.items.send((self.index, item));
     }
 }
 
-/// What to do when a stream ended.
+/// The action to take after a stream has ended.
 enum After {
     Again,
     Elsewhere(OffsetSpec),

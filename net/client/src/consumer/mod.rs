@@ -1,4 +1,4 @@
-//! The consumer: the records of a topic's partitions, merged as they come.
+//! The consumer, which merges the records of a topic's partitions in arrival order.
 
 pub(crate) mod fetcher;
 mod nearby;
@@ -19,52 +19,53 @@ pub use self::record::{ConsumerRecord, RecordHeader};
 pub use self::stream::RecordStream;
 use crate::{Client, ClientError};
 
-/// Frames of one partition that a consumer holds: one that is read, one that comes next.
+/// Frames buffered per partition: the current one and the next.
 pub(crate) const FRAMES_PER_PARTITION: usize = 2;
 
-/// Kafka's `fetch.max.bytes` is 50 MiB; a stream needs less, for it has no round trips.
+/// Default buffer size. Kafka's `fetch.max.bytes` is 50 MiB; a stream needs less because it has no
+/// round trips.
 const BUFFER_BYTES: usize = 32 << 20;
 
-/// What a batch may have when it is decompressed: as much as it may have when it is not.
+/// Default limit on the decompressed size of a batch, equal to the limit for an uncompressed one.
 const DECOMPRESSED_BYTES_MAX: usize = MAX_FRAME_LEN;
 
-/// What to do when the wanted offset does not exist: Kafka's `auto.offset.reset`.
+/// The policy for an out-of-range offset. Kafka's `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OffsetReset {
-    /// Fail with `OFFSET_OUT_OF_RANGE`, so that a gap is not passed over unseen.
+    /// Fail with `OFFSET_OUT_OF_RANGE`, so that records are never skipped silently.
     #[default]
     None,
-    /// Go on at the log start offset.
+    /// Continue at the log start offset.
     Earliest,
-    /// Go on at the high watermark.
+    /// Continue at the high watermark.
     Latest,
 }
 
-/// What a consumer is to read.
+/// Options for a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
     /// The topic.
     pub topic: String,
-    /// Its partitions; `None` for all.
+    /// The partitions to read; `None` for all.
     pub partitions: Option<Vec<PartitionId>>,
-    /// Where to start.
+    /// The start position.
     pub from: OffsetSpec,
-    /// Where to start in single partitions, instead.
+    /// Per-partition overrides of the start position.
     pub from_by_partition: Vec<(PartitionId, OffsetSpec)>,
-    /// What to do when an offset does not exist.
+    /// The policy for an out-of-range offset.
     pub offset_reset: OffsetReset,
-    /// Bytes of frames that the consumer holds, over all partitions. What the broker sends
-    /// ahead on top of that is `ConnectOptions::stream_window_bytes` a partition.
+    /// Maximum bytes of buffered frames across all partitions. In addition, the broker sends up to
+    /// `ConnectOptions::stream_window_bytes` ahead per partition.
     pub buffer_bytes: usize,
-    /// Bytes that one batch may have when it is decompressed.
+    /// Maximum decompressed size of a batch, in bytes.
     pub decompressed_bytes_max: usize,
-    /// Where the consumer runs: partitions are read from a replica in this rack while one is in sync
-    /// there, else from their leaders. Kafka's `client.rack`.
+    /// The consumer's rack, as in Kafka's `client.rack`. Partitions are read from an in-sync
+    /// replica in this rack if there is one, otherwise from the leader.
     pub rack: Option<String>,
 }
 
 impl ConsumerOptions {
-    /// All partitions of this topic from the log start on.
+    /// Returns options that read all partitions of the topic from the log start offset.
     #[must_use]
     pub fn new(topic: impl Into<String>) -> Self {
         Self {
@@ -79,13 +80,13 @@ impl ConsumerOptions {
         }
     }
 
-    /// Starting there.
+    /// Sets the start position.
     #[must_use]
     pub fn from(self, from: OffsetSpec) -> Self {
         Self { from, ..self }
     }
 
-    /// These partitions only.
+    /// Restricts the consumer to these partitions.
     #[must_use]
     pub fn partitions(self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         Self {
@@ -103,34 +104,34 @@ impl ConsumerOptions {
     }
 }
 
-/// Reads the partitions of one topic. Within a partition records come in order; between
-/// partitions as they arrive, each in its turn.
+/// Reads the partitions of one topic. Records are ordered within a partition; partitions are
+/// interleaved fairly in arrival order.
 ///
-/// While the application does not ask, nothing is read, and the broker waits.
+/// If the application stops requesting records, the consumer stops reading and the broker waits.
 ///
-/// All that waits may be cancelled: no record is lost with it.
+/// All async methods are cancel safe: cancelling one loses no record.
 #[derive(Debug)]
 pub struct Consumer {
     client: Client,
     topic: Topic,
     partitions: Vec<Partition>,
     reading: Reading,
-    /// By the number of a partition's task.
+    /// Items from the fetchers, tagged with the task number.
     items: flume::Receiver<(usize, Item)>,
-    /// Frames that came while they were not wanted; bounded, for they hold their room.
+    /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
     parked: VecDeque<(usize, Fetched)>,
     current: Option<Current>,
-    /// What other partitions have failed with while one was waited for.
+    /// Errors of other partitions that occurred while waiting for one partition to open.
     failures: VecDeque<ClientError>,
     scratch: Decompressor,
     decompressed_bytes_max: usize,
 }
 
-// As in the first release. Only the handle of the client keeps it from being so by itself.
+// Kept for compatibility with the first release. Only the client handle prevents the auto traits.
 impl std::panic::UnwindSafe for Consumer {}
 impl std::panic::RefUnwindSafe for Consumer {}
 
-/// What the partitions' tasks are given.
+/// State shared with the fetchers.
 #[derive(Debug)]
 struct Reading {
     reset: OffsetReset,
@@ -143,21 +144,21 @@ struct Reading {
 #[derive(Debug)]
 struct Partition {
     log: LogId,
-    /// Of its task. That of the first is the partition's index, and each further one is higher by the number of
-    /// partitions, so that what an earlier task left behind finds nobody.
+    /// The number of the current fetcher. It starts at the partition's index and grows by the
+    /// partition count on each restart, so items from an earlier fetcher are ignored.
     number: usize,
-    /// The next offset that the application gets.
+    /// The next offset to return to the application.
     position: Offset,
-    /// High watermark when the stream was opened first.
+    /// The high watermark when the stream was first opened.
     end: Offset,
     open: bool,
     failed: bool,
     paused: bool,
-    /// Closed to end its task.
+    /// Closed to stop the fetcher.
     stop: Arc<Semaphore>,
 }
 
-/// The frame whose records are being handed out.
+/// The frame whose records are currently being returned.
 #[derive(Debug)]
 struct Current {
     partition: usize,
@@ -166,11 +167,11 @@ struct Current {
     _room: Room,
 }
 
-/// Which partitions are read.
+/// Selects the partitions to read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
     Ever,
-    /// Those whose end, as it was when they were opened, is not reached.
+    /// Only partitions that have not reached the end offset recorded when they were opened.
     End,
 }
 
@@ -222,13 +223,13 @@ impl Consumer {
         Ok(consumer)
     }
 
-    /// The next record, whenever it comes.
+    /// Waits for the next record.
     ///
     /// # Errors
-    /// Once for each partition that fails: `OFFSET_OUT_OF_RANGE` unless it is to be reset,
-    /// `UNKNOWN_TOPIC_ID`, [`ClientError::Damaged`]. The other partitions go on;
-    /// [`ClientError::Closed`] when none is left. After [`ClientError::Lost`] the partition goes on, too.
-    /// A connection that breaks is opened again and is no error.
+    /// Each failed partition reports one error: `OFFSET_OUT_OF_RANGE` (unless a reset policy is
+    /// set), `UNKNOWN_TOPIC_ID` or [`ClientError::Damaged`]. The other partitions continue, and
+    /// [`ClientError::Closed`] is returned when none is left. After [`ClientError::Lost`] the
+    /// affected partition continues too. A broken connection is reopened without an error.
     pub async fn next(&mut self) -> Result<ConsumerRecord, ClientError> {
         loop {
             if let Some(record) = self.next_of_current() {
@@ -238,11 +239,11 @@ impl Consumer {
         }
     }
 
-    /// The next record, or `None` when every partition has reached the end that it had when
-    /// the consumer was opened.
+    /// Returns the next record, or `None` once every partition has reached the end offset it had
+    /// when the consumer was opened.
     ///
     /// # Errors
-    /// As for [`Consumer::next`].
+    /// Same as [`Consumer::next`].
     pub async fn next_before_end(&mut self) -> Result<Option<ConsumerRecord>, ClientError> {
         loop {
             if let Some(record) = self.next_of_current() {
@@ -255,10 +256,10 @@ impl Consumer {
         }
     }
 
-    /// The next records of one partition, at least one: the rest of a batch.
+    /// Returns the remaining records of the next batch: at least one, all from the same partition.
     ///
     /// # Errors
-    /// As for [`Consumer::next`].
+    /// Same as [`Consumer::next`].
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumerRecord>, ClientError> {
         let first = self.next().await?;
         let mut batch = vec![first];
@@ -266,10 +267,10 @@ impl Consumer {
         Ok(batch)
     }
 
-    /// A record that has arrived already.
+    /// Returns the next record if one is already buffered.
     ///
     /// # Errors
-    /// As for [`Consumer::next`].
+    /// Same as [`Consumer::next`].
     pub fn try_next(&mut self) -> Result<Option<ConsumerRecord>, ClientError> {
         loop {
             if let Some(record) = self.next_of_current() {
@@ -287,27 +288,28 @@ impl Consumer {
         }
     }
 
-    /// The topic as it was when the consumer was opened.
+    /// Returns the topic's metadata from when the consumer was opened.
     #[must_use]
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// The offset that comes next, by partition.
+    /// Returns the next offset to be read in each partition.
     pub fn positions(&self) -> impl Iterator<Item = (PartitionId, Offset)> {
         self.partitions
             .iter()
             .map(|partition| (partition.log.partition, partition.position))
     }
 
-    /// The high watermark when the consumer was opened, by partition.
+    /// Returns each partition's high watermark from when the consumer was opened.
     pub fn end_offsets(&self) -> impl Iterator<Item = (PartitionId, Offset)> {
         self.partitions
             .iter()
             .map(|partition| (partition.log.partition, partition.end))
     }
 
-    /// The offset that comes next in this partition, if it is among those read.
+    /// Returns the next offset to be read in a partition, or `None` if the consumer does not read
+    /// it.
     #[must_use]
     pub fn position(&self, partition: PartitionId) -> Option<Offset> {
         self.positions()
@@ -315,13 +317,14 @@ impl Consumer {
             .map(|(_, position)| position)
     }
 
-    /// Whether every partition has reached the end that it had when the consumer was opened.
+    /// Returns whether every partition has reached the end offset it had when the consumer was
+    /// opened.
     #[must_use]
     pub fn is_at_end(&self) -> bool {
         self.partitions.iter().all(Partition::is_at_end)
     }
 
-    /// Starts the task of a partition.
+    /// Starts a partition's fetcher.
     fn spawn_fetcher(&self, index: usize, from: OffsetSpec) {
         let partition = &self.partitions[index];
         let fetcher = Fetcher {
@@ -340,7 +343,7 @@ impl Consumer {
         runtime.spawn(fetcher.run(from, Arc::clone(&partition.stop)));
     }
 
-    /// Takes in what came while a stream is awaited: frames for later.
+    /// Handles an item, but parks a frame for later instead of decoding it.
     fn keep(&mut self, (number, item): (usize, Item)) -> Result<(), ClientError> {
         match (item, self.index_of(number)) {
             (Item::Frame(fetched), Some(index)) => {
@@ -351,13 +354,14 @@ impl Consumer {
         }
     }
 
-    /// The partition whose task has this number, unless it has another by now.
+    /// Returns the index of the partition with this fetcher number, or `None` if the fetcher was
+    /// replaced.
     fn index_of(&self, number: usize) -> Option<usize> {
         let index = number.checked_rem(self.partitions.len())?;
         (self.partitions[index].number == number).then_some(index)
     }
 
-    /// Whether no partition is left.
+    /// Returns whether all partitions have failed.
     fn has_failed(&self) -> bool {
         self.partitions.iter().all(|partition| partition.failed)
     }
@@ -380,7 +384,7 @@ impl Consumer {
         record
     }
 
-    /// Makes the next frame that is wanted the current one.
+    /// Makes the next frame of a selected partition the current frame.
     async fn load(&mut self, until: Until) -> Result<(), ClientError> {
         self.tell_failure()?;
         let wanted = |partition: &Partition| until == Until::Ever || !partition.is_at_end();
@@ -409,7 +413,7 @@ impl Consumer {
             .map_err(|_| ClientError::Closed)
     }
 
-    /// Takes in what a partition's task tells, if it is still that partition's.
+    /// Handles an item from a fetcher, unless the fetcher was replaced.
     fn handle(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
         let Some(index) = self.index_of(number) else {
             return Ok(());
@@ -485,7 +489,7 @@ impl Partition {
         }
     }
 
-    /// Nothing is to be waited for.
+    /// Returns whether there are no more records to wait for.
     fn is_at_end(&self) -> bool {
         self.failed || self.paused || (self.open && self.position >= self.end)
     }

@@ -1,9 +1,9 @@
-//! Reading from a replica in the consumer's rack instead of from the leader.
+//! Follower fetching: reading from a replica in the consumer's rack instead of the leader.
 //!
-//! Where to begin, and where the end is that a consumer may want to reach, the leader says: a replica
-//! may lag behind what others were shown. From there on its records are those of the leader, in the
-//! same order, up to the high watermark that it knows. Whatever goes wrong at a replica, the leader is read
-//! on from where it ended, and decides what it means.
+//! The start and end offsets come from the leader, because a follower may lag behind what other
+//! consumers have seen. The follower serves the same records in the same order, up to the high
+//! watermark it knows. After any error on the follower, the fetcher continues on the leader at the
+//! same position, and the leader's response decides whether the error is real.
 
 use std::future::pending;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use super::fetcher::{Fetcher, Item, Source};
 use crate::ClientError;
 use crate::streams::open_consume_replica;
 
-/// How often it is looked, while a leader is read, whether a replica nearby is in sync again: a small request,
-/// and only where a broker stands in the rack.
+/// Interval between checks for an in-sync replica in the rack while reading from the leader. A
+/// check is one small request, sent only if the rack has a broker.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Fetcher {
-    /// Reads from a replica nearby until that ends, if there is one. Returns where to go on, and from where if
-    /// anything was read.
+    /// Reads from a replica in the rack, if there is one, until its stream ends. Returns where to
+    /// resume, and the position if a stream has been opened.
     pub(super) async fn read_nearby(
         &self,
         from: OffsetSpec,
@@ -68,8 +68,8 @@ impl Fetcher {
         Err(forwarding.await)
     }
 
-    /// Resolves when there is a replica nearby to read from. Never for a consumer that has not said
-    /// where it is.
+    /// Resolves when a replica in the rack becomes available. Never resolves if the consumer has no
+    /// rack.
     pub(super) async fn nearby_again(&self) {
         let Some(rack) = &self.rack else {
             return pending().await;

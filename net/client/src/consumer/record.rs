@@ -1,4 +1,4 @@
-//! Frames to records, by reference where the batch is not compressed.
+//! Decodes frames into records, without copying if the batch is uncompressed.
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{
@@ -7,33 +7,33 @@ use millrace_model::{
 
 use crate::ClientError;
 
-/// A record as it was stored.
+/// A consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Its partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// When it was made, or appended, as the topic's `message.timestamp.type` says.
+    /// The create time or log append time, depending on the topic's `message.timestamp.type`.
     pub timestamp: Timestamp,
-    /// Its key, or null.
+    /// The key, or `None` if null.
     pub key: Option<Bytes>,
-    /// Its value, or null.
+    /// The value, or `None` if null.
     pub value: Option<Bytes>,
-    /// Its headers in the producer's order.
+    /// The headers, in the order the producer set them.
     pub headers: Vec<RecordHeader>,
 }
 
 /// A header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// Its name: UTF-8 by convention.
+    /// The name, UTF-8 by convention.
     pub key: Bytes,
-    /// Its value, or null.
+    /// The value, or `None` if null.
     pub value: Option<Bytes>,
 }
 
-/// The records of a frame from `position` on, and the offset after the frame.
+/// Returns a frame's records from `position` on, and the offset after the frame.
 pub(crate) fn decode(
     log: LogId,
     bytes: &Bytes,
@@ -67,13 +67,13 @@ pub(crate) fn decode(
             .iter()
             .map(|record| owned(log, record, |part| bytes.slice_ref(part)))
             .collect(),
-        // The scratch is for the next batch, so what is wanted moves out of it.
+        // The scratch buffer is reused for the next batch, so copy the records out.
         _ => copied_records(log, &wanted),
     };
     Ok((records, next))
 }
 
-/// That the records between these offsets are lost, if there were any.
+/// Returns the error for records lost in `from..next`, or `None` if the range is empty.
 pub(crate) fn lost(
     topic: &str,
     partition: PartitionId,
@@ -106,7 +106,7 @@ fn owned(log: LogId, record: &Record<'_>, mut bytes: impl FnMut(&[u8]) -> Bytes)
     }
 }
 
-/// All parts of the records in one allocation, in the order in which [`owned`] asks.
+/// Copies all keys, values and headers into one allocation, in the order that [`owned`] reads them.
 fn copy_out(records: &[Record<'_>]) -> Bytes {
     let mut copied = BytesMut::new();
     for record in records {

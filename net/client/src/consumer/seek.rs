@@ -1,7 +1,8 @@
-//! Reading on elsewhere, and not for a while.
+//! Seek, pause and resume.
 //!
-//! A partition's task reads in one direction, so it ends, with all that it has fetched, and another one begins. What a
-//! pause costs is that the broker sends again what had come and was not handed out; while it lasts, nothing is held.
+//! A fetcher only reads forward, so these operations stop it, discard its frames and start a new
+//! one. A paused partition uses no buffer space; on resume the broker resends the discarded
+//! records.
 
 use std::sync::Arc;
 
@@ -13,11 +14,13 @@ use super::Consumer;
 use crate::ClientError;
 
 impl Consumer {
-    /// Goes on there in a partition. The end that [`Consumer::next_before_end`] stops at is the present one.
+    /// Moves a partition's position. The end offset for [`Consumer::next_before_end`] becomes the
+    /// partition's current end.
     ///
     /// # Errors
-    /// `OFFSET_OUT_OF_RANGE` unless it is to be reset, `UNKNOWN_TOPIC_OR_PARTITION` for one that this consumer does
-    /// not read, and what opening the stream gives. Then nothing comes of the partition until the next call.
+    /// `OFFSET_OUT_OF_RANGE` unless a reset policy is set, `UNKNOWN_TOPIC_OR_PARTITION` if this
+    /// consumer does not read the partition, and any error from opening the stream. The partition
+    /// then yields no records until the next seek.
     pub async fn seek(
         &mut self,
         partition: PartitionId,
@@ -32,10 +35,10 @@ impl Consumer {
         self.restart(index, to).await
     }
 
-    /// Hands out nothing of these partitions until they are resumed.
+    /// Stops returning records from these partitions until they are resumed.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION` for one that this consumer does not read.
+    /// `UNKNOWN_TOPIC_OR_PARTITION` if this consumer does not read one of them.
     pub fn pause(&mut self, partitions: &[PartitionId]) -> Result<(), ClientError> {
         for partition in partitions {
             let index = self.index_by_id(*partition)?;
@@ -47,10 +50,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes on with partitions that are paused, where they were.
+    /// Resumes paused partitions at their positions.
     ///
     /// # Errors
-    /// Those of [`Consumer::seek`].
+    /// Same as [`Consumer::seek`].
     pub async fn resume(&mut self, partitions: &[PartitionId]) -> Result<(), ClientError> {
         for partition in partitions {
             let index = self.index_by_id(*partition)?;
@@ -63,7 +66,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The partitions that are paused.
+    /// Returns the paused partitions.
     pub fn paused(&self) -> impl Iterator<Item = PartitionId> {
         let paused = self.partitions.iter().filter(|partition| partition.paused);
         paused.map(|partition| partition.log.partition)
@@ -79,7 +82,7 @@ impl Consumer {
             let (of, item) = self.receive().await?;
             match self.keep((of, item)) {
                 Err(error) if of == number => return Err(error),
-                // Another partition's, which is told when records are asked for.
+                // Another partition failed. Report that when records are next requested.
                 Err(error) => self.failures.push_back(error),
                 Ok(()) => {}
             }
@@ -87,7 +90,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Ends a partition's task, and forgets what it has fetched.
+    /// Stops a partition's fetcher and discards its buffered frames.
     fn stop(&mut self, index: usize) {
         let partitions = self.partitions.len();
         let partition = &mut self.partitions[index];

@@ -1,4 +1,5 @@
-//! Records as a [`futures::Stream`](https://docs.rs/futures/latest/futures/stream/trait.Stream.html), for its adaptors.
+//! Consumers as a
+//! [`futures::Stream`](https://docs.rs/futures/latest/futures/stream/trait.Stream.html).
 
 use std::pin::Pin;
 
@@ -7,11 +8,12 @@ use futures_lite::{Stream, stream};
 use super::{Consumer, ConsumerRecord};
 use crate::{ClientError, GroupConsumer, GroupRecord};
 
-/// Records as they come. An error concerns one partition, and the others go on; it ends when none is left.
+/// A stream of records. An error affects only one partition; the stream ends when all partitions
+/// have failed.
 pub type RecordStream<'a, R> = Pin<Box<dyn Stream<Item = Result<R, ClientError>> + Send + 'a>>;
 
 impl Consumer {
-    /// What [`Consumer::next`] gives, one after the other. Dropping the stream loses no record.
+    /// Returns a stream of the results of [`Consumer::next`]. Dropping the stream loses no record.
     pub fn stream(&mut self) -> RecordStream<'_, ConsumerRecord> {
         Box::pin(stream::unfold(self, |consumer| async move {
             let next = consumer.next().await;
@@ -19,8 +21,8 @@ impl Consumer {
         }))
     }
 
-    /// As [`Consumer::stream`], for who needs the consumer for nothing else. Several topics are read together when the
-    /// streams of their consumers are merged, for example by `futures::stream::select_all`.
+    /// Like [`Consumer::stream`], but takes ownership of the consumer. To read several topics,
+    /// merge their streams, for example with `futures::stream::select_all`.
     #[must_use]
     pub fn into_stream(self) -> RecordStream<'static, ConsumerRecord> {
         Box::pin(stream::unfold(self, |mut consumer| async move {
@@ -30,14 +32,14 @@ impl Consumer {
     }
 }
 
-/// Nothing follows.
+/// Returns whether this result ends the stream.
 fn is_over<R>(next: &Result<R, ClientError>) -> bool {
     matches!(next, Err(ClientError::Closed))
 }
 
 impl GroupConsumer {
-    /// What [`GroupConsumer::next`] gives, one after the other: with each record that is asked for, those before count as
-    /// processed. Dropping the stream loses no record.
+    /// Returns a stream of the results of [`GroupConsumer::next`]. Requesting a record marks the
+    /// earlier ones as processed. Dropping the stream loses no record.
     pub fn stream(&mut self) -> RecordStream<'_, GroupRecord> {
         Box::pin(stream::unfold(self, |consumer| async move {
             let next = consumer.next().await;

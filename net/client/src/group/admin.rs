@@ -1,4 +1,4 @@
-//! What administrators ask about groups, and what they do to them.
+//! Admin requests for consumer groups.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::runtime::{Either, race};
 use crate::{Client, ClientError, control};
 
 impl Client {
-    /// All groups of the broker, by id. They come in parts: one that is made or removed meanwhile may be among them or not.
+    /// Lists the groups of all brokers, sorted by id. The listing is paged, so a group created or
+    /// deleted concurrently may or may not appear.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        // Who else is there is known once one of them was asked.
+        // Refresh the list of brokers first.
         self.metadata(Some(&[])).await?;
         let mut all = Vec::new();
         for link in self.all_brokers() {
@@ -29,7 +30,7 @@ impl Client {
         Ok(all)
     }
 
-    /// A group and its members.
+    /// Describes a group and its members.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`.
@@ -41,8 +42,8 @@ impl Client {
         }
     }
 
-    /// What a group has committed, for these partitions or for all that it has committed for. A group
-    /// that does not exist has committed nothing.
+    /// Returns a group's committed offsets for these partitions, or for all partitions if `None`. A
+    /// group that does not exist has no committed offsets.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -58,8 +59,8 @@ impl Client {
         }
     }
 
-    /// Commits offsets from outside of the group, for example to send it back. Says what became of each,
-    /// in order: [`ErrorCode::None`] for success.
+    /// Commits offsets without being a member, for example to rewind the group. Returns a code for
+    /// each offset, in order: [`ErrorCode::None`] on success.
     ///
     /// # Errors
     /// `UNKNOWN_MEMBER_ID` while the group has members.
@@ -78,7 +79,7 @@ impl Client {
         commit_offsets(self, commit).await
     }
 
-    /// Removes a group that has no members, with its offsets.
+    /// Deletes an empty group and its offsets.
     ///
     /// # Errors
     /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND`.
@@ -90,8 +91,9 @@ impl Client {
         }
     }
 
-    /// Forgets what a group has committed for these partitions. Says what became of each, in order:
-    /// [`ErrorCode::None`] for success, `GROUP_SUBSCRIBED_TO_TOPIC` while members read the topic.
+    /// Deletes a group's committed offsets for these partitions. Returns a code for each partition,
+    /// in order: [`ErrorCode::None`] on success, `GROUP_SUBSCRIBED_TO_TOPIC` while members
+    /// subscribe to the topic.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`.
@@ -108,7 +110,7 @@ impl Client {
     }
 }
 
-/// The groups of one broker, part by part.
+/// Lists the groups of one broker, page by page.
 async fn groups_of(link: &Link) -> Result<Vec<ListedGroup>, ClientError> {
     let mut all: Vec<ListedGroup> = Vec::new();
     loop {
@@ -118,7 +120,7 @@ async fn groups_of(link: &Link) -> Result<Vec<ListedGroup>, ClientError> {
         let request = Request::Group(Box::new(GroupRequest::ListAfter { after }));
         match group_response(control::request(link, &request).await?)? {
             GroupResponse::ListedPart { groups, is_last } => {
-                // A part without groups would be asked for again and again.
+                // Stop on an empty page, which would otherwise be requested forever.
                 let is_last = is_last || groups.is_empty();
                 all.extend(groups);
                 if is_last {
@@ -130,7 +132,7 @@ async fn groups_of(link: &Link) -> Result<Vec<ListedGroup>, ClientError> {
     }
 }
 
-/// An offset on its way in, without words.
+/// Builds an offset to commit, without metadata.
 pub(super) fn commit_offset(topic: &str, partition: u32, offset: Offset) -> CommitOffset {
     let leader_epoch = None::<LeaderEpoch>;
     CommitOffset {
@@ -144,7 +146,7 @@ pub(super) fn commit_offset(topic: &str, partition: u32, offset: Offset) -> Comm
     }
 }
 
-/// Commits, and says what became of each offset.
+/// Commits offsets and returns a code for each.
 pub(super) async fn commit_offsets(
     client: &Client,
     commit: GroupCommit,
@@ -153,7 +155,7 @@ pub(super) async fn commit_offsets(
     commit_so(client, GroupRequest::Commit(commit), count).await
 }
 
-/// The same for offsets that count once the writer's transaction is committed.
+/// Commits offsets that take effect when the writer's transaction commits.
 pub(super) async fn commit_offsets_in(
     client: &Client,
     writer: &Writer,
@@ -180,7 +182,7 @@ async fn commit_so(
     }
 }
 
-/// Sends a request that concerns a group.
+/// Sends a request to the group's coordinator, retrying if the coordinator has moved.
 pub(super) async fn ask(
     client: &Client,
     request: GroupRequest,
@@ -193,7 +195,7 @@ pub(super) async fn ask(
         match answered {
             Err(error) if has_moved(&error) && attempt < COORDINATOR_ATTEMPTS => {
                 attempt += 1;
-                // Nobody who knows is as good as no news.
+                // Treat a failed lookup as an unchanged coordinator.
                 let _ = client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
                 client.shared().runtime.sleep(COORDINATOR_BACKOFF).await;
             }
@@ -202,8 +204,8 @@ pub(super) async fn ask(
     }
 }
 
-/// How often a group's coordinator is looked for, at [`COORDINATOR_BACKOFF`]: longer than a cluster
-/// takes to find a leader.
+/// Number of attempts to find a group's coordinator, [`COORDINATOR_BACKOFF`] apart. Together they
+/// outlast a leader election.
 const COORDINATOR_ATTEMPTS: u32 = 30;
 
 /// Kafka's `retry.backoff.ms`.
@@ -217,7 +219,7 @@ fn has_moved(error: &ClientError) -> bool {
     matches!(error, ClientError::Broker { code, .. } if moved.contains(code))
 }
 
-/// Sends a request to the group's coordinator, as far as it is known.
+/// Sends a request to the group's cached coordinator.
 async fn ask_once(
     client: &Client,
     group: &str,
@@ -227,7 +229,7 @@ async fn ask_once(
     if known(client).is_none() {
         client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await?;
     }
-    // Whoever is asked first about any group makes the topic.
+    // The broker that receives the first group request creates the offsets topic.
     let Some(log) = known(client) else {
         return client.request(request).await;
     };
@@ -259,7 +261,7 @@ fn group_response(response: Response) -> Result<GroupResponse, ClientError> {
     }
 }
 
-/// What to say to an answer to another question.
+/// Returns the error for a response that does not match the request.
 pub(super) fn unexpected(response: &GroupResponse) -> ClientError {
     control::unexpected(Response::Group(Box::new(response.clone())))
 }

@@ -1,4 +1,4 @@
-//! Commits of a member: under its present epoch, tried again while that may help.
+//! Offset commits with the member's current epoch, and their retries.
 
 use std::time::Duration;
 
@@ -12,39 +12,38 @@ use super::reader::Slot;
 use crate::producer::Writer;
 use crate::{Client, ClientError};
 
-/// Wait before a commit is tried again. An epoch that has risen is known by then: its answer was on
-/// the way.
+/// Delay before retrying a commit. It lets a heartbeat response with a newer epoch arrive.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How often a commit that must not be lost is tried.
+/// Number of attempts for a commit that must not be lost.
 const ATTEMPTS: u32 = 3;
 
-/// The same in a transaction, which is lost otherwise. The markers of the one before may be on their way to a broker that is to be
-/// replaced first.
+/// Number of attempts for a transactional commit, whose failure aborts the transaction. The
+/// previous transaction's markers may be waiting for a broker failover.
 const ATTEMPTS_IN_TRANSACTION: u32 = 100;
 
-/// How hard a commit is tried.
+/// The retry policy of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitRetries {
-    /// Once: there is a next time.
+    /// One attempt, because another commit will follow.
     Short,
-    /// A few times: the partitions are about to go to others.
+    /// Several attempts, because the partitions are about to be reassigned.
     Long,
 }
 
-/// See the module.
+/// Commits offsets on behalf of a member.
 #[derive(Debug)]
 pub(super) struct Committer {
     pub(super) client: Client,
     pub(super) group: String,
     pub(super) member: String,
     pub(super) instance: Option<String>,
-    /// `None` while the member is none.
+    /// The member epoch; `None` while not in the group.
     pub(super) epoch: watch::Receiver<Option<i32>>,
 }
 
 impl Committer {
-    /// Commits these offsets. Fails with the first of their errors.
+    /// Commits these offsets. Returns the first error among them.
     pub(super) async fn commit(
         &self,
         offsets: &[CommitOffset],
@@ -65,7 +64,7 @@ impl Committer {
         }
     }
 
-    /// Commits these offsets as part of a transaction, which can only be aborted if that fails.
+    /// Commits these offsets in a transaction. After a failure the transaction can only be aborted.
     pub(super) async fn commit_in_transaction(
         &self,
         offsets: &[CommitOffset],
@@ -104,7 +103,8 @@ impl Committer {
     }
 }
 
-/// Commits offsets of a group from outside of it, as part of a transaction, which can only be aborted if that fails.
+/// Commits a group's offsets in a transaction without being a member. After a failure the
+/// transaction can only be aborted.
 pub(crate) async fn commit_from_outside(
     client: &Client,
     group: &str,
@@ -127,7 +127,7 @@ pub(crate) async fn commit_from_outside(
     committed.inspect_err(|error| writer.fail(error.clone()))
 }
 
-/// Tries a commit in a transaction again while that may help.
+/// Retries a transactional commit while its error is retriable.
 async fn patiently(
     client: &Client,
     commit: impl AsyncFn() -> Result<(), ClientError>,
@@ -143,7 +143,7 @@ async fn patiently(
     commit().await
 }
 
-/// That every offset is committed, or the first that is not.
+/// Returns the error of the first offset that was not committed, if any.
 fn all_committed(codes: &[ErrorCode], offsets: &[CommitOffset]) -> Result<(), ClientError> {
     let mut fates = codes.iter().zip(offsets);
     match fates.find(|(code, _)| **code != ErrorCode::None) {
@@ -158,13 +158,13 @@ fn all_committed(codes: &[ErrorCode], offsets: &[CommitOffset]) -> Result<(), Cl
     }
 }
 
-/// What was processed of a partition.
+/// Returns the partition's processed offset as an offset to commit.
 pub(super) fn processed_of(slot: &Slot) -> CommitOffset {
     let partition = &slot.partition;
     commit_offset(&partition.topic, partition.log.partition.0, slot.processed)
 }
 
-/// What the application wants to be committed.
+/// Converts the application's offsets to offsets to commit.
 pub(super) fn to_commit(offsets: &[(GroupPartition, Offset)]) -> Vec<CommitOffset> {
     let offset = |(partition, offset): &(GroupPartition, Offset)| {
         commit_offset(&partition.topic, partition.log.partition.0, *offset)

@@ -1,4 +1,4 @@
-//! The consumer of a group, on the application's side.
+//! The application side of a group member.
 
 mod position;
 
@@ -20,22 +20,23 @@ use crate::producer::Writer;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, OffsetReset};
 
-/// Wait before committed offsets are asked for again when that failed.
+/// Delay before retrying a failed fetch of committed offsets.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long a member that leaves waits for the broker to hear it. One that is not heard is taken for
-/// dead when its session ends.
+/// Maximum wait for the response to a leave request. If the request is lost, the member is removed
+/// when its session expires.
 const GOODBYE: Duration = Duration::from_secs(5);
 
-/// A member of a group. Within a partition records come in order; between partitions as they arrive.
+/// A member of a consumer group. Records are ordered within a partition; partitions are interleaved
+/// in arrival order.
 ///
-/// The application must ask for records (or [`GroupConsumer::close`]) within the rebalance timeout: meanwhile
-/// partitions come and go, and offsets are committed. Dropped without being closed, the member leaves and commits
-/// nothing.
+/// The application must request records (or call [`GroupConsumer::close`]) within the rebalance
+/// timeout, because assignment changes and automatic commits run inside those calls. A member that
+/// is dropped without being closed leaves the group and commits nothing.
 pub struct GroupConsumer {
     client: Client,
     options: GroupOptions,
-    /// Never locked: the mutex makes the consumer `Sync`, which the listener need not be.
+    /// Never locked. The mutex makes the consumer `Sync` even if the listener is not.
     listener: Mutex<Option<Box<dyn RebalanceListener>>>,
     committer: Committer,
     reader: Reader,
@@ -48,27 +49,27 @@ pub struct GroupConsumer {
     commit_at: Instant,
 }
 
-/// What is to be carried out, in order. Each can be dropped in the middle and begun again.
+/// A pending assignment change. Steps run in order, and each can be cancelled and restarted.
 #[derive(Debug)]
 enum Step {
     Start(Vec<GroupPartition>),
-    /// As [`Step::Start`], for partitions of which the listener knows.
+    /// Like [`Step::Start`], but does not notify the listener.
     Rewind(Vec<GroupPartition>),
     Release {
         partitions: Vec<GroupPartition>,
-        /// What the listener wants to be committed, once it was told.
+        /// The offsets that the listener returned; `None` until it has been called.
         offsets: Option<Vec<CommitOffset>>,
     },
 }
 
 impl Client {
-    /// A member of a group. Returns when it has joined; which partitions it reads shows while
-    /// records are asked for.
+    /// Creates a group member and waits until it has joined. Partitions are assigned while the
+    /// application requests records.
     ///
     /// # Errors
-    /// [`ClientError::Options`], `INVALID_REGULAR_EXPRESSION`, `UNSUPPORTED_ASSIGNOR`, `GROUP_MAX_SIZE_REACHED`,
-    /// `UNRELEASED_INSTANCE_ID` while another member has the same instance id, and
-    /// [`ClientError::TimedOut`].
+    /// [`ClientError::Options`], `INVALID_REGULAR_EXPRESSION`, `UNSUPPORTED_ASSIGNOR`,
+    /// `GROUP_MAX_SIZE_REACHED`, `UNRELEASED_INSTANCE_ID` while another member has the same
+    /// instance id, and [`ClientError::TimedOut`].
     pub async fn group_consumer(
         &self,
         options: GroupOptions,
@@ -142,12 +143,13 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// The next record, whenever it comes. All records got before count as processed.
+    /// Waits for the next record, and marks all previously returned records as processed.
     ///
     /// # Errors
-    /// Once for each partition that fails: `OFFSET_OUT_OF_RANGE` unless it is to be reset,
-    /// [`ClientError::Damaged`]. The others go on. Whatever ends the membership; then
-    /// [`ClientError::Closed`]. A connection that breaks, and a fence, are mended and no error.
+    /// Each failed partition reports one error: `OFFSET_OUT_OF_RANGE` (unless a reset policy is
+    /// set) or [`ClientError::Damaged`]. The other partitions continue. An error that ends the
+    /// membership is followed by [`ClientError::Closed`]. The member recovers from broken
+    /// connections and from fencing without an error.
     pub async fn next(&mut self) -> Result<GroupRecord, ClientError> {
         loop {
             if let Some(record) = self.next_until(Until::Ever).await? {
@@ -156,30 +158,30 @@ impl GroupConsumer {
         }
     }
 
-    /// The next record, or `None` when every partition that this member has at the moment is read to the end
-    /// that it had when the member got it.
+    /// Returns the next record, or `None` once every assigned partition has reached the end offset
+    /// it had when it was assigned.
     ///
     /// # Errors
-    /// As for [`GroupConsumer::next`].
+    /// Same as [`GroupConsumer::next`].
     pub async fn next_before_end(&mut self) -> Result<Option<GroupRecord>, ClientError> {
         self.next_until(Until::End).await
     }
 
-    /// The next records of one partition: what is left of a batch, at least one record and at most
-    /// `max`, which is at least 1.
+    /// Returns the remaining records of the next batch, all from one partition: at least one and at
+    /// most `max`, which must be at least 1.
     ///
     /// # Errors
-    /// As for [`GroupConsumer::next`].
+    /// Same as [`GroupConsumer::next`].
     pub async fn next_batch(&mut self, max: usize) -> Result<Vec<GroupRecord>, ClientError> {
         let first = self.next().await?;
         Ok(self.batch(first, max))
     }
 
-    /// As [`GroupConsumer::next_batch`], and none at the end as [`GroupConsumer::next_before_end`] has
-    /// it.
+    /// Like [`GroupConsumer::next_batch`], but returns no records where
+    /// [`GroupConsumer::next_before_end`] would return `None`.
     ///
     /// # Errors
-    /// As for [`GroupConsumer::next`].
+    /// Same as [`GroupConsumer::next`].
     pub async fn next_batch_before_end(
         &mut self,
         max: usize,
@@ -188,22 +190,21 @@ impl GroupConsumer {
         Ok(first.map_or_else(Vec::new, |first| self.batch(first, max)))
     }
 
-    /// Commits the position of every partition: all that the application has got counts as
-    /// processed.
+    /// Marks all returned records as processed and commits the position of every partition.
     ///
     /// # Errors
-    /// The first error of any offset. `FENCED_MEMBER_EPOCH` and `UNKNOWN_MEMBER_ID`: the partitions belong to
-    /// others meanwhile.
+    /// The first error of any offset. `FENCED_MEMBER_EPOCH` and `UNKNOWN_MEMBER_ID` mean that the
+    /// partitions have been reassigned.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let _call = self.begin_call();
         self.reader.mark_processed();
         self.commit_processed(CommitRetries::Long).await
     }
 
-    /// Commits these offsets: in each partition the next one to read.
+    /// Commits these offsets. Each is the next offset to read in its partition.
     ///
     /// # Errors
-    /// As for [`GroupConsumer::commit`].
+    /// Same as [`GroupConsumer::commit`].
     pub async fn commit_offsets(
         &mut self,
         offsets: &[(GroupPartition, Offset)],
@@ -247,26 +248,29 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Goes back to what the group has committed in all partitions that this member reads, after a transaction with
-    /// their records was aborted. Until the next call for records [`GroupConsumer::assignment`] has none of them.
+    /// Rewinds all assigned partitions to their committed offsets. Call this after aborting a
+    /// transaction that covered their records. [`GroupConsumer::assignment`] omits the partitions
+    /// until records are next requested.
     pub fn rewind(&mut self) {
         let partitions: Vec<_> = self.assignment().cloned().collect();
         self.reader.remove(&partitions);
         self.steps.push_back(Step::Rewind(partitions));
     }
 
-    /// The member's id, as descriptions of the group show it.
+    /// Returns the member id, as shown in group descriptions.
     #[must_use]
     pub fn member(&self) -> &str {
         &self.committer.member
     }
 
-    /// Commits, unless the application does that itself, and leaves the group: its partitions go to
-    /// others at once. All records got before count as processed. A static member's partitions wait for
-    /// it.
+    /// Commits, unless commits are manual, and leaves the group. All returned records are marked as
+    /// processed.
+    ///
+    /// The partitions are reassigned immediately, except that a static member's partitions are
+    /// reserved for its return.
     ///
     /// # Errors
-    /// What became of the commit. The member has left all the same.
+    /// The error of the commit. The member leaves the group regardless.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.reader.mark_processed();
         let all: Vec<_> = self.assignment().cloned().collect();
@@ -275,7 +279,7 @@ impl GroupConsumer {
             CommitMode::Every(_) if !self.over => self.commit_processed(CommitRetries::Long).await,
             _ => Ok(()),
         };
-        // Without its task the member has left already.
+        // If the driver has ended, the member has already left.
         let _ = self.commands.send(Command::Leave);
         let left = async {
             while let Ok(event) = self.events.recv_async().await {
@@ -313,7 +317,7 @@ impl GroupConsumer {
         std::iter::once(first).chain(rest).take(max).collect()
     }
 
-    /// Awaits a frame, an event or the time to commit.
+    /// Waits for a frame, an event or the next commit time.
     async fn wait(&mut self, until: Until) -> Result<(), ClientError> {
         if self.over {
             return Err(ClientError::Closed);
@@ -322,7 +326,7 @@ impl GroupConsumer {
         let is_due = matches!(self.options.commit, CommitMode::Every(_))
             && self.reader.uncommitted().next().is_some();
         if is_due && runtime.now() >= self.commit_at {
-            // What fails is tried again in the next interval, and before partitions are given up.
+            // A failed commit is retried in the next interval and before partitions are released.
             if let Err(error) = self.commit_processed(CommitRetries::Short).await {
                 tracing::debug!(group = %self.options.group, %error, "a commit failed");
             }
@@ -369,7 +373,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// What was lost is not read any more, and what was to be done about it is not done.
+    /// Stops reading lost partitions and discards the pending steps.
     fn lose(&mut self, partitions: &[GroupPartition]) {
         self.joined = false;
         self.steps.clear();
@@ -413,7 +417,8 @@ impl GroupConsumer {
             Ok(offsets) => offsets,
             Err(error) if error.is_retriable() => {
                 tracing::debug!(group = %self.options.group, %error, "committed offsets are asked for again");
-                // An event, such as the loss of these partitions, is not waited for any longer.
+                // This delays an event, such as the loss of these partitions, by one backoff at
+                // most.
                 runtime.sleep(RETRY_BACKOFF).await;
                 return Ok(());
             }
@@ -450,7 +455,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Stops partitions, commits what was processed of them, and lets go of them.
+    /// Stops partitions, commits their processed offsets and releases them.
     async fn release(&mut self, partitions: Vec<GroupPartition>, said: Option<Vec<CommitOffset>>) {
         self.reader.stop(&partitions);
         let mut offsets = match said {
@@ -474,17 +479,17 @@ impl GroupConsumer {
         if !offsets.is_empty()
             && let Err(error) = self.committer.commit(&offsets, CommitRetries::Long).await
         {
-            // Whoever reads on gets records that were read here, as after a crash.
+            // The next owner will reread some records, as after a crash.
             tracing::warn!(group = %self.options.group, %error, "partitions are given up without a commit");
         }
         self.steps.pop_front();
         self.reader.remove(&partitions);
         let logs = partitions.iter().map(|partition| partition.log).collect();
-        // Without its task the member is none any more.
+        // If the driver has ended, the membership is already over.
         let _ = self.commands.send(Command::Released(logs));
     }
 
-    /// Tells the listener, and notes what it wants to be committed, so that it is told once.
+    /// Notifies the listener and saves the offsets it returns, so that it is called only once.
     fn tell_revoked(&mut self, partitions: &[GroupPartition]) -> Vec<CommitOffset> {
         let wanted = match self.listener() {
             Some(listener) => to_commit(&listener.revoked(partitions)),
@@ -518,7 +523,7 @@ impl GroupConsumer {
 
     fn begin_call(&self) -> Call {
         if self.activity.begin() {
-            // Without its task the member is none any more.
+            // If the driver has ended, the membership is already over.
             let _ = self.commands.send(Command::Resumed);
         }
         Call(Arc::clone(&self.activity))
@@ -535,7 +540,7 @@ impl std::fmt::Debug for GroupConsumer {
     }
 }
 
-/// A call of the application, until it is dropped.
+/// A guard that marks an application call as in progress.
 struct Call(Arc<Activity>);
 
 impl Drop for Call {
@@ -544,10 +549,10 @@ impl Drop for Call {
     }
 }
 
-/// An id that no other member has: 128 random bits.
+/// Generates a unique member id from 128 random bits.
 fn member_id() -> String {
     let mut id = [0; 16];
-    // The system's source of randomness fails only before the machine has any.
+    // The system's random source fails only before it has been seeded.
     let _ = ring::default_provider().secure_random.fill(&mut id);
     id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -559,7 +564,7 @@ fn commit_interval(options: &GroupOptions) -> Duration {
     }
 }
 
-/// Partitions by their topics' names.
+/// Groups partitions by topic name.
 fn named(partitions: &[GroupPartition]) -> Vec<TopicPartitions> {
     let mut named: Vec<TopicPartitions> = Vec::new();
     for partition in partitions {

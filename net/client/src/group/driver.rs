@@ -1,5 +1,5 @@
-//! The task beside a group's consumer: carries the heartbeats of its [`Membership`], whatever the
-//! application does meanwhile.
+//! The background task of a group consumer. It sends the heartbeats of the [`Membership`]
+//! independently of the application.
 
 use std::future::{Future, pending};
 use std::pin::Pin;
@@ -17,16 +17,16 @@ use super::membership::{Effect, Input, Membership};
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError};
 
-/// What the application's side tells the task. When that side is gone, the member leaves.
+/// A message from the application side to the driver. The member leaves when the sender is dropped.
 #[derive(Debug)]
 pub(super) enum Command {
     Released(Vec<LogId>),
-    /// The application asks again after it has stalled.
+    /// The application is requesting records again after a stall.
     Resumed,
     Leave,
 }
 
-/// What the task tells the application's side, to be carried out in order.
+/// A message from the driver to the application side. Events must be handled in order.
 #[derive(Debug)]
 pub(super) enum Event {
     Start(Vec<GroupPartition>),
@@ -37,36 +37,37 @@ pub(super) enum Event {
     Left,
 }
 
-/// Whether the application asks for records often enough. One thread writes, one reads.
+/// Tracks whether the application requests records often enough. One thread writes and one reads.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// Odd while a call is under way.
+    /// A counter that is odd while a call is in progress.
     calls: AtomicU64,
     stalled: AtomicBool,
 }
 
 impl Activity {
-    /// A call begins. True when the member was taken for stalled, and must be told otherwise.
+    /// Marks the start of a call. Returns true if the member was considered stalled, in which case
+    /// the caller must notify the driver.
     pub(super) fn begin(&self) -> bool {
         let calls = self.calls.load(Ordering::Relaxed);
         self.calls.store((calls + 1) | 1, Ordering::SeqCst);
         self.stalled.load(Ordering::SeqCst) && self.stalled.swap(false, Ordering::SeqCst)
     }
 
-    /// The call has ended.
+    /// Marks the end of a call.
     pub(super) fn end(&self) {
         let calls = self.calls.load(Ordering::Relaxed);
         self.calls.store((calls + 1) & !1, Ordering::SeqCst);
     }
 }
 
-/// Calls as the task has seen them last, and since when they are so.
+/// The last observed call counter, and since when it has been unchanged.
 struct Seen {
     calls: u64,
     since: Instant,
 }
 
-/// See the module.
+/// The task that runs the membership state machine and performs its I/O.
 pub(super) struct Driver {
     pub(super) client: Client,
     pub(super) membership: Membership,
@@ -75,14 +76,14 @@ pub(super) struct Driver {
     /// The epoch for commits.
     pub(super) epoch: watch::Sender<Option<i32>>,
     pub(super) activity: Arc<Activity>,
-    /// How long the application may take between two calls.
+    /// Maximum time between two calls by the application.
     pub(super) processing_timeout: Duration,
 }
 
 type Answer = Pin<Box<dyn Future<Output = Result<GroupAssignment, ClientError>> + Send>>;
 
 impl Driver {
-    /// Runs until the member has left or can be no member.
+    /// Runs until the member has left or has failed permanently.
     pub(super) async fn run(mut self) {
         let mut effects = Vec::new();
         let mut answer: Option<Answer> = None;
@@ -109,7 +110,7 @@ impl Driver {
                     Effect::Lose(partitions) => Event::Lose(partitions),
                     Effect::Joined => Event::Joined,
                     Effect::Failed(error) => {
-                        // Without a receiver nobody wants to know.
+                        // A send fails only if the consumer was dropped.
                         let _ = self.events.send(Event::Failed(error));
                         return;
                     }
@@ -169,7 +170,7 @@ impl Driver {
         }
     }
 
-    /// When to look next, at what is due or at the application.
+    /// Returns the earlier of the next heartbeat and the next stall check.
     fn wake_at(&self, seen: &mut Seen) -> Option<Instant> {
         let now = self.now();
         let calls = self.activity.calls.load(Ordering::SeqCst);
@@ -194,7 +195,7 @@ impl Driver {
             return false;
         }
         self.activity.stalled.store(true, Ordering::SeqCst);
-        // A call that began meanwhile has either seen the mark, or is seen here.
+        // A concurrent call either sees the stalled flag or is seen by this check.
         is_idle() || !self.activity.stalled.swap(false, Ordering::SeqCst)
     }
 

@@ -1,13 +1,12 @@
-//! The life of a member of a group, as a machine without I/O: when to send a heartbeat and what it says,
-//! which partitions to start, to give up and to lose.
+//! The membership state machine, without I/O. It decides when to send which heartbeat, and which
+//! partitions to start, release or drop as lost.
 //!
-//! A heartbeat says everything that the member is and has, so a request or an answer that is lost
-//! loses nothing: the next one repairs it. One heartbeat is under way at a time.
+//! Each heartbeat carries the member's full state, so the next heartbeat makes up for a lost
+//! request or response. At most one heartbeat is in flight.
 //!
-//! **Invariant:** a partition that is to be given up counts as owned until the application has
-//! released it. So the coordinator gives it to nobody else before its position is committed.
-//! **Invariant:** a member that is fenced owns nothing from that moment on; it joins again with empty
-//! hands.
+//! **Invariant:** a revoked partition is reported as owned until the application has released it,
+//! so the coordinator does not reassign it before its position is committed.
+//! **Invariant:** a fenced member immediately loses all partitions and rejoins without any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,61 +21,61 @@ use millrace_wire::{
 use super::GroupPartition;
 use crate::ClientError;
 
-/// Wait before a heartbeat that failed goes again; it doubles with each.
+/// Initial delay before retrying a failed heartbeat. It doubles with each failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The longest wait between two heartbeats that fail: a broker that is back is noticed soon.
+/// Maximum retry delay, so that a recovered broker is noticed quickly.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Doublings from the one to the other.
+/// Number of doublings from the initial to the maximum delay.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 
-/// The shortest interval between heartbeats, whatever a broker says.
+/// Lower bound on the heartbeat interval that a broker can set.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// One input.
+/// An input to the state machine.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// Time has passed: what [`Membership::wake_at`] said is due.
+    /// The time returned by [`Membership::wake_at`] has been reached.
     Tick,
-    /// The heartbeat that was under way has its answer.
+    /// The heartbeat in flight has completed.
     Answered(Result<GroupAssignment, ClientError>),
     /// The application has released these partitions.
     Released(Vec<LogId>),
-    /// The application has not asked for records for longer than it may: the partitions shall go to
-    /// others.
+    /// The application exceeded the time allowed between calls, so its partitions must be
+    /// reassigned.
     Stalled,
-    /// It asks again.
+    /// The application is requesting records again.
     Resumed,
-    /// The member leaves for good.
+    /// The member leaves permanently.
     Leave,
 }
 
-/// What the shell must do, in order.
+/// An action for the driver. Effects must be applied in order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Send this.
+    /// Send this heartbeat.
     Heartbeat(GroupHeartbeat),
-    /// Read these partitions from where the group stands.
+    /// Start reading these partitions at the committed offsets.
     Start(Vec<GroupPartition>),
-    /// Stop reading these, commit, and give [`Input::Released`].
+    /// Stop reading these partitions, commit, and then send [`Input::Released`].
     Release(Vec<GroupPartition>),
-    /// These belong to others already: stop reading, commit nothing.
+    /// These partitions were already reassigned: stop reading and do not commit.
     Lose(Vec<GroupPartition>),
-    /// The member has joined, or joined again. Comes after the first [`Effect::Start`].
+    /// The member has joined or rejoined. Follows the first [`Effect::Start`].
     Joined,
-    /// The member can be no member. Nothing follows.
+    /// The membership failed permanently. This is the last effect.
     Failed(ClientError),
-    /// The member has left. Nothing follows.
+    /// The member has left. This is the last effect.
     Left,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Not a member yet, or not any more since it was fenced.
+    /// Not yet a member, or fenced and rejoining.
     Joining,
     Member,
-    /// The goodbye is due or under way; then away or over.
+    /// The leave heartbeat is due or in flight. The payload is the phase that follows.
     Leaving(Then),
     /// Left because the application stalled.
     Away,
@@ -86,28 +85,29 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     Away,
-    /// Away, but the application is back already.
+    /// The application stalled but has already resumed, so rejoin.
     Joining,
     Over,
 }
 
-/// See the module.
+/// The membership state of one consumer.
 #[derive(Debug)]
 pub(super) struct Membership {
-    /// What each heartbeat says alike.
+    /// The fields that are the same in every heartbeat.
     template: GroupHeartbeat,
     phase: Phase,
-    /// The epoch that the coordinator said last; [`JOIN_EPOCH`] while it has said none.
+    /// The last epoch received from the coordinator; [`JOIN_EPOCH`] before the first.
     epoch: i32,
-    /// What is read, or is being released.
+    /// The partitions being read or released.
     owned: BTreeMap<LogId, Arc<str>>,
     releasing: BTreeSet<LogId>,
-    /// What the coordinator wants to be read.
+    /// The coordinator's target assignment.
     target: BTreeMap<LogId, Arc<str>>,
-    /// When the next heartbeat is due, unless one is under way.
+    /// The time of the next heartbeat, unless one is in flight.
     due: Option<Instant>,
     under_way: Option<UnderWay>,
-    /// Something has changed that the coordinator waits for, while a heartbeat was under way.
+    /// Whether there is a change that the coordinator is waiting for and no heartbeat has carried
+    /// yet.
     news: bool,
     failures: u32,
 }
@@ -119,8 +119,8 @@ enum UnderWay {
 }
 
 impl Membership {
-    /// A member that joins at once. `template` is what each heartbeat says alike; its epoch and what it
-    /// owns are filled in.
+    /// Creates a member that joins immediately. Each heartbeat is `template` plus the epoch and the
+    /// owned partitions.
     pub(super) fn new(now: Instant, template: GroupHeartbeat) -> Self {
         Self {
             template,
@@ -136,7 +136,7 @@ impl Membership {
         }
     }
 
-    /// Takes one input and adds what follows from it to `effects`.
+    /// Handles one input and appends the resulting effects to `effects`.
     pub(super) fn handle(&mut self, now: Instant, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Tick => {}
@@ -149,12 +149,12 @@ impl Membership {
         self.send_what_is_due(now, effects);
     }
 
-    /// When to give the next [`Input::Tick`].
+    /// Returns the time of the next [`Input::Tick`].
     pub(super) fn wake_at(&self) -> Option<Instant> {
         self.due.filter(|_| self.under_way.is_none())
     }
 
-    /// The epoch under which the member may commit, if it is a member.
+    /// Returns the epoch for commits, or `None` if not a member.
     pub(super) fn epoch(&self) -> Option<i32> {
         (self.epoch > JOIN_EPOCH).then_some(self.epoch)
     }
@@ -167,7 +167,7 @@ impl Membership {
     ) {
         let what = self.under_way.take();
         if let (Phase::Leaving(then), Some(UnderWay::Goodbye)) = (self.phase, what) {
-            // An error changes nothing: what did not hear the goodbye notices the silence.
+            // Ignore errors: if the leave request was lost, the session expires.
             return self.gone(now, then, effects);
         }
         if matches!(self.phase, Phase::Leaving(_)) {
@@ -188,7 +188,7 @@ impl Membership {
         if let Some(partitions) = assignment.partitions {
             let named = self.retarget(partitions);
             if !named {
-                // The session has not heard of the topic yet, the coordinator has.
+                // The coordinator knows the topic, but the session's metadata does not have it yet.
                 next = now + RETRY_BACKOFF;
             }
             self.reconcile(effects);
@@ -204,7 +204,7 @@ impl Membership {
         });
     }
 
-    /// Takes over what is to be read. False when a topic has no name.
+    /// Replaces the target assignment. Returns false if a topic has no name.
     fn retarget(&mut self, partitions: Vec<AssignedPartitions>) -> bool {
         self.target.clear();
         let mut named = true;
@@ -225,8 +225,8 @@ impl Membership {
         named
     }
 
-    /// Moves from what is owned towards the target. What is being released is started again, if it must
-    /// be, when it has been released.
+    /// Moves the owned partitions towards the target. A partition that is being released is
+    /// restarted, if needed, after the release completes.
     fn reconcile(&mut self, effects: &mut Vec<Effect>) {
         let unwanted =
             |log: &LogId| !self.target.contains_key(log) && !self.releasing.contains(log);
@@ -255,7 +255,7 @@ impl Membership {
     fn released(&mut self, now: Instant, partitions: &[LogId], effects: &mut Vec<Effect>) {
         let mut any = false;
         for log in partitions {
-            // What was lost meanwhile is not released any more.
+            // Skip partitions that were lost in the meantime.
             if self.releasing.remove(log) {
                 self.owned.remove(log);
                 any = true;
@@ -273,7 +273,7 @@ impl Membership {
         let fenced = [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId];
         if fenced.contains(&error.code()) {
             tracing::warn!(group = %self.template.group, %error, "fenced, joining again");
-            // Who is told so when it joins comes again, but not at once.
+            // Back off if the join itself was fenced.
             let wait = match self.phase {
                 Phase::Joining => self.backoff(),
                 _ => Duration::ZERO,
@@ -335,7 +335,7 @@ impl Membership {
             Phase::Over => {}
             Phase::Away => self.gone(now, Then::Over, effects),
             Phase::Leaving(_) => self.phase = Phase::Leaving(Then::Over),
-            // A join that nobody has sent needs no goodbye.
+            // No join was sent, so no leave request is needed.
             Phase::Joining if self.under_way.is_none() && self.failures == 0 => {
                 self.gone(now, Then::Over, effects);
             }
@@ -358,7 +358,7 @@ impl Membership {
         }
     }
 
-    /// The next heartbeat goes now, unless the last one has failed and waits.
+    /// Makes the next heartbeat due now, unless one is in flight or backing off.
     fn hurry(&mut self, now: Instant) {
         if self.failures == 0 && self.under_way.is_none() {
             self.due = self.due.map(|due| due.min(now));

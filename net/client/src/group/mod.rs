@@ -1,12 +1,12 @@
-//! Consumer groups: members that share the partitions of topics among them, by the broker-driven
-//! protocol (KIP-848), and remember in the broker how far they have come.
+//! Consumer groups, using the broker-driven rebalance protocol (KIP-848). Members share the
+//! partitions of their topics and commit offsets to the broker.
 //!
-//! A member is three parts: [`membership::Membership`] decides, without I/O; the task of
-//! [`driver::Driver`] carries its heartbeats; [`GroupConsumer`], on the application's side, starts,
-//! stops and commits partitions while the application asks for records.
+//! A member has three parts: [`membership::Membership`] is the state machine, without I/O; the
+//! [`driver::Driver`] task sends its heartbeats; [`GroupConsumer`] starts, stops and commits
+//! partitions while the application requests records.
 //!
-//! **Invariant:** a partition is given up on the application's side, between two of its calls. So what it
-//! got before is processed and committed before another member reads on.
+//! **Invariant:** partitions are released on the application side, between two of its calls, so
+//! earlier records are processed and committed before another member continues.
 
 mod admin;
 mod commit;
@@ -27,7 +27,7 @@ pub use self::consumer::GroupConsumer;
 pub use self::options::{CommitMode, GroupOptions};
 use crate::ConsumerRecord;
 
-/// A partition of a topic, as a member of a group knows it.
+/// A topic partition assigned to a group member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupPartition {
     /// The topic's name.
@@ -37,14 +37,14 @@ pub struct GroupPartition {
 }
 
 impl GroupPartition {
-    /// Its number in the topic.
+    /// Returns the partition number.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.log.partition
     }
 }
 
-/// A record that a member of a group got.
+/// A record consumed by a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRecord {
     /// The topic's name.
@@ -53,43 +53,43 @@ pub struct GroupRecord {
     pub record: ConsumerRecord,
 }
 
-/// How far a member is behind in one partition.
+/// A member's lag in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLag {
     /// The partition.
     pub partition: GroupPartition,
-    /// The next offset that the application gets.
+    /// The next offset to return to the application.
     pub position: Offset,
-    /// What this member knows to be committed.
+    /// The last committed offset known to this member.
     pub committed: Option<Offset>,
-    /// End of what may be read.
+    /// The end of the readable log.
     pub high_watermark: Offset,
 }
 
 impl PartitionLag {
-    /// Offsets between the position and the end.
+    /// Returns the number of offsets between the position and the high watermark.
     #[must_use]
     pub fn lag(&self) -> u64 {
         self.high_watermark.0.saturating_sub(self.position.0)
     }
 }
 
-/// Who is told of partitions that come and go. The calls come while the application asks for records, on
-/// its own task.
+/// Callbacks for assignment changes. They run on the application's task while it requests records.
 pub trait RebalanceListener: Send + 'static {
-    /// These are read from now on.
+    /// Called when these partitions are assigned.
     fn assigned(&mut self, partitions: &[GroupPartition]) {
         let _ = partitions;
     }
 
-    /// These go to other members. Returns offsets to commit before they do, besides what the consumer
-    /// commits itself.
+    /// Called before these partitions are reassigned. Returns offsets to commit first, in addition
+    /// to the consumer's own commit.
     fn revoked(&mut self, partitions: &[GroupPartition]) -> Vec<(GroupPartition, Offset)> {
         let _ = partitions;
         Vec::new()
     }
 
-    /// These belong to other members already: the broker has not heard of this one for too long.
+    /// Called when these partitions have already been reassigned, because the member was silent for
+    /// too long.
     fn lost(&mut self, partitions: &[GroupPartition]) {
         let _ = partitions;
     }

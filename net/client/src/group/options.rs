@@ -1,4 +1,4 @@
-//! What a member of a group is to read, and how.
+//! Options for a group member.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,55 +15,56 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// Kafka's `max.poll.interval.ms`.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// As of a consumer without a group.
+/// The same default as for a consumer without a group.
 const BUFFER_BYTES: usize = 32 << 20;
 
-/// When offsets are committed.
+/// The policy for committing offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitMode {
-    /// By the consumer: in this interval, before partitions are given up, and when it is closed. A record
-    /// counts as processed when the application asks for the next one.
+    /// Commit automatically: at this interval, before releasing partitions, and on close. A record
+    /// is processed once the application requests the next one.
     Every(Duration),
-    /// Only when the application says so.
+    /// Commit only when the application requests it.
     Manual,
 }
 
-/// What a member of a group is to read, and how.
+/// Options for a group member.
 pub struct GroupOptions {
-    /// The group.
+    /// The group id.
     pub group: String,
-    /// Names of topics. Those that do not exist yet are read when they do.
+    /// The topics to subscribe to. A topic that does not exist yet is read once it is created.
     pub topics: Vec<String>,
-    /// A regular expression (RE2 syntax) that must match whole names of topics, besides those named.
+    /// A regular expression (RE2 syntax) that selects additional topics. It must match the whole
+    /// name.
     pub pattern: Option<String>,
-    /// Makes the member a static one: its partitions wait for it when it is away for less than the broker's
-    /// session timeout. Different for each member of the group.
+    /// The instance id for static membership, unique within the group. A static member keeps its
+    /// partitions if it returns within the broker's session timeout.
     pub instance: Option<String>,
-    /// Where the member runs: partitions are read from a replica in this rack while one is in sync there,
-    /// else from their leaders.
+    /// The member's rack. Partitions are read from an in-sync replica in this rack if there is one,
+    /// otherwise from the leader.
     pub rack: Option<String>,
-    /// How administrators see it.
+    /// The client id shown to administrators.
     pub client_id: String,
-    /// An assignor of the broker: `uniform` or `range`. `None` for the broker's choice.
+    /// The server-side assignor: `uniform` or `range`. `None` lets the broker choose.
     pub assignor: Option<String>,
-    /// How long the application may take between two calls for records, and so for giving partitions up.
-    /// One that takes longer loses its partitions to the others.
+    /// Maximum time between two requests for records, which also bounds the time to release
+    /// partitions. A member that exceeds it loses its partitions.
     pub rebalance_timeout: Duration,
-    /// When offsets are committed.
+    /// The policy for committing offsets.
     pub commit: CommitMode,
-    /// Where to start where the group has committed nothing, or an offset that no longer exists.
+    /// The start position if the group has no committed offset or the offset is out of range.
     pub offset_reset: OffsetReset,
-    /// Bytes of frames that the consumer holds, over all partitions.
+    /// Maximum bytes of buffered frames across all partitions.
     pub buffer_bytes: usize,
-    /// Bytes that one batch may have when it is decompressed.
+    /// Maximum decompressed size of a batch, in bytes.
     pub decompressed_bytes_max: usize,
-    /// Who is told of partitions that come and go.
+    /// The listener for assignment changes.
     pub listener: Option<Box<dyn RebalanceListener>>,
 }
 
 impl GroupOptions {
-    /// A member of this group with the defaults: it reads nothing yet, starts at the earliest record where
-    /// nothing is committed, and commits every five seconds.
+    /// Returns the default options for this group: no topics, start at the earliest offset if none
+    /// is committed, and commit every five seconds.
     #[must_use]
     pub fn new(group: impl Into<String>) -> Self {
         Self {
@@ -83,42 +84,42 @@ impl GroupOptions {
         }
     }
 
-    /// Reads this topic, too.
+    /// Adds a topic to the subscription.
     #[must_use]
     pub fn topic(mut self, name: impl Into<String>) -> Self {
         self.topics.push(name.into());
         self
     }
 
-    /// Reads the topics whose names this regular expression matches, too.
+    /// Also subscribes to the topics that match this regular expression.
     #[must_use]
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.pattern = Some(pattern.into());
         self
     }
 
-    /// Is the static member of this id.
+    /// Makes the member static, with this instance id.
     #[must_use]
     pub fn instance(mut self, id: impl Into<String>) -> Self {
         self.instance = Some(id.into());
         self
     }
 
-    /// Commits so.
+    /// Sets the commit mode.
     #[must_use]
     pub fn commit(mut self, commit: CommitMode) -> Self {
         self.commit = commit;
         self
     }
 
-    /// Starts there where nothing is committed.
+    /// Sets the start position for partitions without a committed offset.
     #[must_use]
     pub fn offset_reset(mut self, offset_reset: OffsetReset) -> Self {
         self.offset_reset = offset_reset;
         self
     }
 
-    /// Tells this listener.
+    /// Sets the rebalance listener.
     #[must_use]
     pub fn listener(mut self, listener: impl RebalanceListener) -> Self {
         self.listener = Some(Box::new(listener));
@@ -147,7 +148,7 @@ impl GroupOptions {
         Ok(())
     }
 
-    /// What each heartbeat of this member says.
+    /// Returns the heartbeat template for this member.
     pub(super) fn heartbeat(&self, member: String) -> GroupHeartbeat {
         let rebalance_timeout_ms = i32::try_from(self.rebalance_timeout.as_millis());
         GroupHeartbeat {
@@ -157,7 +158,7 @@ impl GroupOptions {
             instance: self.instance.clone(),
             rack: self.rack.clone(),
             client_id: self.client_id.clone(),
-            // Kafka's protocol has a signed number here.
+            // The field is signed in the Kafka protocol.
             rebalance_timeout_ms: rebalance_timeout_ms.unwrap_or(i32::MAX).cast_unsigned(),
             topics: self.topics.clone(),
             pattern: self.pattern.clone(),

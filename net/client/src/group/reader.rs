@@ -1,8 +1,8 @@
-//! The partitions that a member reads: their streams, merged as frames come, and how far each has been
-//! handed out and processed.
+//! Reads a member's partitions: merges their streams in arrival order, and tracks the returned and
+//! processed offsets of each.
 //!
-//! A partition that was stopped stays, silent, until it is removed: its position is still to be
-//! committed.
+//! A stopped partition returns no records but is kept until it is removed, because its position
+//! still has to be committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,28 +17,29 @@ use crate::consumer::fetcher::{Fetched, Fetcher, Item, Opening, Room};
 use crate::consumer::{FRAMES_PER_PARTITION, record};
 use crate::{Client, ClientError, ConsumerRecord, OffsetReset};
 
-/// One partition.
+/// The state of one partition.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) partition: GroupPartition,
-    /// The next offset that the application gets.
+    /// The next offset to return to the application.
     pub(super) position: Offset,
-    /// The next offset that it has not processed: below `position` while it works on what it got last.
+    /// The first unprocessed offset. It is below `position` while the application processes the
+    /// latest records.
     pub(super) processed: Offset,
-    /// What is committed.
+    /// The committed offset.
     pub(super) committed: Option<Offset>,
-    /// High watermark when the stream was opened first.
+    /// The high watermark when the stream was first opened.
     end: Offset,
     open: bool,
     failed: bool,
     stopped: bool,
-    /// Nothing is to be handed out of it for now. Its task ends as soon as it is known where it begins.
+    /// Whether the partition is paused. Its fetcher stops as soon as the start offset is known.
     paused: bool,
-    /// Closed to end the partition's task.
+    /// Closed to stop the fetcher.
     stop: Arc<Semaphore>,
 }
 
-/// See the module.
+/// The fetchers, buffered frames and positions of a member's partitions.
 #[derive(Debug)]
 pub(super) struct Reader {
     client: Client,
@@ -46,21 +47,22 @@ pub(super) struct Reader {
     buffer_bytes: usize,
     decompressed_bytes_max: usize,
     rack: Option<Arc<str>>,
-    /// By a number that is never used again, so that what a stopped stream left behind finds nobody.
+    /// Keyed by fetcher number. Numbers are never reused, so items from a stopped fetcher are
+    /// ignored.
     slots: BTreeMap<usize, Slot>,
     next_number: usize,
     sender: flume::Sender<(usize, Item)>,
     items: flume::Receiver<(usize, Item)>,
     bytes: Arc<Semaphore>,
-    /// Frames that came while others were wanted; bounded, for they hold their room.
+    /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
     parked: VecDeque<(usize, Fetched)>,
     current: Option<Current>,
-    /// Whose records the application got last.
+    /// The slot whose records were returned last.
     last: Option<usize>,
     scratch: Decompressor,
 }
 
-/// The frame whose records are being handed out.
+/// The frame whose records are currently being returned.
 #[derive(Debug)]
 struct Current {
     number: usize,
@@ -70,11 +72,11 @@ struct Current {
     _room: Room,
 }
 
-/// Which partitions are read.
+/// Selects the partitions to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Until {
     Ever,
-    /// Those whose end, as it was when they were opened, is not reached.
+    /// Only partitions that have not reached the end offset recorded when they were opened.
     End,
 }
 
@@ -111,7 +113,7 @@ impl Reader {
         })
     }
 
-    /// Begins to read a partition from what is committed, or from where the options say.
+    /// Starts reading a partition at the committed offset, or according to the reset policy.
     pub(super) fn start(&mut self, partition: GroupPartition, committed: Option<Offset>) {
         let from = match (committed, self.reset) {
             (Some(offset), _) => OffsetSpec::At(offset),
@@ -121,7 +123,7 @@ impl Reader {
         self.start_at(partition, from, committed);
     }
 
-    /// Reads the partition of this number on from there.
+    /// Restarts the partition in slot `number` at a new position.
     pub(super) fn seek(&mut self, number: usize, to: OffsetSpec) {
         if let Some(slot) = self.slots.get(&number) {
             let (partition, committed) = (slot.partition.clone(), slot.committed);
@@ -130,7 +132,7 @@ impl Reader {
         }
     }
 
-    /// Hands out nothing of a partition, and forgets what was fetched of it.
+    /// Pauses a partition and discards its buffered frames.
     pub(super) fn pause(&mut self, number: usize) {
         let Some(slot) = self.slots.get_mut(&number) else {
             return;
@@ -149,20 +151,20 @@ impl Reader {
         }
     }
 
-    /// Goes on with a partition where it was when it was paused.
+    /// Resumes a paused partition at its position.
     pub(super) fn resume(&mut self, number: usize) {
         match self.slots.get_mut(&number) {
             Some(slot) if slot.paused && slot.open => {
                 let position = slot.position;
                 self.seek(number, OffsetSpec::At(position));
             }
-            // Its task still runs, and has fetched nothing.
+            // The fetcher is still running and has fetched nothing.
             Some(slot) => slot.paused = false,
             None => {}
         }
     }
 
-    /// The number of a partition, if it is read.
+    /// Returns a partition's slot number, if it is being read.
     pub(super) fn number_of(&self, topic: &str, partition: PartitionId) -> Option<usize> {
         let mut slots = self.slots.iter();
         let found = slots.find(|(_, slot)| {
@@ -205,7 +207,7 @@ impl Reader {
         self.slots.insert(number, slot);
     }
 
-    /// Stops these partitions: nothing of them is handed out from now on.
+    /// Stops these partitions; no more of their records are returned.
     pub(super) fn stop(&mut self, partitions: &[GroupPartition]) {
         let mut stopped = Vec::new();
         for (number, slot) in &mut self.slots {
@@ -223,7 +225,7 @@ impl Reader {
         }
     }
 
-    /// Forgets these partitions.
+    /// Stops and removes these partitions.
     pub(super) fn remove(&mut self, partitions: &[GroupPartition]) {
         self.stop(partitions);
         self.slots.retain(|_, slot| {
@@ -232,23 +234,23 @@ impl Reader {
         });
     }
 
-    /// All that was handed out is processed: the application is back.
+    /// Marks all returned records as processed. Called when the application calls again.
     pub(super) fn mark_processed(&mut self) {
-        // Since it was here last it has got records of one partition.
+        // All records returned since the last call are from one partition.
         if let Some(slot) = self.last.take().and_then(|last| self.slots.get_mut(&last)) {
             slot.processed = slot.position;
         }
     }
 
-    /// The partitions whose position is another than what is committed. One whose stream is not
-    /// open yet has no position.
+    /// Returns the partitions whose processed offset differs from the committed offset. Partitions
+    /// that are not open yet have no position and are skipped.
     pub(super) fn uncommitted(&self) -> impl Iterator<Item = &Slot> {
         self.slots
             .values()
             .filter(|slot| slot.open && slot.committed != Some(slot.processed))
     }
 
-    /// These offsets are committed.
+    /// Records these offsets as committed.
     pub(super) fn committed(&mut self, offsets: &[(LogId, Offset)]) {
         for slot in self.slots.values_mut() {
             let of_slot = offsets.iter().find(|(log, _)| *log == slot.partition.log);
@@ -258,17 +260,17 @@ impl Reader {
         }
     }
 
-    /// Every partition that is read.
+    /// Returns all partitions that are not stopped.
     pub(super) fn slots(&self) -> impl Iterator<Item = &Slot> {
         self.slots.values().filter(|slot| !slot.stopped)
     }
 
-    /// Whether every partition has reached the end that it had when it was opened.
+    /// Returns whether every partition has reached the end offset it had when it was opened.
     pub(super) fn is_at_end(&self) -> bool {
         self.slots().all(Slot::is_at_end)
     }
 
-    /// The next record of the present frame.
+    /// Returns the next record of the current frame.
     pub(super) fn next_of_current(&mut self) -> Option<GroupRecord> {
         let current = self.current.as_mut()?;
         let record = current.records.next()?;
@@ -288,7 +290,7 @@ impl Reader {
         Some(GroupRecord { topic, record })
     }
 
-    /// Makes the next frame that is wanted the present one; awaits one.
+    /// Makes the next frame of a selected partition the current frame, waiting for one if needed.
     pub(super) async fn load(&mut self, until: Until) -> Result<(), ClientError> {
         let at = self
             .parked

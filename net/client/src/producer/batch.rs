@@ -1,4 +1,4 @@
-//! A closed batch, from its records to the bytes that travel.
+//! A closed batch and its encoding as a frame.
 
 use std::time::Instant;
 
@@ -11,19 +11,19 @@ use millrace_model::{
 use super::inbox::{Gathering, Reservation};
 use super::record::Completion;
 
-/// A batch that waits to be sent, or for its acknowledgement.
+/// A batch that is waiting to be sent or acknowledged.
 #[derive(Debug)]
 pub(super) struct Batch {
     content: Content,
     pub(super) record_count: u32,
-    /// Given when it is sent first, and kept so that the broker knows it again.
+    /// Assigned on the first send and kept, so that the broker can detect duplicates.
     pub(super) stamp: Option<ProducerStamp>,
-    /// It was sent and its connection broke: the broker may have stored it.
+    /// Whether the connection broke after a send, so that the broker may have stored the batch.
     pub(super) may_be_stored: bool,
     pub(super) deadline: Instant,
-    /// The broker's last refusal for the moment: what a delivery that is given up failed of.
+    /// The last retriable error from the broker, reported if the delivery times out.
     pub(super) refusal: Option<ErrorCode>,
-    /// How often the broker found it damaged.
+    /// The number of times the broker reported the batch as corrupt.
     pub(super) times_damaged: u32,
     pub(super) completion: Completion,
     _reservation: Option<Reservation>,
@@ -50,8 +50,8 @@ impl Batch {
         }
     }
 
-    /// The frame with the present stamp. The first call compresses, and gives back the
-    /// builder for its buffers; a later one with another stamp patches.
+    /// Returns the frame with the current stamp. The first call compresses and also returns the
+    /// builder for reuse; later calls patch the frame if the stamp has changed.
     pub(super) fn frame(
         &mut self,
         log: LogId,
@@ -88,7 +88,7 @@ impl Batch {
     }
 }
 
-/// Where the fields of a version 2 record batch lie, from its start.
+/// Field offsets in a version 2 record batch.
 const CRC_AT: usize = 17;
 /// The CRC covers everything from the attributes on.
 const ATTRIBUTES_AT: usize = 21;
@@ -96,8 +96,7 @@ const PRODUCER_ID_AT: usize = 43;
 const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
 
-/// The same frame with another stamp, and the batch's CRC anew. The frame's own header
-/// covers neither.
+/// Copies the frame with a new stamp and batch CRC. The frame header covers neither.
 fn restamped(frame: &Bytes, stamp: ProducerStamp) -> Bytes {
     let mut bytes = BytesMut::from(&frame[..]);
     let batch_len = bytes[12..16].try_into().expect("a range of four bytes");

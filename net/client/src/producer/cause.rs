@@ -1,4 +1,4 @@
-//! What the broker says of a partition that it stores nothing in at present.
+//! Fetches the broker's explanation for a partition's storage errors.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,26 +9,26 @@ use super::queue::QueueOptions;
 use super::trouble::Reports;
 use crate::{Client, ClientError};
 
-/// A batch that is refused comes back several times a second. The broker is asked again after so long: its disk may be full no
-/// more, and broken instead.
+/// Interval for refreshing the explanation, which can change, for example from a full disk to a
+/// failed one. Rejected batches are retried several times a second.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
-/// What is said where the broker does not say why.
+/// The fallback if the broker gives no explanation.
 const UNKNOWN: &str = "its disk may be full, its log says more";
 
-/// See the module.
+/// The cached explanation for a partition's storage errors.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cause(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// When the broker was asked last.
+    /// The time of the last query.
     asked: Option<Instant>,
     why: Option<Arc<str>>,
 }
 
 impl Cause {
-    /// The broker has refused a batch for want of its device: tells of it, with the reason as soon as that is known.
+    /// Reports a storage error, with the broker's explanation once it is available.
     pub(super) fn look(&self, client: &Client, options: &QueueOptions, reports: &Reports) {
         let now = client.shared().runtime.now();
         let mut known = self.known();
@@ -43,7 +43,7 @@ impl Cause {
         }
     }
 
-    /// What the broker has said of it, if it has.
+    /// Returns the cached explanation, if any.
     pub(super) fn known_by_now(&self) -> Option<Arc<str>> {
         self.known().why.clone()
     }
@@ -55,7 +55,7 @@ impl Cause {
         reports.tell(refused(name, &why));
     }
 
-    /// No panic is possible where it is held.
+    /// No code can panic while holding this lock.
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

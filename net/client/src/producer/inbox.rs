@@ -1,4 +1,4 @@
-//! Where senders leave records for a partition: the batch that gathers, and those closed.
+//! A partition's record accumulator: the open batch and the closed batches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::writer::Writer;
 use super::{Delivery, ProducerRecord};
 use crate::{ClientError, ErrorCode};
 
-/// Bytes of the producer's buffer that a batch holds; they return when it is dropped.
+/// A batch's share of the producer's buffer, released on drop.
 #[derive(Debug)]
 pub(super) struct Reservation {
     pub(super) buffer: Arc<Semaphore>,
@@ -31,17 +31,17 @@ impl Drop for Reservation {
     }
 }
 
-/// Records that go as one batch.
+/// The records accumulated for one batch.
 #[derive(Debug)]
 pub(super) struct Gathering {
     pub(super) builder: BatchBuilder,
     pub(super) completion: Completion,
     pub(super) reservation: Option<Reservation>,
-    /// When its first record came.
+    /// The arrival time of the first record.
     pub(super) since: Instant,
 }
 
-/// When a batch is closed.
+/// The limits at which a batch is closed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Closing {
     pub(super) batch_bytes: usize,
@@ -50,33 +50,33 @@ pub(super) struct Closing {
     pub(super) delivery_timeout: Duration,
 }
 
-/// Dropped when the broker has read all that was sent before.
+/// A signal that is dropped once the broker has read everything sent before it.
 pub(super) type Receipt = oneshot::Sender<()>;
 
-/// The records of one partition that its task has not taken yet.
+/// The records of one partition that the pump has not taken yet.
 #[derive(Debug)]
 pub(super) struct Inbox {
     closing: Closing,
-    /// In whose transactions the records are, if in any.
+    /// The transaction state, for a transactional producer.
     writer: Option<Arc<Writer>>,
     open: Option<Gathering>,
     closed: VecDeque<Gathering>,
-    /// The fates of all batches that were started, less those decided at the front.
+    /// The results of all started batches. Completed ones are removed from the front.
     undecided: VecDeque<Fate>,
-    /// The open batch is to go at once.
+    /// Whether the open batch must be sent immediately.
     flush: bool,
-    /// No record follows.
+    /// Whether the inbox accepts no more records.
     ended: bool,
     receipts: Vec<Receipt>,
     spare: Option<BatchBuilder>,
 }
 
-/// What a sender does after leaving a record.
+/// The result of adding a record to the inbox.
 pub(super) struct Left {
     pub(super) delivery: Delivery,
     /// A batch was closed because it was full.
     pub(super) closed: bool,
-    /// The partition's task does not know yet that there is work.
+    /// Whether the pump must be woken.
     pub(super) wake: bool,
 }
 
@@ -126,7 +126,7 @@ impl Inbox {
             self.closing.max_message_bytes,
         );
         if let Err(error) = appended {
-            // Only a fresh batch can be too small for a record.
+            // Only a new batch can be too small for a record.
             self.open = (!batch.builder.is_empty()).then_some(batch);
             return Err(error);
         }
@@ -154,8 +154,8 @@ impl Inbox {
         })
     }
 
-    /// The next batch to send. The open one is closed when it is time: when `idle` says
-    /// that nothing is in flight, or when it lingered and `room` says that it would go.
+    /// Takes the next batch to send. The open batch is taken if nothing is in flight (`idle`), or
+    /// if its linger time has passed and it could be sent now (`room`).
     pub(super) fn take(&mut self, now: Instant, idle: bool, room: bool) -> Option<Gathering> {
         if let Some(closed) = self.closed.pop_front() {
             return Some(closed);
@@ -170,7 +170,7 @@ impl Inbox {
         if due { self.open.take() } else { None }
     }
 
-    /// When [`Inbox::take`] closes the open batch because of time.
+    /// Returns the time at which [`Inbox::take`] will close the open batch.
     pub(super) fn due_at(&self, room: bool) -> Option<Instant> {
         let since = self.open.as_ref()?.since;
         let wait = if room {
@@ -181,41 +181,41 @@ impl Inbox {
         since.checked_add(wait)
     }
 
-    /// Lets the open batch go, and gives the fates of all batches that are not decided.
+    /// Marks the open batch for sending and returns the results of the pending batches.
     pub(super) fn flush(&mut self) -> Vec<Fate> {
         self.flush = self.open.is_some();
         self.undecided.iter().cloned().collect()
     }
 
-    /// Asks to be told when the broker has read all that is here, by the end of what it gives. For records without
-    /// acknowledgements, whose fate is decided before.
+    /// Returns a channel that closes once the broker has read all current records. Used without
+    /// acknowledgements, where deliveries complete earlier.
     pub(super) fn ask_receipt(&mut self) -> oneshot::Receiver<()> {
         let (receipt, read) = oneshot::channel();
         self.receipts.push(receipt);
         read
     }
 
-    /// Who has asked, once all batches that were here are taken.
+    /// Takes the requested receipts. Call this after all earlier batches have been taken.
     pub(super) fn take_receipts(&mut self) -> Vec<Receipt> {
         std::mem::take(&mut self.receipts)
     }
 
-    /// Whether no record follows.
+    /// Returns whether the inbox accepts no more records.
     pub(super) fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// Refuses all further records.
+    /// Rejects all further records.
     pub(super) fn end(&mut self) {
         self.ended = true;
     }
 
-    /// Whether no record is here and none follows.
+    /// Returns whether the inbox has ended and is empty.
     pub(super) fn is_done(&self) -> bool {
         self.ended && self.open.is_none() && self.closed.is_empty()
     }
 
-    /// Gives back the builder of a batch that was sent, for its buffers.
+    /// Keeps the builder of a sent batch, to reuse its buffers.
     pub(super) fn recycle(&mut self, builder: BatchBuilder) {
         self.spare = Some(builder);
     }

@@ -1,4 +1,4 @@
-//! The producer: records in, batches out, each record's fate back.
+//! The producer, which batches records, sends them and reports each record's result.
 
 mod batch;
 mod cause;
@@ -35,12 +35,12 @@ use crate::{Client, ClientError};
 pub use millrace_model::murmur2;
 use millrace_model::partition_of_key;
 
-/// Bytes of a batch, like Kafka's `batch.size` but larger: the broker's group commit likes
-/// large writes.
+/// Default batch size. It is larger than Kafka's `batch.size` because the broker's group commit
+/// benefits from large writes.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Kafka's `max.in.flight.requests.per.connection`. A broker remembers a producer's last
-/// five batches, so that this many can be told apart when they are sent again.
+/// Kafka's `max.in.flight.requests.per.connection`. A broker remembers a producer's last five
+/// batches, so it can identify that many resent batches.
 const MAX_IN_FLIGHT: usize = 5;
 
 /// Kafka's `buffer.memory`.
@@ -49,43 +49,41 @@ const BUFFER_BYTES: usize = 32 << 20;
 /// Kafka's `delivery.timeout.ms`.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long the end of a program is held up by a producer that was not closed: enough for what a broker that answers takes,
-/// and little for who ends because none does.
+/// Maximum time that an unclosed producer delays program exit. This is enough for a responsive
+/// broker, and short if the program exits because no broker responds.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a producer is to do.
+/// Options for a producer.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
     /// The topic.
     pub topic: String,
-    /// When the broker acknowledges a batch.
+    /// The acknowledgement level.
     pub acks: Acks,
-    /// How batches are compressed.
+    /// The compression codec.
     pub compression: Compression,
-    /// The level, for gzip and zstd.
+    /// The compression level, for gzip and zstd.
     pub compression_level: Option<i32>,
-    /// How long a batch waits for more records while others are in flight. When none is, it
-    /// goes at once.
+    /// Time that a batch waits for more records while others are in flight. If none is in flight,
+    /// the batch is sent immediately.
     pub linger: Duration,
-    /// A batch goes when it has this many bytes, before compression. At most the topic's
-    /// `max.message.bytes`.
+    /// The uncompressed size at which a batch is sent. Capped at the topic's `max.message.bytes`.
     pub batch_bytes: usize,
-    /// Batches of one partition that may await their acknowledgement, at least 1.
+    /// Maximum number of unacknowledged batches per partition; at least 1.
     pub max_in_flight: usize,
-    /// Bytes of records that may be unacknowledged, over all partitions. Beyond, `send`
-    /// waits.
+    /// Maximum bytes of unacknowledged records across all partitions. `send` waits when the limit
+    /// is reached.
     pub buffer_bytes: usize,
-    /// Whether the broker is to recognise what is sent twice. In force unless `acks` is
-    /// [`Acks::None`].
+    /// Whether the broker deduplicates resent batches. Ignored if `acks` is [`Acks::None`].
     pub idempotent: bool,
-    /// How long a record may take from `send` to its acknowledgement, retries included.
+    /// Maximum time from `send` to the acknowledgement, including retries.
     pub delivery_timeout: Duration,
-    /// Where records go that name no partition.
+    /// The partitioner for records without an explicit partition.
     pub partitioner: Partitioner,
 }
 
 impl ProducerOptions {
-    /// The defaults for this topic: all acknowledgements, idempotent, no compression.
+    /// Returns the default options for this topic: `Acks::All`, idempotent, no compression.
     #[must_use]
     pub fn new(topic: impl Into<String>) -> Self {
         Self {
@@ -120,12 +118,15 @@ impl ProducerOptions {
     }
 }
 
-/// A producer to one topic. `send` may be called from many tasks at once.
+/// A producer for one topic. Many tasks may call `send` concurrently.
 ///
-/// Dropping it lets go what was sent already; [`Producer::close`] waits for that, and so does [`Client::close`].
-/// A program that ends without either ends its runtime, and with it what is on its way. So a producer that is
-/// dropped at the end of `#[tokio::main]` holds that up, for two seconds at most; on a runtime of one thread, or in a task of
-/// its own, it cannot. The topic's partitions are counted when it is opened.
+/// After the producer is dropped, its queued records are still sent; [`Producer::close`] and
+/// [`Client::close`] wait for them. If the program exits without either call, the runtime shuts
+/// down and records in flight are lost. To avoid this, a producer dropped at the end of
+/// `#[tokio::main]` blocks for up to two seconds. It cannot do so on a single-threaded runtime or
+/// in a spawned task.
+///
+/// The partition count is fixed when the producer is opened.
 #[derive(Debug)]
 pub struct Producer {
     client: Client,
@@ -133,10 +134,10 @@ pub struct Producer {
     options: ProducerOptions,
     buffer: Arc<Semaphore>,
     sticky: Arc<Sticky>,
-    /// By partition, each with a task once a record went there.
+    /// Indexed by partition. The mailbox and its task are created with the first record.
     mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
     reports: Reports,
-    /// In whose transactions records are, if in any.
+    /// The transaction state, for a transactional producer.
     writer: Option<Arc<Writer>>,
 }
 
@@ -164,7 +165,7 @@ impl Producer {
         })
     }
 
-    /// A producer whose records are in the transactions of this writer.
+    /// Opens a producer whose records belong to this writer's transactions.
     pub(crate) async fn open_in_transactions(
         client: Client,
         options: ProducerOptions,
@@ -175,18 +176,18 @@ impl Producer {
         Ok(producer)
     }
 
-    /// Ends the producer. What it has not sent yet is not sent any more.
+    /// Stops the producer and discards its unsent records.
     pub(crate) fn abandon(self) {
         let mailboxes = self.mailboxes.iter().filter_map(OnceLock::get);
         mailboxes.for_each(|mailbox| mailbox.abandon());
     }
 
-    /// Hands a record over, and gives the future of its fate. Waits while the producer's
-    /// buffer is full.
+    /// Queues a record and returns a future for its result. Waits while the producer's buffer is
+    /// full.
     ///
     /// # Errors
-    /// [`ClientError::Refused`]: the record is over `max.message.bytes`, larger than the
-    /// buffer, or of a partition that does not exist.
+    /// [`ClientError::Refused`] if the record exceeds `max.message.bytes` or the buffer size, or
+    /// its partition does not exist.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ClientError> {
         let partition = self.partition(&record)?;
         let bytes = record.len_bound();
@@ -206,17 +207,17 @@ impl Producer {
         Ok(left.delivery)
     }
 
-    /// [`Producer::send`], and waits until the record is stored: one after the other, each costs a round trip.
+    /// Calls [`Producer::send`] and waits until the record is stored. Sequential calls cost one
+    /// round trip each.
     ///
     /// # Errors
-    /// Those of [`Producer::send`], and why it was not stored.
+    /// The errors of [`Producer::send`], and the error of the delivery.
     pub async fn deliver(&self, record: ProducerRecord) -> Result<RecordMetadata, ClientError> {
         self.send(record).await?.await
     }
 
-    /// Lets all records go at once, and completes when the fate of each is decided. The
-    /// deliveries say which. With [`Acks::None`], whose records have no other fate than to be sent, it completes
-    /// when the broker has read them.
+    /// Sends all queued records immediately and waits until each has succeeded or failed; the
+    /// deliveries report which. With [`Acks::None`], waits until the broker has read them.
     pub async fn flush(&self) {
         let (mut fates, mut receipts) = (Vec::new(), Vec::new());
         for mailbox in self.mailboxes.iter().filter_map(OnceLock::get) {
@@ -232,24 +233,24 @@ impl Producer {
             fate.decided().await;
         }
         for receipt in receipts {
-            // It is dropped, not sent.
+            // The sender signals by being dropped.
             let _ = receipt.await;
         }
     }
 
-    /// Tells what goes wrong while it is tried again, such as a full disk: deliveries say so only after
-    /// [`ProducerOptions::delivery_timeout`].
+    /// Returns a receiver for errors that are being retried, such as a full disk. Deliveries report
+    /// them only after [`ProducerOptions::delivery_timeout`].
     #[must_use]
     pub fn troubles(&self) -> Troubles {
         self.reports.later()
     }
 
-    /// [`Producer::flush`], then the end.
+    /// Calls [`Producer::flush`] and drops the producer.
     pub async fn close(self) {
         self.flush().await;
     }
 
-    /// The topic as it was when the producer was opened.
+    /// Returns the topic's metadata from when the producer was opened.
     #[must_use]
     pub fn topic(&self) -> &Topic {
         &self.topic
@@ -367,7 +368,7 @@ impl Drop for Producer {
     }
 }
 
-/// The clock as records carry it.
+/// Returns the current time as a record timestamp.
 fn clock() -> Timestamp {
     let since = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)

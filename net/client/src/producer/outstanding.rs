@@ -1,25 +1,25 @@
-//! What a client still has to send when it is closed: the partitions' tasks of all its producers, those that were
-//! dropped too.
+//! Tracks the partition tasks of all of a client's producers, including dropped ones, so that
+//! closing the client can wait for them.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::pump::Mailbox;
 
-/// See the module.
+/// The mailboxes of all partition tasks of a client.
 #[derive(Debug, Default)]
 pub(crate) struct Outstanding(Mutex<Vec<Weak<Mailbox>>>);
 
 impl Outstanding {
-    /// Counts a partition's task from now on.
+    /// Registers a partition's task.
     pub(super) fn add(&self, mailbox: &Arc<Mailbox>) {
         let mut mailboxes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
         mailboxes.push(Arc::downgrade(mailbox));
     }
 
-    /// Completes when everything is delivered of which nobody else is told: what producers were given that are
-    /// dropped, and what goes without acknowledgements. Producers of the latter kind end with it. Those of the other
-    /// kind have whoever awaits a delivery.
+    /// Waits for the records of dropped producers and of producers without acknowledgements, and
+    /// ends the latter. Other producers are skipped because the application can await their
+    /// deliveries.
     pub(crate) async fn delivered(&self) {
         let mailboxes: Vec<_> = {
             let mailboxes = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,19 +1,19 @@
-//! Which partition a record goes to when the application does not say.
+//! Partition selection for records without an explicit partition.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Which partition a record without one goes to.
+/// The strategy for records without an explicit partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Partitioner {
-    /// Records with a key: `murmur2(key) mod partitions`, as Kafka's default does, so that
-    /// both kinds of clients agree. Records without: as [`Partitioner::Sticky`].
+    /// Keyed records go to `murmur2(key) mod partitions`, matching Kafka's default partitioner.
+    /// Records without a key use [`Partitioner::Sticky`].
     #[default]
     KeyHash,
-    /// One partition until a batch is closed, then the next one (KIP-480), whatever the key.
+    /// Use one partition until its batch is closed, then the next (KIP-480). Keys are ignored.
     Sticky,
 }
 
-/// The partition that records without a key stick to.
+/// The current partition of the sticky partitioner.
 #[derive(Debug)]
 pub(super) struct Sticky {
     current: AtomicU32,
@@ -21,7 +21,7 @@ pub(super) struct Sticky {
 }
 
 impl Sticky {
-    /// Starts anywhere, so that many short-lived producers spread.
+    /// Starts at a random partition, to spread the load of many short-lived producers.
     pub(super) fn new(partitions: u32) -> Self {
         Self {
             current: AtomicU32::new(fastrand::u32(..partitions)),
@@ -33,7 +33,7 @@ impl Sticky {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// A batch of this partition was closed: goes on to the next, if it was the current.
+    /// Advances to the next partition if the closed batch belonged to the current one.
     pub(super) fn batch_closed(&self, partition: u32) {
         let next = (partition + 1) % self.partitions;
         let _ =

@@ -1,5 +1,5 @@
-//! The task of one partition: takes batches from the inbox, sends them over a produce
-//! stream, reads acknowledgements, and opens the stream anew when it breaks.
+//! The sender task of one partition. It takes batches from the inbox, sends them on a produce
+//! stream, reads acknowledgements, and reopens the stream when it breaks.
 
 use std::future::{Future, pending};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,20 +21,20 @@ use crate::runtime::{Either, Runtime, race};
 use crate::streams::{AckReceiver, FrameSender, open_produce};
 use crate::{Client, ClientError};
 
-/// First pause before a broker is asked again that is said to lead and does not: it learns of it within milliseconds. The
-/// next ones grow up to [`RETRY_BACKOFF`].
+/// Initial delay before retrying a new leader that does not know yet that it leads, which takes
+/// milliseconds. The delay grows up to [`RETRY_BACKOFF`].
 const LEADER_PAUSE: Duration = Duration::from_millis(5);
 
-/// What senders and the task of a partition share.
+/// State shared between the callers of `send` and a partition's task.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     inbox: Mutex<Inbox>,
-    /// The task has something to look at.
+    /// Wakes the task.
     work: Notify,
     acks: Acks,
     /// Closed when the task ends.
     running: Semaphore,
-    /// Closed when the task shall end, whatever it has.
+    /// Closed to abort the task, even if it has unsent records.
     wanted: Semaphore,
 }
 
@@ -49,7 +49,8 @@ impl Mailbox {
         }
     }
 
-    /// The client is closed: nobody hears what becomes of records without acknowledgements, so they are the last.
+    /// Called when the client closes. Ends the inbox of a producer without acknowledgements, whose
+    /// later records would be lost unnoticed.
     pub(super) fn farewell(&self) {
         if self.acks == Acks::None {
             self.inbox().end();
@@ -57,31 +58,31 @@ impl Mailbox {
         }
     }
 
-    /// Whether no record follows.
+    /// Returns whether the inbox accepts no more records.
     pub(super) fn has_ended(&self) -> bool {
         self.inbox().has_ended()
     }
 
-    /// Nobody wants any more what is here, or on its way.
+    /// Aborts the task, discarding queued and in-flight records.
     pub(super) fn abandon(&self) {
         self.inbox().end();
         self.wanted.close();
     }
 
-    /// Completes when that was said.
+    /// Resolves once `abandon` has been called.
     pub(super) async fn abandoned(&self) {
-        // Nobody adds permits: an error is what is waited for.
+        // The semaphore never has permits, so this waits until it is closed.
         let _ = self.wanted.acquire().await;
     }
 
-    /// Whether the partition's task has ended.
+    /// Returns whether the partition's task has ended.
     pub(super) fn is_gone(&self) -> bool {
         self.running.is_closed()
     }
 
     /// Completes when the partition's task has ended.
     pub(super) async fn gone(&self) {
-        // Nobody adds permits: an error is what is waited for.
+        // The semaphore never has permits, so this waits until it is closed.
         let _ = self.running.acquire().await;
     }
 
@@ -94,22 +95,23 @@ impl Mailbox {
     }
 }
 
-/// See the module.
+/// The task that sends one partition's batches.
 pub(super) struct Pump {
     pub(super) client: Client,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) sticky: Arc<Sticky>,
     pub(super) options: QueueOptions,
     queue: Queue,
-    /// What of the frame sent last the transport has not taken yet.
+    /// The part of the current frame that the transport has not accepted yet.
     outgoing: Bytes,
-    /// When the broker was heard of last, on the present stream.
+    /// The time of the broker's last response on the current stream.
     heard: Instant,
-    /// Streams in a row that were refused.
+    /// Consecutive rejected attempts to open a stream.
     refusals: u32,
-    /// Who wants to know that the broker has all that was sent before. Meanwhile no further batches are taken.
+    /// Flushes that wait for the broker to read everything sent so far. No new batches are taken
+    /// while there are any.
     receipts: Vec<Receipt>,
-    /// Where refusals are told of that are not the end.
+    /// Receives the errors that are retried.
     reports: Reports,
 }
 
@@ -120,23 +122,23 @@ impl Drop for Pump {
     }
 }
 
-/// Why a stream is no longer driven.
+/// The reason a stream is no longer driven.
 enum Ended {
-    /// Nothing is left to do, ever.
+    /// The producer has ended and all batches are complete.
     Done,
-    /// The broker has read all of it, for somebody wanted to know. The next batch opens another.
+    /// The stream was finished for a flush. The next batch opens a new one.
     Finished,
-    /// It broke, or cannot be used.
+    /// The stream broke or is unusable.
     Broken(ClientError),
 }
 
-/// What happened on an open stream.
+/// An event on an open stream.
 enum Event {
     Written(Result<(), ClientError>),
     Acknowledged(Result<Option<Ack>, ClientError>),
-    /// Look at the inbox and the clock.
+    /// The inbox or a timer needs attention.
     Look,
-    /// Nothing was heard of the broker for [`SILENCE`], although something is on its way.
+    /// The broker has been silent for [`SILENCE`] with batches in flight.
     Silent,
 }
 
@@ -186,7 +188,7 @@ impl Pump {
         }
     }
 
-    /// Until there is something to send. False when there will never be.
+    /// Waits until there is a batch to send. Returns false if the producer has ended.
     async fn wait_for_batches(&mut self) -> bool {
         loop {
             let now = self.runtime().now();
@@ -196,7 +198,7 @@ impl Pump {
                 return true;
             }
             if !self.receipts.is_empty() {
-                // No stream is open on which something could be left.
+                // No stream is open, so no data can be unread.
                 self.receipts.clear();
                 continue;
             }
@@ -212,12 +214,13 @@ impl Pump {
         self.outgoing.clear();
         self.queue.stream_broken(self.runtime().now(), error);
         if error.code() == ErrorCode::NotLeaderOrFollower {
-            // Whoever leads instead; who does not know yet is asked again when the next stream is refused.
+            // If this lookup fails or is stale, the next rejected stream triggers another.
             let _ = self.client.find_leader(self.options.log).await;
         }
     }
 
-    /// A retry helps unless the broker is another one, or the topic is gone.
+    /// Handles a failure to open a stream. Fails all batches if the error is not retriable or the
+    /// topic is gone.
     async fn not_opened(&mut self, error: &ClientError) {
         let error = &self.client.named(self.options.log, error.clone());
         if !error.is_retriable() || error.is_gone() {
@@ -230,7 +233,7 @@ impl Pump {
             self.reports.tell(error.clone());
         }
         tracing::debug!(log = %self.options.log, %error, "no produce stream");
-        // A link that does not connect waits on its own; a stream that is refused does not.
+        // The link backs off after a failed connection, but not after a rejected stream.
         let moved = self.client.find_leader(self.options.log).await;
         if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
             let pause = LEADER_PAUSE.saturating_mul(1 << self.refusals.min(8));
@@ -279,8 +282,9 @@ impl Pump {
         }
     }
 
-    /// Ends the stream. What was sent without acknowledgements is with the transport only, which drops it when
-    /// the connection ends: the broker ends its side when it has stored all of it, and that is waited for.
+    /// Finishes the stream. Without acknowledgements, sent data may still be in the transport and
+    /// would be lost with the connection, so this waits for the broker to store it and finish its
+    /// side.
     async fn finish_stream(&mut self, sender: &mut FrameSender, acks: &mut AckReceiver) {
         sender.finish();
         if self.options.acks == Acks::None {
@@ -302,7 +306,7 @@ impl Pump {
         self.receipts.clear();
     }
 
-    /// Moves batches as far as they go. Gives the time at which to look again.
+    /// Advances batches as far as possible. Returns the next wake-up time.
     async fn advance(&mut self) -> Result<Option<Instant>, ClientError> {
         loop {
             let now = self.runtime().now();
@@ -333,8 +337,8 @@ impl Pump {
         }
     }
 
-    /// Takes what is closed, or is to be closed now, out of the inbox. Gives the time at
-    /// which the next batch is closed.
+    /// Moves closed and due batches from the inbox to the queue. Returns the time at which the open
+    /// batch is due.
     fn collect(&mut self, now: Instant) -> Option<Instant> {
         let mut inbox = self.mailbox.inbox();
         loop {
@@ -360,7 +364,7 @@ impl Pump {
             self.report(&last);
         }
         match ErrorCode::from_i16(last.code) {
-            // What follows would be refused as well: another broker leads.
+            // The leader has changed, so the following batches would be rejected too.
             code @ ErrorCode::NotLeaderOrFollower => Err(ClientError::Broker {
                 code,
                 message: "the broker does not lead the partition any more".to_owned(),
@@ -369,7 +373,8 @@ impl Pump {
         }
     }
 
-    /// Tells of a refusal after which the batch is sent again, but for those that a client mends by itself.
+    /// Reports a retriable error, except leader changes and sequence errors, which the client
+    /// resolves itself.
     fn report(&self, ack: &Ack) {
         let code = ack.error();
         if code == ErrorCode::KafkaStorageError {
@@ -388,11 +393,11 @@ impl Pump {
         }
     }
 
-    /// Nothing is acknowledged for long. It may be the device, or the broker has died and another
-    /// one leads.
+    /// Checks for a leader change after a long wait for acknowledgements, which may be due to a
+    /// slow disk or a failed broker.
     async fn look_for_leader(&mut self, link: &Arc<Link>) -> Result<(), ClientError> {
         let log = self.options.log;
-        // Nobody who knows is as good as no news.
+        // Treat a failed lookup as an unchanged leader.
         let _ = self.client.find_leader(log).await;
         self.heard = self.runtime().now();
         match Arc::ptr_eq(&self.client.link(log), link) {
@@ -431,7 +436,7 @@ impl Pump {
     }
 }
 
-/// The future's output, or nothing ever when there is no future.
+/// Awaits the future, or never resolves if it is `None`.
 async fn or_never<T>(future: Option<impl Future<Output = T>>) -> T {
     match future {
         Some(future) => future.await,

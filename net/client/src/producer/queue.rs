@@ -1,17 +1,18 @@
-//! The batches of one partition between closing and acknowledgement, as a machine without
-//! I/O: order, sequence numbers, what to send again and what to give up.
+//! A state machine, without I/O, for one partition's batches from closing to acknowledgement. It
+//! handles ordering, sequence numbers, retries and expiry.
 //!
-//! A batch is *waiting*, then *awaiting* its acknowledgement on the present stream; one
-//! that was refused but may be sent again is put aside until every batch behind it was
-//! answered, then all go again in order.
+//! A batch is first *waiting*, then *awaiting* its acknowledgement on the current stream. A batch
+//! with a retriable error is set aside until all later batches have been answered; then all are
+//! resent in order.
 //!
-//! **Invariant:** batches leave in the order in which they were accepted, and those sent
-//! again keep their sequence numbers for as long as the broker may have stored any of them.
-//! New numbers, under a new producer id, are given only when the fate of everything that
-//! was sent is known. So nothing is stored twice and the order is kept.
+//! **Invariant:** batches are sent in the order they were accepted, and resent batches keep their
+//! sequence numbers as long as the broker may have stored any of them. New numbers, with a new
+//! producer id, are assigned only when the outcome of every sent batch is known. This prevents
+//! duplicates and reordering.
 //!
-//! In a transaction there are no new numbers: when a batch is lost the others are given up, for the transaction can only be
-//! aborted. The next one has a producer epoch of its own, and numbers from 0.
+//! Batches in a transaction are never renumbered. If one is lost, the others fail, because the
+//! transaction can only be aborted. The next transaction has a new producer epoch and starts at
+//! sequence 0.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,19 +32,18 @@ use super::record::Stored;
 use super::writer::Writer;
 use crate::ClientError;
 
-/// Wait before a batch that was refused for the moment goes again: Kafka's
-/// `retry.backoff.ms`.
+/// Delay before resending a batch after a retriable error. Kafka's `retry.backoff.ms`.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A batch that the broker found damaged so often is given up. Nothing can damage it on its way, for the transport
-/// would notice: it left this process so, and would again.
+/// A batch fails after the broker has reported it as corrupt this many times. The transport detects
+/// corruption in transit, so the batch must be corrupt in this process.
 const DAMAGED_ATTEMPTS: u32 = 5;
 
-/// How a partition's batches are sent.
+/// Options for sending a partition's batches.
 #[derive(Clone, Debug)]
 pub(super) struct QueueOptions {
     pub(super) log: LogId,
-    /// The topic's name, for people.
+    /// The topic name, for error messages.
     pub(super) topic: Arc<str>,
     pub(super) acks: Acks,
     pub(super) idempotent: bool,
@@ -51,29 +51,29 @@ pub(super) struct QueueOptions {
     pub(super) compression_level: Option<i32>,
     pub(super) max_in_flight: usize,
     pub(super) delivery_timeout: Duration,
-    /// In whose transactions the batches are, if in any.
+    /// The transaction state, for a transactional producer.
     pub(super) writer: Option<Arc<Writer>>,
 }
 
 impl QueueOptions {
-    /// The partition, for people.
+    /// Describes the partition for error messages.
     pub(super) fn name(&self) -> String {
         format!("partition {} of topic {}", self.log.partition, self.topic)
     }
 }
 
-/// What to do next.
+/// The pump's next action.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// Send this frame.
     Send(Bytes),
-    /// Get a producer id, then ask again.
+    /// Get a producer id, then call `next` again.
     Identify,
-    /// Nothing, until something happens or this time comes.
+    /// Wait for an event, or until this time.
     Wait(Option<Instant>),
 }
 
-/// See the module.
+/// One partition's closed batches and sequence state.
 #[derive(Debug)]
 pub(super) struct Queue {
     options: QueueOptions,
@@ -82,13 +82,12 @@ pub(super) struct Queue {
     refused: VecDeque<Batch>,
     identity: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
-    /// A sequence number was used up without being stored, so that the broker refuses the
-    /// ones after it.
+    /// Whether a sequence number was used but not stored, so that the broker rejects later ones.
     gap: bool,
     not_before: Option<Instant>,
-    /// Why the broker cannot store anything, while it cannot.
+    /// The broker's explanation for its storage errors.
     why: Cause,
-    /// Batches acknowledged on the present stream.
+    /// Whether any batch was answered on the current stream.
     progress: bool,
     spare: Option<BatchBuilder>,
 }
@@ -110,13 +109,13 @@ impl Queue {
         }
     }
 
-    /// Takes a batch behind all others.
+    /// Appends a batch to the queue.
     pub(super) fn accept(&mut self, gathering: Gathering) {
         let deadline = gathering.since + self.options.delivery_timeout;
         self.waiting.push_back(Batch::new(gathering, deadline));
     }
 
-    /// What to do next. A frame that it gives is taken as sent.
+    /// Returns the next action. A returned frame is considered sent.
     pub(super) fn next(&mut self, now: Instant) -> Next {
         if let Some(writer) = &self.options.writer {
             if self.gap {
@@ -151,7 +150,8 @@ impl Queue {
         self.send_front()
     }
 
-    /// New numbers once the fate of all that was sent is known. False to wait for answers.
+    /// Resets the sequence numbers once the outcome of every sent batch is known. Returns false if
+    /// acknowledgements must be awaited first.
     fn close_gap(&mut self) -> bool {
         if self.waiting.iter().any(|batch| batch.may_be_stored) {
             return true;
@@ -207,14 +207,14 @@ impl Queue {
         }
     }
 
-    /// A producer id has come.
+    /// Sets a new producer id and restarts the sequence at 0.
     pub(super) fn identify(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.identity = Some((id, epoch));
         self.next_sequence = Sequence(0);
     }
 
-    /// The frame that [`Queue::next`] gave last is with the transport as a whole. Without
-    /// acknowledgements that is its end.
+    /// Records that the transport has accepted the whole frame last returned by [`Queue::next`].
+    /// Without acknowledgements, this completes the batch.
     pub(super) fn written(&mut self) {
         if self.options.acks == Acks::None {
             let stored = Stored {
@@ -228,7 +228,7 @@ impl Queue {
         }
     }
 
-    /// The broker answered the oldest batch that awaits it.
+    /// Handles the acknowledgement of the oldest batch in flight.
     pub(super) fn acknowledged(&mut self, now: Instant, ack: &Ack) -> Result<(), ClientError> {
         let Some(mut batch) = self.awaiting.pop_front() else {
             let what = "an acknowledgement without a frame".to_owned();
@@ -245,21 +245,22 @@ impl Queue {
                     append_timestamp,
                 }));
             }
-            // It lies before the last five that the broker remembers: it is stored.
+            // The batch is stored, but is older than the five that the broker remembers.
             ErrorCode::DuplicateSequenceNumber if stamped => {
                 batch.completion.complete(Ok(Stored {
                     base_offset: None,
                     append_timestamp,
                 }));
             }
-            // In a transaction that is no wonder behind a batch that goes again, and the end of it otherwise.
+            // In a transaction, a sequence error is expected after a batch that will be resent, and
+            // fatal otherwise.
             code if stamped
                 && asks_for_numbers(code)
                 && (self.options.writer.is_none() || !self.refused.is_empty()) =>
             {
                 self.put_aside_for_numbers(now, batch, code)
             }
-            // It goes to another broker, as soon as that is found.
+            // Resend to the new leader as soon as it is found.
             code @ ErrorCode::NotLeaderOrFollower => {
                 batch.refusal = Some(code);
                 self.refused.push_back(batch);
@@ -296,13 +297,14 @@ impl Queue {
         }
     }
 
-    /// Why the broker refuses batches with `KAFKA_STORAGE_ERROR`, as far as that is known.
+    /// Returns the broker's explanation for `KAFKA_STORAGE_ERROR`, if known.
     pub(super) fn why(&self) -> &Cause {
         &self.why
     }
 
-    /// Behind a batch that is to be sent again a gap is no wonder. Otherwise the broker
-    /// knows less than it acknowledged (`write.caching` and a power cut, or retention).
+    /// Handles a sequence error. It is expected after a batch that will be resent. Otherwise the
+    /// broker has lost acknowledged state, through retention or a power failure with
+    /// `write.caching`.
     fn put_aside_for_numbers(&mut self, now: Instant, mut batch: Batch, code: ErrorCode) {
         if self.refused.is_empty() && !self.gap {
             tracing::warn!(log = %self.options.log, %code, "the broker forgot this producer");
@@ -313,15 +315,15 @@ impl Queue {
         self.put_aside(now, batch);
     }
 
-    /// A refusal for the moment says nothing about an earlier attempt: what may be stored
-    /// keeps its numbers.
+    /// Sets a batch aside for a retry. It keeps its sequence numbers, because a retriable error
+    /// does not show whether an earlier attempt was stored.
     fn put_aside(&mut self, now: Instant, batch: Batch) {
         self.not_before = Some(now + RETRY_BACKOFF);
         self.refused.push_back(batch);
     }
 
-    /// The stream is gone: everything unanswered goes again. An `error` that a retry does
-    /// not help, when the stream brought no progress, ends the batch that came first.
+    /// Requeues all unacknowledged batches after the stream broke. If the stream made no progress
+    /// and `error` is not retriable, the first batch fails.
     pub(super) fn stream_broken(&mut self, now: Instant, error: &ClientError) {
         self.awaiting
             .iter_mut()
@@ -345,7 +347,7 @@ impl Queue {
         }
     }
 
-    /// Gives up everything that is not sent on a present stream.
+    /// Fails all batches that are not in flight.
     pub(super) fn fail(&mut self, error: &ClientError) {
         while let Some(batch) = self
             .refused
@@ -356,8 +358,8 @@ impl Queue {
         }
     }
 
-    /// Gives up what was not delivered in time. What is on its way keeps its place, for its
-    /// answer will come.
+    /// Fails batches whose delivery timeout has passed. Batches in flight stay in the queue because
+    /// their acknowledgements will still arrive.
     pub(super) fn expire(&mut self, now: Instant) {
         let after = self.options.delivery_timeout;
         let error = ClientError::TimedOut {
@@ -375,8 +377,8 @@ impl Queue {
         }
     }
 
-    /// Why a batch was not delivered in time: the broker's last refusal where it is known
-    /// that nothing was stored.
+    /// Returns the error for an expired batch: the broker's last error if the batch is known not to
+    /// be stored, otherwise the timeout.
     fn cause(&self, batch: &Batch, timed_out: &ClientError) -> ClientError {
         match batch.refusal {
             Some(code) if !batch.may_be_stored => {
@@ -399,7 +401,7 @@ impl Queue {
         batch.completion.complete(Err(error));
     }
 
-    /// When [`Queue::expire`] has something to do next.
+    /// Returns the next time at which [`Queue::expire`] has work to do.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         let first = [self.refused.front(), self.waiting.front()]
             .into_iter()
@@ -408,22 +410,22 @@ impl Queue {
         first.chain(awaiting).map(|batch| batch.deadline).min()
     }
 
-    /// A builder for its buffers, if one came free.
+    /// Takes a builder whose buffers can be reused, if there is one.
     pub(super) fn take_spare(&mut self) -> Option<BatchBuilder> {
         self.spare.take()
     }
 
-    /// Something was sent and is not acknowledged.
+    /// Returns whether any batch is in flight.
     pub(super) fn is_awaiting(&self) -> bool {
         !self.awaiting.is_empty()
     }
 
-    /// Nothing is here.
+    /// Returns whether the queue is empty.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.awaiting.is_empty() && self.refused.is_empty()
     }
 
-    /// One more batch would be sent at once.
+    /// Returns whether another batch would be sent immediately.
     pub(super) fn has_room(&self) -> bool {
         self.waiting.is_empty()
             && self.refused.is_empty()
@@ -431,13 +433,13 @@ impl Queue {
     }
 }
 
-/// The broker has found this batch damaged once more. Whether it always will.
+/// Counts a corruption error and returns whether the batch has reached the limit.
 fn is_hopeless(batch: &mut Batch) -> bool {
     batch.times_damaged += 1;
     batch.times_damaged >= DAMAGED_ATTEMPTS
 }
 
-/// The broker refuses the sequence number, so the batch is not stored.
+/// Returns whether `code` rejects the sequence number, which means the batch was not stored.
 pub(super) fn asks_for_numbers(code: ErrorCode) -> bool {
     matches!(
         code,

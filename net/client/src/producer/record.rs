@@ -1,4 +1,4 @@
-//! A record on its way, and how its sender learns where it was stored.
+//! Producer records and their delivery results.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -11,30 +11,30 @@ use millrace_model::{Offset, PartitionId, Timestamp};
 use super::writer::Writer;
 use crate::{ClientError, RecordHeader};
 
-/// Bytes of a record's fixed fields at most: attributes, a timestamp of 10 bytes, and five
-/// lengths and counts of 5.
+/// Maximum size of a record's fixed fields: attributes, a 10-byte timestamp, and five lengths and
+/// counts of 5 bytes each.
 const RECORD_OVERHEAD: usize = 36;
 
-/// Bytes of the two lengths of a header at most.
+/// Maximum size of a header's two length fields.
 const HEADER_OVERHEAD: usize = 10;
 
 /// A record to send.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ProducerRecord {
-    /// Its partition; `None` leaves that to the partitioner.
+    /// The partition; `None` lets the partitioner choose.
     pub partition: Option<PartitionId>,
-    /// Its key, or null.
+    /// The key, or `None` for null.
     pub key: Option<Bytes>,
-    /// Its value, or null.
+    /// The value, or `None` for null.
     pub value: Option<Bytes>,
-    /// Its headers in order. A key may occur more than once.
+    /// The headers, in order. A key may occur more than once.
     pub headers: Vec<RecordHeader>,
-    /// When it was made; `None` takes the clock when it is sent.
+    /// The create time; `None` uses the time of `send`.
     pub timestamp: Option<Timestamp>,
 }
 
 impl ProducerRecord {
-    /// A record with this value and nothing else.
+    /// Creates a record with only a value.
     #[must_use]
     pub fn new(value: impl Into<Bytes>) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl ProducerRecord {
         }
     }
 
-    /// With this key.
+    /// Sets the key.
     #[must_use]
     pub fn with_key(self, key: impl Into<Bytes>) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl ProducerRecord {
         }
     }
 
-    /// With this header behind those it has.
+    /// Appends a header.
     #[must_use]
     pub fn with_header(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.headers.push(RecordHeader {
@@ -62,7 +62,7 @@ impl ProducerRecord {
         self
     }
 
-    /// Made at this time.
+    /// Sets the create time.
     #[must_use]
     pub fn with_timestamp(self, timestamp: Timestamp) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl ProducerRecord {
         }
     }
 
-    /// To this partition.
+    /// Sets the partition.
     #[must_use]
     pub fn to_partition(self, partition: PartitionId) -> Self {
         Self {
@@ -80,7 +80,7 @@ impl ProducerRecord {
         }
     }
 
-    /// Bytes that it takes in a batch, at most.
+    /// Returns an upper bound on the record's encoded size.
     pub(super) fn len_bound(&self) -> usize {
         let bytes = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let header =
@@ -90,36 +90,36 @@ impl ProducerRecord {
     }
 }
 
-/// Where a record was stored.
+/// The position and timestamps of a stored record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// Its partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// Its offset. `None` with `Acks::None`, and for a batch that was sent again after the
-    /// broker had stored it and forgotten where: it keeps a producer's last five.
+    /// The offset. `None` with `Acks::None`, and for a resent duplicate that is older than the five
+    /// batches the broker remembers per producer.
     pub offset: Option<Offset>,
-    /// When it was made.
+    /// The create time.
     pub timestamp: Timestamp,
-    /// The broker's clock when it was appended, or [`Timestamp::NONE`].
+    /// The broker's log append time, or [`Timestamp::NONE`].
     pub append_timestamp: Timestamp,
 }
 
-/// Where a batch was stored.
+/// The position of a stored batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) base_offset: Option<Offset>,
     pub(super) append_timestamp: Timestamp,
 }
 
-/// The fate of a record that was sent. Dropping it does not take the record back.
+/// A future for the result of a sent record. Dropping it does not cancel the record.
 #[derive(Debug)]
 pub struct Delivery {
     pub(super) fate: Fate,
-    /// Which record of its batch.
+    /// The record's index in its batch.
     pub(super) index: u32,
     pub(super) partition: PartitionId,
     pub(super) timestamp: Timestamp,
-    /// Where this delivery's waker stands in the fate's list.
+    /// The index of this delivery's waker in the batch's list of wakers.
     pub(super) waker: Option<usize>,
 }
 
@@ -142,7 +142,7 @@ impl Future for Delivery {
     }
 }
 
-/// The fate of a batch, awaited by any number.
+/// The result of a batch, which any number of tasks may await.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fate(Arc<Mutex<FateState>>);
 
@@ -180,7 +180,7 @@ impl Fate {
         self.lock().result.is_some()
     }
 
-    /// Completes when the fate is decided, whatever it is.
+    /// Waits until the batch has succeeded or failed.
     pub(super) async fn decided(&self) {
         let mut slot = None;
         let _ = poll_fn(|cx| self.poll(&mut slot, cx)).await;
@@ -199,12 +199,11 @@ impl Fate {
     }
 }
 
-/// Whoever holds this decides the fate of a batch, once. Dropped before, the producer is
-/// gone.
+/// The handle that sets a batch's result. Dropping it first fails the batch with `Closed`.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
     fate: Fate,
-    /// Whose transaction cannot be committed without the batch.
+    /// The transaction that cannot commit without this batch.
     writer: Option<Arc<Writer>>,
 }
 
@@ -220,9 +219,9 @@ impl Completion {
         self.fate.clone()
     }
 
-    /// Only the first call counts.
+    /// Sets the result. Only the first call takes effect.
     pub(super) fn complete(&self, result: Result<Stored, ClientError>) {
-        // Before anybody hears of it.
+        // Fail the transaction before any waiter sees the result.
         if let (Some(writer), Err(error), false) = (&self.writer, &result, self.fate.is_decided()) {
             writer.fail(error.clone());
         }

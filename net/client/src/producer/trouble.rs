@@ -1,5 +1,5 @@
-//! What goes wrong and is tried again, for whoever watches: the fate of a record is decided only when it is given up,
-//! and until then a full disk looks like a slow broker.
+//! Reports errors that the producer is retrying. A delivery fails only when retries end, so without
+//! these reports a full disk looks like a slow broker.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::ClientError;
 
-/// Where the partitions' tasks tell of it.
+/// The sending side, used by the partition tasks.
 #[derive(Clone, Debug)]
 pub(super) struct Reports(Arc<watch::Sender<Option<ClientError>>>);
 
@@ -22,19 +22,19 @@ impl Reports {
         self.0.send_replace(Some(error));
     }
 
-    /// What is told from now on.
+    /// Subscribes to future reports.
     pub(super) fn later(&self) -> Troubles {
         Troubles(self.0.subscribe())
     }
 }
 
-/// See [`crate::Producer::troubles`].
+/// A receiver for errors that are being retried. See [`crate::Producer::troubles`].
 #[derive(Debug)]
 pub struct Troubles(watch::Receiver<Option<ClientError>>);
 
 impl Troubles {
-    /// The next error after which the producer tries again; of several that came since the last call, the last.
-    /// Never resolves once the producer is gone. May be cancelled.
+    /// Waits for the next retried error. If several occurred since the last call, returns the
+    /// latest. Never resolves once the producer is gone. Cancel safe.
     pub async fn next(&mut self) -> ClientError {
         loop {
             if self.0.changed().await.is_err() {

@@ -1,4 +1,4 @@
-//! In whose transactions records are written: what a transactional producer and its partitions' tasks share.
+//! Transaction state shared by a transactional producer and its partition tasks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,7 +6,7 @@ use millrace_wire::ProducerIdentity;
 
 use crate::ClientError;
 
-/// See the module.
+/// A transactional id and the state of its current transaction.
 #[derive(Debug)]
 pub(crate) struct Writer {
     id: Arc<str>,
@@ -16,9 +16,9 @@ pub(crate) struct Writer {
 #[derive(Debug)]
 struct State {
     producer: ProducerIdentity,
-    /// Something was sent in the present transaction.
+    /// Whether anything was sent in the current transaction.
     is_used: bool,
-    /// Why the present transaction cannot be committed.
+    /// The error that prevents the current transaction from committing.
     failure: Option<ClientError>,
 }
 
@@ -33,17 +33,17 @@ impl Writer {
         Self { id, state }
     }
 
-    /// The transactional id.
+    /// Returns the transactional id.
     pub(crate) fn id(&self) -> &Arc<str> {
         &self.id
     }
 
-    /// Who writes in the present transaction.
+    /// Returns the producer id and epoch of the current transaction.
     pub(crate) fn producer(&self) -> ProducerIdentity {
         self.state().producer
     }
 
-    /// The transaction before is committed with all that was sent in it. This is who writes in the next.
+    /// Resets the state for the next transaction, which uses this producer id and epoch.
     pub(crate) fn go_on_as(&self, producer: ProducerIdentity) {
         *self.state() = State {
             producer,
@@ -52,7 +52,7 @@ impl Writer {
         };
     }
 
-    /// Something is about to be sent in the transaction.
+    /// Marks the transaction as used. Called before anything is sent in it.
     pub(crate) fn begin(&self) {
         self.state().is_used = true;
     }
@@ -61,7 +61,7 @@ impl Writer {
         self.state().is_used
     }
 
-    /// Something of the transaction is lost. The first reason counts.
+    /// Marks the transaction as failed. Only the first error is kept.
     pub(crate) fn fail(&self, error: ClientError) {
         self.state().failure.get_or_insert(error);
     }
@@ -70,7 +70,7 @@ impl Writer {
         self.state().failure.clone()
     }
 
-    /// No panic is possible where it is held.
+    /// No code can panic while holding this lock.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! What administrators ask about transactions, and what they do to them.
+//! Admin requests for transactions.
 
 use millrace_wire::{
     ProducerIdentity, Request, Response, TransactionInfo, TransactionRequest, TransactionResponse,
@@ -8,29 +8,29 @@ use super::asking::{ask, next_producer};
 use crate::link::Link;
 use crate::{Client, ClientError, control};
 
-/// Whoever takes an id over to abort what is open writes nothing under it, so any legal timeout will do.
+/// A client that takes over an id only to abort writes nothing, so any valid timeout works.
 const SHORTEST_TIMEOUT_MS: u32 = 1;
 
 impl Client {
-    /// All transactional ids with their transactions, by id. They come in parts: one that is made or removed meanwhile may be among
-    /// them or not.
+    /// Lists all transactional ids and their transactions, sorted by id. The listing is paged, so
+    /// an id created or deleted concurrently may or may not appear.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_transactions(&self) -> Result<Vec<TransactionInfo>, ClientError> {
-        // Who else is there is known once one of them was asked.
+        // Refresh the list of brokers first.
         self.metadata(Some(&[])).await?;
         let mut all = Vec::new();
         for link in self.all_brokers() {
             all.extend(transactions_of(&link).await?);
         }
         all.sort_unstable_by(|a: &TransactionInfo, b| a.id.cmp(&b.id));
-        // One whose coordinator has moved meanwhile was told twice.
+        // An id whose coordinator moved during the listing may appear twice.
         all.dedup_by(|a, b| a.id == b.id);
         Ok(all)
     }
 
-    /// The transaction of a transactional id.
+    /// Describes the transaction of a transactional id.
     ///
     /// # Errors
     /// `TRANSACTIONAL_ID_NOT_FOUND`.
@@ -42,8 +42,10 @@ impl Client {
         }
     }
 
-    /// Takes a transactional id from whoever has it: what that producer has open is aborted, and it can write no more until it
-    /// begins anew. Returns when the transaction has ended in all of its partitions. An id that nobody has used is made.
+    /// Fences the producer of a transactional id and aborts its open transaction. That producer
+    /// cannot write until it initializes again.
+    ///
+    /// Returns when the transaction has ended in all of its partitions. An unknown id is created.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -57,7 +59,7 @@ impl Client {
     }
 }
 
-/// Those that one broker coordinates, part by part.
+/// Lists the transactions that one broker coordinates, page by page.
 async fn transactions_of(link: &Link) -> Result<Vec<TransactionInfo>, ClientError> {
     let mut all: Vec<TransactionInfo> = Vec::new();
     loop {

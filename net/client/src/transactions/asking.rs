@@ -1,4 +1,4 @@
-//! Asks the coordinator of a transactional id until it answers.
+//! Requests to the transaction coordinator, with retries.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use millrace_wire::{ProducerIdentity, Request, Response, TransactionRequest, Tra
 
 use crate::{Client, ClientError, control};
 
-/// First pause before the coordinator is asked again: markers of the transaction before are on their way. The next ones grow up to
-/// [`LONGEST_PAUSE`].
+/// Initial retry delay, for example while the previous transaction's markers are being written. It
+/// grows up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Kafka's `max.block.ms`: longer than a cluster takes to find another coordinator.
+/// Kafka's `max.block.ms`. It is longer than a coordinator failover.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Asks once.
+/// Sends one request, without retries.
 pub(super) async fn ask(
     client: &Client,
     request: TransactionRequest,
@@ -27,7 +27,8 @@ pub(super) async fn ask(
     }
 }
 
-/// Asks for the next identity under an id until it is given or refused for good.
+/// Sends a request that yields the next producer id and epoch. Retries until it succeeds, fails
+/// permanently or times out.
 pub(super) async fn next_producer(
     client: &Client,
     request: &TransactionRequest,
@@ -52,7 +53,7 @@ pub(super) async fn next_producer(
     }
 }
 
-/// Whether another producer has the transactional id, or the broker has aborted the transaction for its timeout.
+/// Returns whether the producer was fenced, by another producer or by a transaction timeout.
 pub(super) fn is_fenced(error: &ClientError) -> bool {
     matches!(
         error.code(),

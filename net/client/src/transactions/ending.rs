@@ -1,4 +1,5 @@
-//! The end of a transaction, as a task of its own: whoever asked for it may have gone.
+//! Commits or aborts a transaction in a separate task, so that it completes even if the caller is
+//! dropped.
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use super::asking::{is_fenced, next_producer};
 use crate::producer::Writer;
 use crate::{Client, ClientError};
 
-/// How a transaction has ended.
+/// The outcome of a transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Ended {
-    /// Who writes next; or why nobody does under this producer.
+    /// The producer id and epoch for the next transaction, or the error that ends this producer.
     pub(super) next: Result<ProducerIdentity, ClientError>,
-    /// Why it was aborted although it was to be committed.
+    /// The error that turned a commit into an abort.
     pub(super) cause: Option<ClientError>,
 }
 
-/// See the module.
+/// A handle to a commit or abort in progress.
 #[derive(Debug)]
 pub(super) struct Ending {
     commits: bool,
@@ -26,7 +27,7 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    /// Has the coordinator end the transaction.
+    /// Spawns a task that asks the coordinator to end the transaction.
     pub(super) fn begin(client: &Client, writer: &Writer, commits: bool) -> Self {
         let (tell, ended) = watch::channel(None);
         let (id, producer) = (Arc::clone(writer.id()), writer.producer());
@@ -39,7 +40,7 @@ impl Ending {
         Self { commits, ended }
     }
 
-    /// Whether it was to be committed.
+    /// Returns whether a commit was requested.
     pub(super) fn commits(&self) -> bool {
         self.commits
     }
@@ -48,11 +49,11 @@ impl Ending {
         self.ended.borrow().is_some() || self.ended.has_changed().is_err()
     }
 
-    /// Completes when that is decided.
+    /// Waits for the outcome.
     pub(super) async fn ended(&mut self) -> Ended {
         let ended = self.ended.wait_for(Option::is_some).await;
         let ended = ended.ok().and_then(|ended| ended.clone());
-        // Its task is gone with the runtime.
+        // The task was dropped with the runtime.
         ended.unwrap_or(Ended {
             next: Err(ClientError::Closed),
             cause: None,
@@ -70,7 +71,8 @@ async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: boo
         Err(error) if commits && !error.is_retriable() => error,
         next => return Ended { next, cause: None },
     };
-    // It was aborted for its timeout, or cannot be committed. To abort it tells the two from a producer that has taken over.
+    // The transaction timed out or cannot be committed. An abort distinguishes these cases from a
+    // takeover by another producer.
     let next = next_producer(client, &end(false)).await;
     let next = next.map_err(|error| match is_fenced(&error) {
         true => error,

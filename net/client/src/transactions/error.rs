@@ -1,16 +1,17 @@
-//! What a transactional producer can do after an error.
+//! Transaction errors, classified by how the application can recover.
 
 use crate::ClientError;
 
-/// Why a transaction was not committed.
+/// The reason a transaction was not committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// It is aborted: no reader sees anything of it. The producer goes on with the next one, in which the work can be done again.
+    /// The transaction was aborted and has no visible effect. The producer can repeat the work in a
+    /// new transaction.
     #[error("the transaction is aborted, its work can be done again: {0}")]
     Aborted(ClientError),
-    /// The producer can do nothing more. Another one has its transactional id by now; or the brokers were out of reach for so
-    /// long that nobody knows how the transaction ended. [`crate::Client::transactional_producer`] makes another, and what the
-    /// group has committed then says where to go on.
+    /// The producer is unusable: either another producer has taken its transactional id, or the
+    /// brokers were unreachable for so long that the outcome is unknown. Create a new one with
+    /// [`crate::Client::transactional_producer`] and resume from the group's committed offsets.
     #[error("the producer can do nothing more, another has to begin: {0}")]
     BeginAnew(ClientError),
 }

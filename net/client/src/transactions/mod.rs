@@ -1,16 +1,17 @@
-//! Transactions: records to any topics, and offsets of groups, that readers see all or nothing of.
+//! Transactions: atomic writes of records to any topics, together with group offsets.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `asking` | asks the coordinator until it answers |
-//! | `ending` | ends a transaction, whoever waits for that |
-//! | `admin` | lists, describes and aborts transactions of others |
-//! | `error` | says what a producer can do after an error |
+//! | `asking` | coordinator requests, with retries |
+//! | `ending` | commits or aborts in a background task |
+//! | `admin` | lists, describes and aborts other producers' transactions |
+//! | `error` | errors, classified by how to recover |
 //!
-//! Each transaction has a producer epoch of its own. The leaders of partitions let them join with the first batch.
+//! Each transaction has its own producer epoch. A partition's leader adds the partition to the
+//! transaction with the first batch.
 //!
-//! **Invariant:** a transaction of which a record or an offset was lost is not committed.
-//! **Invariant:** a transaction begins when it is known how the one before has ended.
+//! **Invariant:** a transaction that lost a record or an offset is never committed.
+//! **Invariant:** a transaction begins only after the outcome of the previous one is known.
 
 mod admin;
 mod asking;
@@ -35,23 +36,27 @@ use crate::{
 /// Kafka's `transaction.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the end of a program is held up by a transaction that is to be aborted. Without that its readers wait for the timeout.
+/// Maximum time that a pending abort delays program exit. Without the abort, readers would wait for
+/// the transaction timeout.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a transactional producer is to do.
+/// Options for a transactional producer.
 #[derive(Clone, Debug)]
 pub struct TransactionalOptions {
-    /// The transactional id: the same each time that the same part of an application starts, and no other's. Whoever begins under
-    /// it fences the one before.
+    /// The transactional id. It must be unique to one instance of an application and stable across
+    /// its restarts. A new producer with the same id fences the previous one.
     pub transactional_id: String,
-    /// How long a transaction may be open before the broker aborts it, at most the broker's `transaction.max.timeout.ms`.
+    /// Time after which the broker aborts an open transaction. At most the broker's
+    /// `transaction.max.timeout.ms`.
     pub timeout: Duration,
-    /// How records are sent. Its topic, `acks` and `idempotent` do not count: a transaction has any topics, and waits for all replicas.
+    /// Options for sending records. `topic`, `acks` and `idempotent` are ignored: a transaction can
+    /// write to any topic and always uses `Acks::All`.
     pub records: ProducerOptions,
 }
 
 impl TransactionalOptions {
-    /// The defaults for this transactional id: a minute, and the defaults of [`ProducerOptions`].
+    /// Returns the default options for this transactional id: a one-minute timeout and the defaults
+    /// of [`ProducerOptions`].
     #[must_use]
     pub fn new(transactional_id: impl Into<String>) -> Self {
         Self {
@@ -61,7 +66,7 @@ impl TransactionalOptions {
         }
     }
 
-    /// Lets transactions be open for so long.
+    /// Sets the transaction timeout.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -69,26 +74,27 @@ impl TransactionalOptions {
     }
 }
 
-/// A producer whose records come in transactions, one after the other.
+/// A producer that writes records in consecutive transactions.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     client: Client,
     options: TransactionalOptions,
     writer: Arc<Writer>,
-    /// By topic. They outlive a transaction that is committed.
+    /// One producer per topic, reused after a commit.
     producers: BTreeMap<String, Producer>,
-    /// The transaction before, until it is known how it has ended.
+    /// The previous transaction, until its outcome is known.
     ending: Option<Ending>,
-    /// Why nothing more can be done.
+    /// The error that made this producer unusable.
     over: Option<ClientError>,
 }
 
 impl Client {
-    /// Begins under a transactional id. Another producer that has it can write no more, and what it has open is aborted first.
+    /// Creates a transactional producer. Any previous producer with the same id is fenced, and its
+    /// open transaction is aborted first.
     ///
     /// # Errors
-    /// `INVALID_TRANSACTION_TIMEOUT`, `UNSUPPORTED_VERSION` while a broker of the cluster knows no transactions, and
-    /// what is wrong with the options.
+    /// `INVALID_TRANSACTION_TIMEOUT`, `UNSUPPORTED_VERSION` while any broker in the cluster lacks
+    /// transaction support, and errors for invalid options.
     pub async fn transactional_producer(
         &self,
         options: TransactionalOptions,
@@ -124,10 +130,10 @@ impl TransactionalProducer {
         })
     }
 
-    /// Ends the present transaction. That goes on also if nobody waits for it.
+    /// Starts ending the current transaction. This continues even if it is not awaited.
     fn end(&mut self, commit: bool) {
         if !commit {
-            // What they still have is of a transaction that does not count.
+            // Their queued records belong to the aborted transaction.
             let producers = std::mem::take(&mut self.producers);
             producers.into_values().for_each(Producer::abandon);
         }
@@ -138,7 +144,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// Waits until the transaction before has ended.
+    /// Waits until the previous transaction has ended.
     async fn ended(&mut self) -> Result<(), TransactionError> {
         if let Some(ending) = &mut self.ending {
             let ended = ending.ended().await;
@@ -163,7 +169,8 @@ impl TransactionalProducer {
         }
     }
 
-    /// What tasks of abandoned producers have yet to say is no business of the next transaction.
+    /// Replaces the writer, so that late failures from abandoned producers do not affect the next
+    /// transaction.
     fn renew(&mut self) {
         let (id, producer) = (Arc::clone(self.writer.id()), self.writer.producer());
         self.writer = Arc::new(Writer::new(id, producer));
@@ -193,19 +200,21 @@ impl Drop for TransactionalProducer {
     }
 }
 
-/// A transaction. Dropped without [`Transaction::commit`] it is aborted.
+/// An open transaction. It is aborted if dropped without [`Transaction::commit`].
 #[derive(Debug)]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
-    /// Its end is decided.
+    /// Whether a commit or abort has been started.
     is_over: bool,
 }
 
 impl Transaction<'_> {
-    /// Hands a record over, and gives the future of its fate, which need not be awaited: [`Transaction::commit`] does.
+    /// Queues a record and returns a future for its result. Awaiting it is optional because
+    /// [`Transaction::commit`] waits for all records.
     ///
     /// # Errors
-    /// Those of [`Producer::send`], and `UNKNOWN_TOPIC_OR_PARTITION`. The record is not part of the transaction then; the others are.
+    /// The errors of [`Producer::send`], and `UNKNOWN_TOPIC_OR_PARTITION`. The failed record is not
+    /// part of the transaction; the other records still are.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -217,20 +226,21 @@ impl Transaction<'_> {
         producer.send(record).await
     }
 
-    /// Commits, as part of the transaction, how far a member of a group has come: all that the application has got of it counts as
-    /// processed. After an abort [`GroupConsumer::rewind`] sends the member back.
+    /// Commits a group member's positions as part of the transaction. All records it has returned
+    /// are marked as processed. After an abort, call [`GroupConsumer::rewind`].
     ///
     /// # Errors
-    /// [`ClientError::Options`] unless the member was made with [`crate::CommitMode::Manual`]. After any other error the transaction can
-    /// only be aborted, for example because the partitions belong to other members by now.
+    /// [`ClientError::Options`] unless the member uses [`crate::CommitMode::Manual`]. After any
+    /// other error, such as a reassignment of the partitions, the transaction can only be aborted.
     pub async fn commit_offsets(&mut self, member: &mut GroupConsumer) -> Result<(), ClientError> {
         member.commit_in_transaction(&self.producer.writer).await
     }
 
-    /// Commits offsets of a group that has no members of the broker-driven protocol: in each partition the next one to read.
+    /// Commits offsets for a group that has no members using the broker-driven protocol. Each is
+    /// the next offset to read in its partition.
     ///
     /// # Errors
-    /// The first error of any offset. The transaction can only be aborted then.
+    /// The first error of any offset. The transaction can then only be aborted.
     pub async fn commit_offsets_of(
         &mut self,
         group: &str,
@@ -240,11 +250,11 @@ impl Transaction<'_> {
         crate::group::commit_from_outside(client, group, offsets, writer).await
     }
 
-    /// Waits until all records are stored, and has readers see them together with the offsets. If one of them was lost the
-    /// transaction is aborted instead.
+    /// Waits until all records are stored, then commits them together with the offsets. If any of
+    /// them was lost, aborts the transaction instead.
     ///
     /// # Errors
-    /// [`TransactionError`]: what has become of the transaction, and what to do.
+    /// [`TransactionError`], which gives the outcome and how to recover.
     pub async fn commit(mut self) -> Result<(), TransactionError> {
         for producer in self.producer.producers.values() {
             producer.flush().await;
@@ -259,10 +269,11 @@ impl Transaction<'_> {
         }
     }
 
-    /// Aborts the transaction: no reader of committed records sees anything of it.
+    /// Aborts the transaction. Consumers that read committed records see none of it.
     ///
     /// # Errors
-    /// [`TransactionError::BeginAnew`]. The transaction is aborted, or will be when its time is over.
+    /// [`TransactionError::BeginAnew`]. The transaction is aborted regardless, at the latest when
+    /// it times out.
     pub async fn abort(mut self) -> Result<(), TransactionError> {
         self.is_over = true;
         self.producer.end(false);

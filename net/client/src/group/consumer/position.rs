@@ -1,4 +1,4 @@
-//! Where a member is in its partitions, and sending it elsewhere.
+//! A group member's positions, lag, seek, pause and resume.
 
 use millrace_model::{ErrorCode, Offset, PartitionId};
 use millrace_wire::OffsetSpec;
@@ -8,19 +8,19 @@ use crate::ClientError;
 use crate::group::{GroupPartition, PartitionLag};
 
 impl GroupConsumer {
-    /// What this member reads at present.
+    /// Returns the currently assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &GroupPartition> {
         self.reader.slots().map(|slot| &slot.partition)
     }
 
-    /// The offset that comes next, by partition.
+    /// Returns the next offset to be read in each partition.
     pub fn positions(&self) -> impl Iterator<Item = (&GroupPartition, Offset)> {
         self.reader
             .slots()
             .map(|slot| (&slot.partition, slot.position))
     }
 
-    /// The offset that comes next in this partition, if this member reads it.
+    /// Returns the next offset to be read in a partition, or `None` if it is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let is_it = |of: &GroupPartition| &*of.topic == topic && of.log.partition == partition;
@@ -30,11 +30,12 @@ impl GroupConsumer {
             .map(|(_, position)| position)
     }
 
-    /// Goes on there in a partition that this member reads. The next commit says so, too. One that is paused is no longer.
+    /// Moves the position of an assigned partition, and resumes it if paused. The next commit
+    /// includes the new position.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION` for one that it does not read at present. An offset that does not exist is an error of
-    /// [`GroupConsumer::next`], or is reset.
+    /// `UNKNOWN_TOPIC_OR_PARTITION` if the partition is not assigned. An out-of-range offset is
+    /// reset, or reported by [`GroupConsumer::next`].
     pub fn seek(
         &mut self,
         topic: &str,
@@ -46,21 +47,23 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Hands out nothing of a partition until it is resumed. It stays this member's while records are asked for, of which
-    /// there may be none; who gets it next knows nothing of the pause.
+    /// Stops returning records from a partition until it is resumed.
+    ///
+    /// The member keeps the partition as long as the application keeps requesting records, even if
+    /// none arrive. The pause does not carry over to the partition's next owner.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION` for one that this member does not read at present.
+    /// `UNKNOWN_TOPIC_OR_PARTITION` if the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: PartitionId) -> Result<(), ClientError> {
         let number = self.number_of(topic, partition)?;
         self.reader.pause(number);
         Ok(())
     }
 
-    /// Goes on with a partition that is paused, where it was.
+    /// Resumes a paused partition at its position.
     ///
     /// # Errors
-    /// As for [`GroupConsumer::pause`].
+    /// Same as [`GroupConsumer::pause`].
     pub fn resume(&mut self, topic: &str, partition: PartitionId) -> Result<(), ClientError> {
         let number = self.number_of(topic, partition)?;
         self.reader.resume(number);
@@ -77,7 +80,8 @@ impl GroupConsumer {
         })
     }
 
-    /// How far this member is behind, by partition. Asks the broker for the present ends.
+    /// Returns the lag of each assigned partition. Queries the leaders for the current high
+    /// watermarks.
     ///
     /// # Errors
     /// See [`ClientError`].
