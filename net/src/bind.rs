@@ -1,46 +1,46 @@
-//! Which addresses a port is had on, why it cannot be had, and when to try again.
+//! Binds listening ports, with retries and descriptive errors.
 //!
-//! `0.0.0.0` stands for every address of the machine, those of IPv6 too, as it does for Kafka's listeners: clients that
-//! resolve `localhost` to `::1` first find the broker. One socket serves both families, and what it says of its peers is
-//! put into plain addresses where it is read, so that nothing above sees an IPv4 address in the clothes of IPv6.
+//! As with Kafka's listeners, `0.0.0.0` means all local addresses including IPv6, so clients that
+//! resolve `localhost` to `::1` first can connect. One socket serves both families. IPv4-mapped
+//! peer addresses are converted to plain IPv4 when they are read, so higher layers never see them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-/// How long a port in use is tried again. The kernel takes an io_uring down in the background,
-/// after its process is gone, and until then the ring holds its sockets: 5 to 10 ms were seen
-/// after a `kill -9`.
+/// Time to keep retrying a port that is in use. The kernel tears down an io_uring asynchronously
+/// after its process exits, and the ring holds its sockets until then (5 to 10 ms after a
+/// `kill -9`).
 const BIND_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Why a port cannot be had.
+/// An error from binding a port.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process has the port.
+    /// Another process is using the port.
     #[error("{addr} is in use by another process (`ss -lntup` shows which)")]
     InUse {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
     },
     /// No interface has the address.
     #[error("no interface of this machine has the address of {addr}")]
     NotLocal {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
     },
-    /// Ports of this number are for root or `CAP_NET_BIND_SERVICE`.
+    /// The port requires root or `CAP_NET_BIND_SERVICE`.
     #[error("no permission to listen on {addr}")]
     Denied {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
     },
     /// Any other failure of a socket call.
     #[error("{addr}: {source}")]
     Io {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
-        /// What the kernel said.
+        /// The OS error.
         source: io::Error,
     },
 }
@@ -68,25 +68,25 @@ impl From<BindError> for io::Error {
     }
 }
 
-/// A listening TCP socket; of port 0 the kernel makes a free one.
+/// Binds a listening TCP socket. Port 0 selects a free port.
 ///
 /// # Errors
-/// The port is taken, or a socket call fails.
+/// The port is in use, or a socket call fails.
 pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, BindError> {
     patiently(|| TcpListener::bind(addr)).map_err(|source| BindError::new(addr, source))
 }
 
-/// A socket, the address that it is bound to, and the one to tell.
+/// A socket with its bound address and the address to report.
 pub(crate) struct Bound<S> {
     pub(crate) socket: S,
-    /// Further sockets of the group are bound to this one.
+    /// The bound address, which the other sockets of the group also use.
     pub(crate) to: SocketAddr,
-    /// The address that was asked for, with the actual port.
+    /// The requested address, with the actual port.
     pub(crate) told: SocketAddr,
 }
 
-/// Binds `0.0.0.0` on both families with one socket, and any other address as it is. Where there is no IPv6, or another
-/// process has the port there, IPv4 alone does.
+/// Binds `0.0.0.0` as a dual-stack socket, and any other address as given. Falls back to IPv4 only
+/// if IPv6 is unavailable or another process uses the IPv6 port.
 pub(crate) fn bind_widely<S>(
     addr: SocketAddr,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
@@ -111,7 +111,7 @@ pub(crate) fn bind_widely<S>(
     Ok(bound)
 }
 
-/// Binds this address and no other.
+/// Binds exactly this address.
 pub(crate) fn bind_exactly<S>(
     addr: SocketAddr,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
@@ -123,7 +123,7 @@ pub(crate) fn bind_exactly<S>(
     Ok(Bound { socket, to, told })
 }
 
-/// An address as people know it: that of an IPv4 client is one of IPv4, whatever socket it came to.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 pub(crate) fn plain(mut addr: SocketAddr) -> SocketAddr {
     if addr.is_ipv6() {
         addr.set_ip(addr.ip().to_canonical());
@@ -131,10 +131,11 @@ pub(crate) fn plain(mut addr: SocketAddr) -> SocketAddr {
     addr
 }
 
-/// Binds, waiting for the sockets of a broker that has just ended.
+/// Calls `bind`, retrying briefly while the port may still be held by a broker that has just
+/// exited.
 ///
 /// # Errors
-/// That of the last attempt.
+/// The error of the last attempt.
 pub fn patiently<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let started = Instant::now();
     loop {

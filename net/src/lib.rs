@@ -1,21 +1,21 @@
 //! QUIC, TCP and HTTP on a shard.
 //!
 //! - [`runtime`]: the quinn runtime, timer and UDP socket of one shard.
-//! - [`steering`]: one UDP port, a socket per shard; the kernel places each datagram by its
-//!   connection id, and forwarding corrects what it could not place.
-//! - [`endpoint`]: a shard's QUIC endpoint with its limits, and the client's endpoint.
-//! - [`tcp`]: TCP listeners that share a port, and connections that copy once.
-//! - [`tls`]: the broker's certificate, what is derived from it, and how brokers know each other.
-//! - [`transport`]: connections and streams, whoever carries them.
-//! - [`http`]: a small HTTP/1.1 server for metrics and health.
-//! - [`text`]: certificates and configurations in the encodings that people save them in.
-//! - [`task_watch`]: what a shard is doing, for a watchdog.
+//! - [`steering`]: one UDP port with a socket per shard. The kernel routes each datagram by
+//!   connection id, and shards forward misrouted ones.
+//! - [`endpoint`]: a shard's QUIC endpoint with its limits, and the client endpoint.
+//! - [`tcp`]: TCP listeners that share a port, and single-copy connections.
+//! - [`tls`]: the broker's certificate, the keys derived from it, and authentication between
+//!   brokers.
+//! - [`transport`]: connections and streams over QUIC or the simulated network.
+//! - [`http`]: a small HTTP/1.1 server for metrics and health checks.
+//! - [`text`]: decoding of certificate and configuration files in common text encodings.
+//! - [`task_watch`]: records which task a shard is running, for the watchdog.
 //!
-//! Invariant: a connection lives on the shard that its connection ids name, whatever
-//! address its datagrams come from and whichever socket they reach.
+//! Invariant: a connection belongs to the shard encoded in its connection ids, regardless of the
+//! source address of its datagrams or the socket that receives them.
 //!
-//! Absent on purpose: what travels on the streams (`millrace-wire`), and what answers it
-//! (`millrace-engine`).
+//! The messages on the streams are defined in `millrace-wire` and handled in `millrace-engine`.
 
 mod bind;
 pub mod endpoint;

@@ -1,13 +1,13 @@
-//! What a shard is doing, for whoever must say why it does nothing else.
+//! Records which task a shard is running, so that a watchdog can name a task that blocks it.
 //!
-//! An executor of one thread goes on only when its task yields. A task that does not (a file removed on a slow
-//! disk in a system call, a loop without end) stops a whole shard, and nothing on that shard can tell. So each
-//! task is given a name ([`named`]); when the executor polls it, the name and the log that it works on
-//! are put into the shard's [`TaskWatch`], and the task watch's turn is raised before and after. A watchdog on a thread
-//! of its own looks at the turns now and then: one that is odd and stays the same is a task that does not yield.
+//! A single-threaded executor makes progress only when its task yields. A task that does not yield
+//! (a slow system call, an endless loop) stalls the whole shard, and the shard cannot detect this
+//! itself. Each task therefore has a name ([`named`]). Each poll stores the name and the task's log
+//! in the shard's [`TaskWatch`], and increments a turn counter before and after. A watchdog thread
+//! samples the counter; an odd value that does not change means that a task is not yielding.
 //!
-//! The cost is a few plain stores a poll: the task watch has one writer, its shard, and nobody else touches its memory but
-//! the watchdog when it looks. There is no clock, no timer and no wake-up in it, so an idle shard sleeps on.
+//! The cost is a few plain stores per poll, because the shard is the only writer and the watchdog
+//! the only other reader. No clock, timer or wake-up is involved, so an idle shard stays asleep.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -21,7 +21,7 @@ use millrace_model::{LogId, PartitionId, TopicId};
 
 macro_rules! works {
     ($($name:ident = $text:literal,)*) => {
-        /// A kind of work, as a person calls it.
+        /// A kind of work, with a human-readable name.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Work {
             $(#[doc = $text] $name,)*
@@ -30,7 +30,7 @@ macro_rules! works {
         impl Work {
             const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Its name.
+            /// Returns the human-readable name.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
@@ -65,7 +65,7 @@ works! {
     Peers = "talking to other brokers",
 }
 
-/// What a task does: a kind of work, and the log that it is about if it is about one.
+/// A task's activity: a kind of work and, if applicable, its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doing {
     /// The kind.
@@ -81,7 +81,7 @@ impl From<Work> for Doing {
 }
 
 impl Work {
-    /// This kind of work on a log.
+    /// Associates this kind of work with a log.
     #[must_use]
     pub fn on(self, log: LogId) -> Doing {
         let (work, log) = (self, Some(log));
@@ -89,10 +89,10 @@ impl Work {
     }
 }
 
-/// Stands for no partition.
+/// The sentinel for "no partition".
 const NO_PARTITION: u32 = u32::MAX;
 
-/// See the module's documentation.
+/// A shard's currently running task, shared with the watchdog thread.
 #[derive(Debug)]
 pub struct TaskWatch {
     /// Odd while a task runs.
@@ -117,24 +117,25 @@ impl Default for TaskWatch {
 }
 
 impl TaskWatch {
-    /// Which turn it is: odd while a task runs, another one for each task that is polled.
+    /// Returns the turn counter. It is odd while a task runs and changes with each poll.
     #[must_use]
     pub fn turn(&self) -> u64 {
         self.turn.load(Acquire)
     }
 
-    /// What the task that runs does. Means something only to whoever finds the same turn before and after.
+    /// Returns the running task's activity. The result is valid only if the turn is the same before
+    /// and after the call.
     #[must_use]
     pub fn doing(&self) -> Doing {
         self.shown().into()
     }
 
-    /// The watchdog has seen the shard stall.
+    /// Counts a stall detected by the watchdog.
     pub fn count_stall(&self) {
         self.stalls.fetch_add(1, Relaxed);
     }
 
-    /// How often it has.
+    /// Returns the number of detected stalls.
     #[must_use]
     pub fn stalls(&self) -> u64 {
         self.stalls.load(Relaxed)
@@ -177,15 +178,15 @@ impl TaskWatch {
     }
 }
 
-/// How a task began to run.
+/// The state to restore when a poll ends.
 enum Entered {
-    /// By itself; this is the turn after it.
+    /// A top-level poll, with the turn to store afterwards.
     First(u64),
-    /// Inside of another, which does this.
+    /// A nested poll, with the outer task's activity.
     Inside(Shown),
 }
 
-/// [`Doing`] as a task watch shows it.
+/// [`Doing`] in the form that the task watch stores.
 #[derive(Clone, Copy, Debug)]
 struct Shown {
     work: u8,
@@ -229,12 +230,13 @@ thread_local! {
     static TASK_WATCH: RefCell<Option<Arc<TaskWatch>>> = const { RefCell::new(None) };
 }
 
-/// The tasks that are made on this thread from now on have this task watch.
+/// Installs the task watch for tasks subsequently created on this thread.
 pub fn install(task_watch: Arc<TaskWatch>) {
     TASK_WATCH.set(Some(task_watch));
 }
 
-/// A task with a name, for the task watch of the thread that calls this. Without a task watch it is the task itself.
+/// Names a task for the current thread's task watch. Without a task watch, the wrapper just polls
+/// the task.
 pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
     Named {
         task_watch: TASK_WATCH.with_borrow(Option::clone),
@@ -243,7 +245,7 @@ pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
     }
 }
 
-/// See [`named`].
+/// The future returned by [`named`].
 #[derive(Debug)]
 #[must_use = "a future does nothing unless it is polled"]
 pub struct Named<F> {
@@ -256,8 +258,8 @@ impl<F: Future> Future for Named<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        // SAFETY: `task` is pinned with the whole: nothing moves it out, there is no `Drop`, and `Named` is
-        // `Unpin` only if it is. The other fields are never pinned.
+        // SAFETY: `task` is structurally pinned: nothing moves it out, there is no `Drop` impl, and
+        // `Named` is `Unpin` only if `task` is. The other fields are never pinned.
         let (task_watch, shown, task) = unsafe {
             let this = self.get_unchecked_mut();
             (

@@ -1,9 +1,10 @@
-//! Text files as people save them: with a byte order mark, as some editors do, or in UTF-16, as the shell of Windows
-//! writes what it redirects.
+//! Decodes text files that have a byte order mark, as some editors write, or are in UTF-16, as
+//! Windows shell redirection writes.
 
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// The file's text in UTF-8 without a mark. What is neither UTF-16 nor marked is given back as it is, legal or not.
+/// Converts a file's content to UTF-8 without a byte order mark. Content that is neither UTF-16 nor
+/// marked is returned unchanged, even if invalid.
 #[must_use]
 pub fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
     if bytes.starts_with(UTF8_MARK) {
@@ -13,7 +14,7 @@ pub fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
     let unit = match bytes[..] {
         [0xFF, 0xFE, ..] => u16::from_le_bytes,
         [0xFE, 0xFF, ..] => u16::from_be_bytes,
-        // Without a mark: the first character of a configuration or a certificate is one of ASCII.
+        // Without a mark, rely on configurations and certificates starting with an ASCII character.
         [first, 0, ..] if first.is_ascii() && first != 0 => u16::from_le_bytes,
         [0, second, ..] if second.is_ascii() && second != 0 => u16::from_be_bytes,
         _ => return bytes,

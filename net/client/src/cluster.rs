@@ -62,8 +62,7 @@ impl Client {
         self.ask_cluster(ask).await.map(drop)
     }
 
-    /// Cordons or uncordons a broker. Cordoning is the first step of draining: the broker receives
-    /// no new replicas.
+    /// Cordons or uncordons a broker. A cordoned broker is drained and receives no new replicas.
     ///
     /// # Errors
     /// `BROKER_ID_NOT_REGISTERED`.

@@ -1,4 +1,4 @@
-//! The APIs: their keys, the versions of each, and the messages that belong to them.
+//! The Kafka APIs: their keys, supported versions and message types.
 
 use crate::field::Field;
 use crate::messages::*;
@@ -7,7 +7,7 @@ use crate::sample::Sampler;
 use crate::table::{read_first, read_whole};
 use crate::writer::{EncodeError, Writer};
 
-/// The versions of an API that a broker of this codec offers, as ApiVersions lists them.
+/// The version range of an API, as advertised in ApiVersions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiVersionRange {
     /// The API.
@@ -18,13 +18,13 @@ pub struct ApiVersionRange {
     pub max: i16,
 }
 
-/// Never: for an API whose messages have no flexible version.
+/// The first flexible version of an API that has none.
 const NEVER: i16 = i16::MAX;
 
-/// Turns the table of the APIs into the types over all of them.
+/// Generates `ApiKey`, `Request` and `Response` from the table of APIs.
 macro_rules! apis {
     ($($name:ident = $key:literal, $request:ident, $response:ident, $min:literal..=$max:literal, flexible $flexible:expr;)*) => {
-        /// An API, by the key that stands for it in a request.
+        /// A Kafka API, identified by its key in the request header.
         #[allow(missing_docs, reason = "the names are the documentation, in the words of the protocol")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
@@ -33,10 +33,10 @@ macro_rules! apis {
         }
 
         impl ApiKey {
-            /// Every API, in the order of the keys.
+            /// All APIs, in key order.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// The API of a key, if it is one of these.
+            /// Returns the API with this key, if it is supported.
             #[must_use]
             pub const fn from_key(key: i16) -> Option<Self> {
                 match key {
@@ -45,13 +45,13 @@ macro_rules! apis {
                 }
             }
 
-            /// The number in a request.
+            /// Returns the numeric API key.
             #[must_use]
             pub const fn key(self) -> i16 {
                 self as i16
             }
 
-            /// The name in Kafka's documentation.
+            /// Returns the name used in Kafka's documentation.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -59,7 +59,7 @@ macro_rules! apis {
                 }
             }
 
-            /// The lowest version that can be decoded and encoded.
+            /// Returns the lowest version that can be decoded and encoded.
             #[must_use]
             pub const fn min_version(self) -> i16 {
                 match self {
@@ -67,7 +67,7 @@ macro_rules! apis {
                 }
             }
 
-            /// The highest version that can be decoded and encoded.
+            /// Returns the highest version that can be decoded and encoded.
             #[must_use]
             pub const fn max_version(self) -> i16 {
                 match self {
@@ -75,7 +75,7 @@ macro_rules! apis {
                 }
             }
 
-            /// The first version with compact lengths and tagged fields.
+            /// Returns the first version with compact lengths and tagged fields.
             #[must_use]
             pub const fn flexible_since(self) -> i16 {
                 match self {
@@ -99,7 +99,7 @@ macro_rules! apis {
         }
 
         impl Request {
-            /// The API that this is a request of.
+            /// Returns the API of this request.
             #[must_use]
             pub fn api(&self) -> ApiKey {
                 match self {
@@ -127,7 +127,7 @@ macro_rules! apis {
         }
 
         impl Response {
-            /// The API that this is a response of.
+            /// Returns the API of this response.
             #[must_use]
             pub fn api(&self) -> ApiKey {
                 match self {
@@ -135,7 +135,7 @@ macro_rules! apis {
                 }
             }
 
-            /// Tells the client how long it is not read from, if the API has a place for that.
+            /// Sets `throttle_time_ms`, if the response has that field.
             pub fn set_throttle_time(&mut self, ms: i32) {
                 match self {
                     $(Self::$name(message) => message.set_throttle_time(ms),)*
@@ -175,7 +175,7 @@ macro_rules! apis {
             }
         )*
 
-        /// What a broker of this codec offers, as ApiVersions lists it.
+        /// The APIs and versions advertised in ApiVersions.
         pub const SERVED: &[ApiVersionRange] = &[$(ApiKey::$name.served()),*];
     };
 }
@@ -240,14 +240,16 @@ apis! {
 }
 
 impl ApiKey {
-    /// Whether a version can be decoded and encoded.
+    /// Returns whether a version can be decoded and encoded.
     #[must_use]
     pub const fn has_version(self, version: i16) -> bool {
         self.min_version() <= version && version <= self.max_version()
     }
 
-    /// The versions to offer. Produce is offered from 0 on although nothing below 3 is taken:
-    /// librdkafka before 2.11.1 stops compressing when a broker does not offer version 0.
+    /// Returns the versions to advertise.
+    ///
+    /// Produce is advertised from version 0 although versions below 3 are rejected, because
+    /// librdkafka before 2.11.1 disables compression if a broker does not advertise version 0.
     #[must_use]
     pub const fn served(self) -> ApiVersionRange {
         let min = match self {
@@ -265,8 +267,8 @@ impl ApiKey {
         version >= self.flexible_since()
     }
 
-    /// The version of the response header: always 0 for ApiVersions, whose response must be
-    /// readable before the versions are known.
+    /// Returns whether the response header is flexible. It never is for ApiVersions, whose response
+    /// must be readable before versions are negotiated.
     pub(crate) const fn response_header_is_flexible(self, version: i16) -> bool {
         self.is_flexible(version) && !matches!(self, Self::ApiVersions)
     }

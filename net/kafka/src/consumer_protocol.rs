@@ -1,7 +1,8 @@
-//! The blobs that members of a group of protocol type `consumer` exchange through JoinGroup and
-//! SyncGroup: what a member subscribes to, and what the leader assigns to it. The broker does not
-//! look into them to run the group; it does to describe a group and to move one between the
-//! protocols.
+//! The subscription and assignment blobs that members of a `consumer` group exchange through
+//! JoinGroup and SyncGroup.
+//!
+//! The broker treats them as opaque when it coordinates a group. It decodes them only to describe a
+//! group or to migrate it between group protocols.
 
 use bytes::Bytes;
 
@@ -17,7 +18,7 @@ pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 pub const CONSUMER_PROTOCOL_MAX_VERSION: i16 = 3;
 
 messages! {
-    /// What a member subscribes to.
+    /// A member's subscription.
     ConsumerProtocolSubscription {
         topics: Vec<String>,
         user_data: Option<Bytes>,
@@ -26,7 +27,7 @@ messages! {
         rack_id: Option<String> [3.., else omitted],
     }
 
-    /// What is assigned to a member.
+    /// A member's assignment.
     ConsumerProtocolAssignment {
         assigned_partitions: Vec<ConsumerProtocolTopicPartition>,
         user_data: Option<Bytes>,
@@ -42,10 +43,11 @@ messages! {
 macro_rules! blobs {
     ($($name:ident),*) => {$(
         impl $name {
-            /// The version and the content of a blob. Whatever follows the fields that are known
-            /// here belongs to a later version, and is passed over. There are clients that name a
-            /// version and leave out what it added: such a blob is read as the version that it
-            /// is complete in.
+            /// Decodes a blob and returns its version and content.
+            ///
+            /// Bytes after the known fields belong to a later version and are ignored. Some clients
+            /// declare a version but omit its new fields; such a blob is read as the highest
+            /// version for which it is complete.
             ///
             /// # Errors
             /// See [`DecodeError`].
@@ -69,7 +71,7 @@ macro_rules! blobs {
                 }
             }
 
-            /// The blob, the version in front.
+            /// Encodes the blob, prefixed with its version.
             ///
             /// # Errors
             /// See [`EncodeError`].

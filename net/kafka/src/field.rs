@@ -1,4 +1,4 @@
-//! The forms that a field of a message can have.
+//! Encodings of the field types.
 
 use bytes::Bytes;
 use millrace_model::TopicId;
@@ -9,13 +9,13 @@ use crate::record_set::RecordSet;
 use crate::sample::Sampler;
 use crate::writer::{EncodeError, Writer};
 
-/// What can be a field, an element of an array or a message.
+/// A type that can be a field, an array element or a message.
 pub(crate) trait Field: Sized {
-    /// Bytes that any value has at least.
+    /// Returns the minimum encoded length of a value.
     fn min_len(version: i16, flexible: bool) -> usize;
     fn read(r: &mut Reader) -> Result<Self, DecodeError>;
     fn write(&self, w: &mut Writer) -> Result<(), EncodeError>;
-    /// A value that the version can express.
+    /// Generates a value that is valid in the sampler's version.
     fn sample(s: &mut Sampler<'_>) -> Self;
     /// Sets `throttle_time_ms`, if this is a message that has it.
     fn set_throttle_time(&mut self, ms: i32) {
@@ -23,8 +23,8 @@ pub(crate) trait Field: Sized {
     }
 }
 
-/// A [`Field`] with a form for null. Strings, bytes and arrays have it in their length,
-/// structures in a byte in front of them.
+/// A [`Field`] that can be null. Strings, bytes and arrays encode null in their length; structures
+/// use a prefix byte.
 pub(crate) trait Nullable: Field {
     fn null_len(flexible: bool) -> usize;
     fn read_nullable(r: &mut Reader) -> Result<Option<Self>, DecodeError>;
@@ -65,7 +65,7 @@ impl Field for f64 {
         w.put(&self.to_be_bytes());
         Ok(())
     }
-    /// Never one that is unequal to itself.
+    /// Never generates NaN.
     #[allow(clippy::cast_precision_loss, reason = "any number will do")]
     fn sample(s: &mut Sampler<'_>) -> Self {
         s.number() as Self / 4.0
@@ -120,7 +120,7 @@ impl Field for ClientInstanceId {
     }
 }
 
-/// What has a form for null has the same form otherwise.
+/// Implements `Field` in terms of the nullable encoding, rejecting null.
 macro_rules! not_null {
     () => {
         fn min_len(_: i16, flexible: bool) -> usize {
@@ -194,7 +194,8 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// Plain loops: each is compiled for every structure of the protocol, and a chain of iterators is several times as much code.
+/// Uses plain loops because this is instantiated for every structure of the protocol, and iterator
+/// chains generate several times as much code.
 impl<T: Field> Nullable for Vec<T> {
     fn null_len(flexible: bool) -> usize {
         if flexible { 1 } else { 4 }
@@ -231,8 +232,8 @@ impl<T: Nullable> Field for Option<T> {
     }
 }
 
-/// Never null when written, for there are clients that take null for a broken frame; empty when
-/// read as null.
+/// Never written as null, because some clients treat null records as a corrupt frame. Null is read
+/// as empty.
 impl Field for RecordSet {
     fn min_len(_: i16, flexible: bool) -> usize {
         Bytes::null_len(flexible)

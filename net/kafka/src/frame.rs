@@ -1,7 +1,7 @@
-//! Whole frames: a header and the message after it.
+//! Encodes and decodes whole frames: a header followed by a message.
 //!
-//! A frame on a connection is its length in four bytes and then that many bytes. What is decoded
-//! here is a frame without that length, what is encoded has it.
+//! On the wire, each frame has a four-byte length prefix. The decoders take a frame without the
+//! prefix; the encoders include it.
 
 use bytes::Bytes;
 
@@ -10,23 +10,23 @@ use crate::field::Field;
 use crate::reader::{DecodeError, Fault, Reader};
 use crate::writer::{EncodeError, FRAME_LEN_LEN, Writer};
 
-/// What precedes every request.
+/// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     /// The API of the request.
     pub api: ApiKey,
-    /// The version that the request is in and that the response shall be in.
+    /// The API version of the request and its response.
     pub version: i16,
-    /// What the response repeats.
+    /// The id that the response echoes.
     pub correlation_id: i32,
-    /// The name that the client gives itself.
+    /// The client id.
     pub client_id: Option<String>,
 }
 
-/// Why a frame is no request. It keeps what could be read of the header.
+/// An error from decoding a request. It includes the header fields that could be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The frame ends before the key, the version and the correlation id are whole.
+    /// The frame is too short for the API key, version and correlation id.
     #[error("no request header: {0}")]
     Header(DecodeError),
     /// The API is unknown.
@@ -36,18 +36,18 @@ pub enum RequestError {
         key: i16,
         /// Version of the request.
         version: i16,
-        /// What a response would repeat.
+        /// The correlation id.
         correlation_id: i32,
     },
-    /// The API is known, the version is not. A request of ApiVersions is answered all the same:
-    /// in version 0, with the error and the versions that there are.
+    /// The API is known but the version is not supported. An ApiVersions request still gets a
+    /// response: version 0, with the error and the supported versions.
     #[error("version {version} of {name} is not offered", name = api.name())]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
         /// Version of the request.
         version: i16,
-        /// What a response repeats.
+        /// The correlation id.
         correlation_id: i32,
     },
     /// The rest of the header or the message is malformed.
@@ -57,14 +57,14 @@ pub enum RequestError {
         api: ApiKey,
         /// Version of the request.
         version: i16,
-        /// What a response would repeat.
+        /// The correlation id.
         correlation_id: i32,
-        /// What is wrong, and where in the frame.
+        /// The decoding error and its position in the frame.
         fault: DecodeError,
     },
 }
 
-/// The request in a frame, which is given without its length.
+/// Decodes a request from a frame without its length prefix.
 ///
 /// Records and other byte fields are slices of `frame`, not copies.
 ///
@@ -113,14 +113,14 @@ pub fn decode_request(frame: Bytes) -> Result<(RequestHeader, Request), RequestE
     Ok((header, request))
 }
 
-/// The frame of a request, with its length, in pieces for a vectored write: long byte fields are
-/// referred to, not copied.
+/// Encodes a request, with its length prefix, as chunks for a vectored write. Long byte fields are
+/// referenced, not copied.
 ///
 /// # Errors
 /// See [`EncodeError`].
 ///
 /// # Panics
-/// If the request is not of the API that the header names.
+/// If the request and the header have different APIs.
 pub fn encode_request(
     header: &RequestHeader,
     request: &Request,
@@ -129,13 +129,13 @@ pub fn encode_request(
     write_request(w, header, request)?.finish_frame()
 }
 
-/// The frame of a request as [`encode_request`] makes it, in one piece.
+/// Like [`encode_request`], but returns one contiguous buffer.
 ///
 /// # Errors
 /// See [`EncodeError`].
 ///
 /// # Panics
-/// If the request is not of the API that the header names.
+/// If the request and the header have different APIs.
 pub fn encode_request_contiguous(
     header: &RequestHeader,
     request: &Request,
@@ -167,8 +167,8 @@ fn write_request(
     Ok(w)
 }
 
-/// The frame of a response, with its length, in pieces for a vectored write: records and other
-/// long byte fields are referred to, not copied.
+/// Encodes a response, with its length prefix, as chunks for a vectored write. Records and other
+/// long byte fields are referenced, not copied.
 ///
 /// # Errors
 /// See [`EncodeError`].
@@ -181,7 +181,7 @@ pub fn encode_response(
     write_response(w, correlation_id, response)?.finish_frame()
 }
 
-/// The frame of a response as [`encode_response`] makes it, in one piece.
+/// Like [`encode_response`], but returns one contiguous buffer.
 ///
 /// # Errors
 /// See [`EncodeError`].
@@ -218,17 +218,17 @@ fn one_piece(mut pieces: Vec<Bytes>) -> Result<Bytes, EncodeError> {
     Ok(pieces.pop().unwrap_or_default())
 }
 
-/// The correlation id of a frame that is a response, which says what request it answers and with
-/// that the API and the version of [`decode_response`]. The frame is given without its length.
+/// Reads the correlation id from a response frame without its length prefix. The id identifies the
+/// request, and thus the API and version to pass to [`decode_response`].
 ///
 /// # Errors
-/// [`DecodeError`] when the frame ends before.
+/// [`DecodeError`] if the frame is too short.
 pub fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     i32::read(&mut Reader::new(frame.clone(), 0, false))
 }
 
-/// The correlation id and the response in a frame, which is given without its length. `api` and
-/// `version` are those of the request that it answers.
+/// Decodes the correlation id and the response from a frame without its length prefix. `api` and
+/// `version` are those of the request.
 ///
 /// Records and other byte fields are slices of `frame`, not copies.
 ///

@@ -1,5 +1,5 @@
-//! Fuzz bodies: any input may give an error, none may panic, and what is accepted survives being
-//! sent again. A fuzz target calls these; a short run of each is a test.
+//! Fuzz bodies. Any input may cause an error, no input may panic, and accepted input must survive a
+//! round trip. The fuzz targets call these functions, and the tests run each briefly.
 
 use bytes::Bytes;
 
@@ -12,10 +12,10 @@ use crate::frame::{
 use crate::sample::Sampler;
 use crate::writer::FRAME_LEN_LEN;
 
-/// Any bytes as a request: the frame without its length.
+/// Decodes arbitrary bytes as a request frame without its length prefix.
 ///
 /// # Panics
-/// If a request that was accepted does not survive being sent again.
+/// If an accepted request does not survive a round trip.
 pub fn request(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
     if let Ok((header, request)) = decode_request(frame) {
@@ -23,11 +23,11 @@ pub fn request(data: &[u8]) {
     }
 }
 
-/// Any bytes as a response: the position of the API among [`ApiKey::ALL`], the version above the
-/// lowest, and the frame without its length.
+/// Decodes arbitrary bytes as a response. The first byte is an index into [`ApiKey::ALL`], the
+/// second is added to the lowest version, and the rest is the frame without its length prefix.
 ///
 /// # Panics
-/// If a response that was accepted does not survive being sent again.
+/// If an accepted response does not survive a round trip.
 pub fn response(data: &[u8]) {
     let Some((api, version, frame)) = split_choice(data) else {
         return;
@@ -39,11 +39,11 @@ pub fn response(data: &[u8]) {
     }
 }
 
-/// A valid request and response of the API and the version that the first two bytes choose, with
-/// the content that the others choose.
+/// Generates a valid request and response. The first two bytes select the API and version, and the
+/// rest select the content.
 ///
 /// # Panics
-/// If one of them does not survive being sent.
+/// If either does not survive a round trip.
 pub fn sampled(data: &[u8]) {
     let Some((api, version, choices)) = split_choice(data) else {
         return;
@@ -58,10 +58,10 @@ pub fn sampled(data: &[u8]) {
     resend_response(version, 7, &sample_response(api, version, choices));
 }
 
-/// Any bytes as the blobs of the consumer protocol.
+/// Decodes arbitrary bytes as consumer protocol blobs.
 ///
 /// # Panics
-/// If a blob that was accepted does not survive being sent again.
+/// If an accepted blob does not survive a round trip.
 pub fn consumer_protocol(data: &[u8]) {
     let blob = Bytes::copy_from_slice(data);
     if let Ok((version, subscription)) = ConsumerProtocolSubscription::decode(blob.clone())
@@ -78,13 +78,13 @@ pub fn consumer_protocol(data: &[u8]) {
     }
 }
 
-/// A request with the content that `choices` choose, which `version` can express.
+/// Generates a request from `choices` that is valid in `version`.
 #[must_use]
 pub fn sample_request(api: ApiKey, version: i16, choices: &[u8]) -> Request {
     Request::sample(api, &mut Sampler::new(choices, version))
 }
 
-/// A response with the content that `choices` choose, which `version` can express.
+/// Generates a response from `choices` that is valid in `version`.
 #[must_use]
 pub fn sample_response(api: ApiKey, version: i16, choices: &[u8]) -> Response {
     Response::sample(api, &mut Sampler::new(choices, version))
@@ -105,7 +105,7 @@ fn resend_request(header: &RequestHeader, request: &Request) {
         decode_request(without_len(frame)).expect("what was encoded can be decoded");
     assert_eq!(header_again, *header);
     assert!(is_same(&again, request), "{again:?} after {request:?}");
-    // Bytes tell of what has no text.
+    // Comparing the bytes also covers fields that `Debug` hides.
     let sent_again = encode_request(&header_again, &again).expect("it was sent so before");
     assert_eq!(sent_again.concat(), pieces.concat(), "{request:?}");
 }
@@ -123,7 +123,8 @@ fn resend_response(version: i16, id: i32, response: &Response) {
     assert_eq!(sent_again.concat(), pieces.concat(), "{response:?}");
 }
 
-/// Whether two messages say the same. A quota may be no number, and that equals nothing, itself included.
+/// Returns whether two messages are equal. Falls back to `Debug` because a quota may be NaN, which
+/// is not equal to itself.
 fn is_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) -> bool {
     one == other || format!("{one:?}") == format!("{other:?}")
 }

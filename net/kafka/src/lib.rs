@@ -1,12 +1,11 @@
-//! The messages of the Kafka protocol as bytes: requests and responses of every API that Millrace
-//! serves, in every version that it serves, both ways: a broker decodes requests and encodes
-//! responses, a client the other way round.
+//! The Kafka protocol codec. It encodes and decodes the requests and responses of every API and
+//! version that Millrace serves, for both brokers and clients.
 //!
-//! This crate is pure: it opens nothing, awaits nothing and reads no clock. It knows the form of
-//! the messages and nothing of what they mean; record batches are bytes to it.
+//! This crate is pure: it does no I/O, never awaits and reads no clock. It knows the layout of
+//! messages but not their meaning, and treats record batches as opaque bytes.
 //!
-//! # How to read it
-//! The messages are tables in `messages/`, in the words and the order of Kafka's schemas:
+//! # Layout
+//! The messages are tables in `messages/`, with the field names and order of Kafka's schemas:
 //!
 //! ```text
 //! FetchTopic {
@@ -16,24 +15,23 @@
 //! }
 //! ```
 //!
-//! A field is its name, its type, in brackets the versions that have it (none: all that are
-//! served), and its default. `table.rs` says what else may stand in the brackets, and turns a table
-//! into structures that are read and written; the brackets of a public field are its documentation
-//! here. `field.rs` has the forms of the types, `reader.rs` and `writer.rs` the primitive forms
-//! beneath, `api.rs` the table of the APIs and their versions, `frame.rs` the headers.
+//! Each field has a name, a type, its versions in brackets (all served versions if there are no
+//! brackets) and a default. The brackets also serve as the field's documentation.
 //!
-//! # What holds
-//! - **What a frame claims is checked before it is believed.** A count or a length never passes the
-//!   bytes that remain nor its cap, and a message takes no more memory than [`FREE_MEMORY`] and
-//!   [`MAX_MEMORY_PER_BYTE`] times the length of its frame. A frame's own length is for who reads
-//!   it off a socket to bound.
-//! - **Records are not copied.** What is decoded refers to the frame, what is encoded refers to the
-//!   [`RecordSet`] that it was given.
-//! - **A value is never lost silently.** What a version has no place for is an [`EncodeError`],
-//!   unless the schema says that the field may be left out.
-//! - **Secrets have no text.** What proves who a client is prints as `[hidden]`.
-//! - **Records in a response are never null**, for there are clients that take that for a broken
-//!   frame.
+//! `table.rs` describes the bracket syntax and generates the structures and their codecs.
+//! `field.rs` encodes the field types, `reader.rs` and `writer.rs` the primitives, and `frame.rs`
+//! the headers. `api.rs` lists the APIs and their versions.
+//!
+//! # Guarantees
+//! - **Lengths are validated before use.** A count or length never exceeds the remaining bytes or
+//!   its limit, and a message uses at most [`FREE_MEMORY`] plus [`MAX_MEMORY_PER_BYTE`] times its
+//!   frame length. The code that reads the socket must limit the frame length itself.
+//! - **Records are not copied.** Decoded records refer to the frame, and an encoded frame refers to
+//!   the given [`RecordSet`].
+//! - **Values are never dropped silently.** A value that a version cannot represent causes an
+//!   [`EncodeError`], unless the schema allows the field to be omitted.
+//! - **Secrets are not printed.** Credentials are formatted as `[hidden]`.
+//! - **Records in a response are never null**, because some clients treat that as a corrupt frame.
 
 mod api;
 mod consumer_protocol;

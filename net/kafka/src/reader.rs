@@ -1,100 +1,101 @@
-//! Reads the primitive forms of the protocol out of one frame, each check before what it protects.
+//! Reads the protocol's primitive types from a frame, validating each value before use.
 //!
-//! A count or a length is believed only as far as the bytes that remain bear it out, so a frame
-//! cannot make its reader reserve more than [`FREE_MEMORY`] and [`MAX_MEMORY_PER_BYTE`] times the
-//! frame's own length.
+//! Counts and lengths are checked against the remaining bytes, so a frame cannot make the reader
+//! allocate more than [`FREE_MEMORY`] plus [`MAX_MEMORY_PER_BYTE`] times the frame length.
 
 use bytes::Bytes;
 
 use crate::field::Field;
 
-/// Elements an array may have. The longest of real requests name each partition of a large cluster, some 200,000.
+/// Maximum number of array elements. The longest real requests list every partition of a large
+/// cluster, about 200,000.
 pub const MAX_ARRAY_LEN: usize = 1_000_000;
 
-/// Tagged fields a structure may have. The protocol has a handful of them; the rest is for those to come.
+/// Maximum number of tagged fields in a structure. The protocol defines only a few; the rest is
+/// headroom.
 pub const MAX_TAGGED_FIELDS: usize = 10_000;
 
-/// Bytes a string may have: its length is a signed 16-bit number in the older versions, and the
-/// newer ones keep that limit.
+/// Maximum string length in bytes. Older versions use a signed 16-bit length, and newer ones keep
+/// that limit.
 pub const MAX_STRING_LEN: usize = i16::MAX as usize;
 
-/// Bytes of memory that a message may take for each byte of its frame. Real messages take one to
-/// four; an array of the shortest strings would take two dozen.
+/// Maximum decoded memory per byte of frame. Real messages need 1 to 4 bytes; an array of the
+/// shortest strings would need 24.
 pub const MAX_MEMORY_PER_BYTE: usize = 8;
 
-/// Bytes of memory that a message may take whatever its frame's length, so that the bound never
-/// meets a small message, however it is made.
+/// Memory allowed for every message regardless of its frame length, so that small messages never
+/// hit the limit.
 pub const FREE_MEMORY: usize = 1 << 20;
 
-/// Why bytes are no message, and where that showed.
+/// A decoding error and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {at}: {fault}")]
 pub struct DecodeError {
     /// Offset of the fault in the frame.
     pub at: usize,
-    /// What is wrong there.
+    /// The kind of error.
     pub fault: Fault,
 }
 
-/// What is wrong with bytes that are no message.
+/// The kinds of decoding errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The frame ends inside a field.
     #[error("{needed} bytes are needed, {left} are left")]
     Truncated {
-        /// Bytes that the field takes at least.
+        /// The minimum length of the field.
         needed: usize,
-        /// Bytes that the frame still has.
+        /// The bytes remaining in the frame.
         left: usize,
     },
-    /// A length or a count is below the -1 that stands for null.
+    /// A length or count is below -1, the value for null.
     #[error("a length of {0}")]
     NegativeLength(i32),
-    /// Null where the version has no null.
+    /// A field is null but not nullable in this version.
     #[error("null in a field that cannot be null")]
     Null,
-    /// A variable-length number has more bits than it may.
+    /// A varint has more than 32 bits.
     #[error("a variable-length number of more than 32 bits")]
     VarInt,
-    /// A string is longer than any may be.
+    /// A string exceeds the length limit.
     #[error("a string of {0} bytes is over the limit of {limit}", limit = MAX_STRING_LEN)]
     StringTooLong(usize),
     /// A string is not UTF-8.
     #[error("a string that is not UTF-8")]
     NotUtf8,
-    /// An array has more elements than any may have.
+    /// An array exceeds the element limit.
     #[error("an array of {0} elements is over the limit of {limit}", limit = MAX_ARRAY_LEN)]
     ArrayTooLong(usize),
     /// The message would take more memory than the length of its frame allows.
     #[error("a message that takes more memory than a frame of its length may")]
     Memory,
-    /// A structure has more tagged fields than any may have.
+    /// A structure exceeds the limit on tagged fields.
     #[error("{0} tagged fields are over the limit of {limit}", limit = MAX_TAGGED_FIELDS)]
     TooManyTaggedFields(usize),
-    /// A tagged field takes another number of bytes than it says.
+    /// A tagged field's length differs from its declared length.
     #[error("a tagged field said to have {said} bytes has {found}")]
     TaggedFieldLength {
-        /// Bytes it says.
+        /// The declared length.
         said: usize,
-        /// Bytes its value has.
+        /// The actual length of the value.
         found: usize,
     },
-    /// The frame goes on after the message.
+    /// The frame has bytes after the message.
     #[error("{0} bytes after the message")]
     Trailing(usize),
-    /// The version is none that the message has here.
+    /// The version is not supported for this message.
     #[error("version {0} is not supported")]
     Version(i16),
 }
 
-/// The bytes of one frame from the first to the last, read in one version of one message.
+/// A cursor over one frame, for one version of one message.
 #[derive(Debug)]
 pub(crate) struct Reader {
     bytes: Bytes,
     at: usize,
-    /// Bytes of memory that the message may still take.
+    /// The remaining memory budget in bytes.
     memory: usize,
-    /// The version that the message is in.
+    /// The message version.
     pub(crate) version: i16,
     /// Whether lengths are compact and structures end in tagged fields.
     pub(crate) flexible: bool,
@@ -111,12 +112,12 @@ impl Reader {
         }
     }
 
-    /// Bytes that are not read yet.
+    /// Returns the number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.bytes.len() - self.at
     }
 
-    /// Offset of the next byte.
+    /// Returns the offset of the next byte.
     pub(crate) fn at(&self) -> usize {
         self.at
     }
@@ -171,7 +172,7 @@ impl Reader {
         Err(self.fault(Fault::VarInt))
     }
 
-    /// The length of a string: `None` for null.
+    /// Reads a string length; `None` for null.
     pub(crate) fn string_len(&mut self) -> Result<Option<usize>, DecodeError> {
         let len = if self.flexible {
             self.uvarint()?.checked_sub(1)
@@ -185,7 +186,7 @@ impl Reader {
         }
     }
 
-    /// The length of bytes or the count of an array: `None` for null.
+    /// Reads a byte length or array count; `None` for null.
     pub(crate) fn len(&mut self) -> Result<Option<usize>, DecodeError> {
         if self.flexible {
             return Ok(self.uvarint()?.checked_sub(1));
@@ -213,7 +214,7 @@ impl Reader {
         Ok(text)
     }
 
-    /// Takes `len` bytes of memory out of what the message may take.
+    /// Deducts `len` bytes from the memory budget.
     fn charge(&mut self, len: usize) -> Result<(), DecodeError> {
         self.memory = self
             .memory
@@ -222,8 +223,8 @@ impl Reader {
         Ok(())
     }
 
-    /// `len` elements. What is reserved for them is borne out by the bytes that remain: each
-    /// element takes its least length at the least.
+    /// Reads `len` elements. Before allocating, checks that the remaining bytes can hold that many
+    /// elements of minimum length.
     pub(crate) fn elements<T: Field>(&mut self, len: usize) -> Result<Vec<T>, DecodeError> {
         self.reserve(len, T::min_len(self.version, self.flexible), size_of::<T>())?;
         let mut elements = Vec::with_capacity(len);
@@ -233,7 +234,8 @@ impl Reader {
         Ok(elements)
     }
 
-    /// That the message may have, and has, `len` elements of `min_len` bytes, for which memory is taken.
+    /// Checks that `len` elements of `min_len` bytes fit the limit and the frame, and charges their
+    /// memory.
     fn reserve(&mut self, len: usize, min_len: usize, size: usize) -> Result<(), DecodeError> {
         if len > MAX_ARRAY_LEN {
             return Err(self.fault(Fault::ArrayTooLong(len)));
@@ -242,25 +244,25 @@ impl Reader {
         self.charge(len * size)
     }
 
-    /// The count of the tagged fields that end a structure.
+    /// Reads the number of tagged fields at the end of a structure.
     pub(crate) fn tagged_fields(&mut self) -> Result<usize, DecodeError> {
         let count = self.uvarint()?;
         if count > MAX_TAGGED_FIELDS {
             return Err(self.fault(Fault::TooManyTaggedFields(count)));
         }
-        // A tag and a length.
+        // Each field has at least a tag and a length.
         self.need(count * 2)?;
         Ok(count)
     }
 
-    /// The tag and the length of one tagged field, whose bytes are all there.
+    /// Reads the tag and length of a tagged field, and checks that the frame contains its value.
     pub(crate) fn tag(&mut self) -> Result<(usize, usize), DecodeError> {
         let (tag, len) = (self.uvarint()?, self.uvarint()?);
         self.need(len)?;
         Ok((tag, len))
     }
 
-    /// Skips tagged fields of which none is known.
+    /// Skips all tagged fields.
     pub(crate) fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.tagged_fields()? {
             let (_, len) = self.tag()?;
@@ -269,7 +271,7 @@ impl Reader {
         Ok(())
     }
 
-    /// That a tagged field whose value began at `began` took the `said` bytes.
+    /// Checks that a tagged value that started at `began` was `said` bytes long.
     pub(crate) fn tag_ends(&self, began: usize, said: usize) -> Result<(), DecodeError> {
         let found = self.at - began;
         if found != said {
@@ -278,7 +280,7 @@ impl Reader {
         Ok(())
     }
 
-    /// That nothing is left.
+    /// Checks that no bytes remain.
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
         match self.left() {
             0 => Ok(()),

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-/// Record batches one after the other, as a rope of chunks that may split them anywhere.
+/// A sequence of record batches, stored as a rope of chunks with arbitrary boundaries.
 ///
-/// Two are equal when their bytes are, wherever these are split.
+/// Equality compares the bytes and ignores chunk boundaries.
 #[derive(Clone, Default)]
 pub struct RecordSet {
     chunks: Vec<Bytes>,
@@ -14,7 +14,7 @@ pub struct RecordSet {
 }
 
 impl RecordSet {
-    /// Adds a chunk at the end.
+    /// Appends a chunk.
     pub fn push(&mut self, chunk: Bytes) {
         self.len += chunk.len();
         if !chunk.is_empty() {
@@ -22,31 +22,31 @@ impl RecordSet {
         }
     }
 
-    /// Bytes in all chunks.
+    /// Returns the total length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no byte.
+    /// Returns whether the set has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The chunks in order, none of them empty.
+    /// Returns the chunks in order. None of them is empty.
     #[must_use]
     pub fn chunks(&self) -> &[Bytes] {
         &self.chunks
     }
 
-    /// The chunks in order, none of them empty.
+    /// Converts the set into its chunks, in order. None of them is empty.
     #[must_use]
     pub fn into_chunks(self) -> Vec<Bytes> {
         self.chunks
     }
 
-    /// The bytes in one piece: copied together when there are several chunks.
+    /// Returns the bytes as one buffer, copying if there are several chunks.
     #[must_use]
     pub fn into_bytes(mut self) -> Bytes {
         if self.chunks.len() <= 1 {

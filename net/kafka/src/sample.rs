@@ -1,11 +1,11 @@
-//! Makes messages out of arbitrary bytes, so that a fuzzer or a seeded test reaches what lies
-//! behind the first checks of a decoder.
+//! Generates valid messages from arbitrary bytes, so that fuzzers and seeded tests get past a
+//! decoder's first checks.
 
-/// Where choices come from: bytes, and zeros after the last of them.
+/// A source of choices. It yields the given bytes, then zeros.
 #[derive(Debug)]
 pub(crate) struct Sampler<'a> {
     choices: &'a [u8],
-    /// The version that the message is made for.
+    /// The version of the generated message.
     pub(crate) version: i16,
 }
 
@@ -22,7 +22,8 @@ impl<'a> Sampler<'a> {
         self.byte() & 1 == 1
     }
 
-    /// A number of up to 8 bytes: often 0, -1 or a small one, as numbers of the protocol are.
+    /// Returns a number of up to 8 bytes, biased towards 0, -1 and small values, which are common
+    /// in the protocol.
     pub(crate) fn number(&mut self) -> i64 {
         match self.byte() % 8 {
             0 => 0,
@@ -32,7 +33,7 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    /// Bytes up to `max_len` of them, mostly few, now and then too many to be copied.
+    /// Returns a byte string: usually short, occasionally too long for the writer to copy.
     pub(crate) fn bytes(&mut self) -> Vec<u8> {
         let (len, fill) = (self.byte(), self.byte());
         let len = usize::from(len);
@@ -53,7 +54,7 @@ impl<'a> Sampler<'a> {
             .collect()
     }
 
-    /// How many elements an array has.
+    /// Returns an array length.
     pub(crate) fn count(&mut self) -> usize {
         usize::from(self.byte()) % 4
     }

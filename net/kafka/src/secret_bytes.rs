@@ -1,4 +1,4 @@
-//! Bytes that nobody may read in a log.
+//! Bytes that must not appear in logs.
 
 use std::fmt;
 
@@ -9,12 +9,13 @@ use crate::reader::{DecodeError, Reader};
 use crate::sample::Sampler;
 use crate::writer::{EncodeError, Writer};
 
-/// A password, a token or a proof in a message. Its `Debug` is `[hidden]`, so that a message can be logged as a whole.
+/// A password, token or proof in a message. `Debug` prints `[hidden]`, so whole messages can be
+/// logged.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct SecretBytes(Bytes);
 
 impl SecretBytes {
-    /// The bytes, for whoever checks or sends them.
+    /// Returns the secret bytes, for verifying or sending them.
     #[must_use]
     pub const fn expose(&self) -> &Bytes {
         &self.0
@@ -33,7 +34,7 @@ impl<T: Into<Bytes>> From<T> for SecretBytes {
     }
 }
 
-/// On the wire they are bytes like others.
+/// Encoded as ordinary bytes.
 impl Field for SecretBytes {
     fn min_len(version: i16, flexible: bool) -> usize {
         Bytes::min_len(version, flexible)

@@ -1,10 +1,10 @@
-//! The macro that turns a table of fields into structures and their forms in every version.
+//! The macro that generates structures and their versioned codecs from a table of fields.
 //!
-//! A table reads as Kafka's schema of the message does:
+//! A table mirrors Kafka's schema for the message:
 //!
 //! ```text
 //! messages! {
-//!     /// Request of Example.
+//!     /// The Example request.
 //!     ExampleRequest {
 //!         name: String,                                  // in every version
 //!         timeout_ms: i32 [2..] = -1,                    // from version 2 on; -1 by default
@@ -16,39 +16,44 @@
 //! }
 //! ```
 //!
-//! What stands in brackets is a pattern for the versions that have the field (`_` for all of them),
-//! then, where they apply and in this order: `null` and the versions that may have null, if these
-//! are fewer (an `Option` without it may be null wherever it is); `tag` and the number of a tagged
-//! field; `else omitted` for a field that a version without it leaves out of the encoding. Without
-//! the last, a value that is not the default is an [`EncodeError::Absent`](crate::EncodeError)
-//! there, because to leave it out would change what the message says. A field that a version does
-//! not have is its default when decoded. Versions outside the range that is served are not in a
-//! table: a field of all versions served has no brackets, and the fields of a structure are
+//! The brackets start with a pattern for the versions that have the field (`_` for all). These
+//! optional parts follow, in order:
+//!
+//! - `null` and the versions in which the field is nullable. Without it, an `Option` is nullable in
+//!   all its versions.
+//! - `tag` and the number of a tagged field.
+//! - `else omitted`: versions without the field drop its value silently. Otherwise, encoding a
+//!   non-default value in such a version fails with [`EncodeError::Absent`](crate::EncodeError),
+//!   because dropping it would change the message's meaning.
+//!
+//! A field that a version lacks decodes as its default. Tables cover only the served versions, so a
+//! field present in all of them has no brackets. The versions of a nested structure's fields are
 //! relative to the versions that have the structure.
 
 use crate::field::Field;
 use crate::reader::{DecodeError, Reader};
 
-/// The default of a nullable field that is empty rather than null by default.
+/// Returns the default for a nullable field that defaults to empty instead of null.
 pub(crate) fn empty<T: Default>() -> Option<T> {
     Some(T::default())
 }
 
-/// Reads one structure, and passes over what follows it, as Apache Kafka does with requests. The all-topics
-/// Metadata request of librdkafka relies on it: it writes the null array of a flexible version in four bytes
-/// instead of one, so that three are left.
+/// Reads one structure and ignores trailing bytes, as Apache Kafka does for requests.
+///
+/// librdkafka's all-topics Metadata request relies on this: it writes a flexible version's null
+/// array as four bytes instead of one, which leaves three unread.
 pub(crate) fn read_first<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
     T::read(&mut r)
 }
 
-/// Reads one structure and its end.
+/// Reads one structure and rejects trailing bytes.
 pub(crate) fn read_whole<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
     let value = T::read(&mut r)?;
     r.end()?;
     Ok(value)
 }
 
-/// Turns tables of fields into structures: see the [module](self).
+/// Generates structures from tables of fields. The [module](self) describes the syntax.
 macro_rules! messages {
     ($(
         $(#[$meta:meta])*

@@ -1,21 +1,21 @@
-//! Writes the primitive forms of the protocol into one frame: small fields gathered in one buffer,
-//! long byte fields by reference between its parts.
+//! Writes the protocol's primitive types into a frame. Small fields are copied into one buffer, and
+//! long byte fields are inserted by reference.
 
 use bytes::Bytes;
 
 use crate::reader::MAX_STRING_LEN;
 
-/// Byte fields up to this long are copied into the buffer: to copy them costs less than the
-/// entry of a vectored write that refers to them.
+/// Byte fields up to this length are copied, because that is cheaper than an extra entry in a
+/// vectored write.
 pub const MAX_COPIED_LEN: usize = 256;
 
-/// Why a message cannot be expressed in a version.
+/// The reason a message cannot be encoded in a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// The version is none that the message has here.
+    /// The version is not supported for this message.
     #[error("version {0} is not supported")]
     Version(i16),
-    /// A field holds something that the version has no place for and that must not be left out.
+    /// A field has a non-default value, but the version lacks the field and it may not be omitted.
     #[error("{field} is not its default, and version {version} does not have it")]
     Absent {
         /// The field.
@@ -23,7 +23,7 @@ pub enum EncodeError {
         /// The version.
         version: i16,
     },
-    /// A field is null, which the version does not have.
+    /// A field is null but not nullable in this version.
     #[error("{field} is null, which version {version} does not have")]
     Null {
         /// The field.
@@ -31,30 +31,30 @@ pub enum EncodeError {
         /// The version.
         version: i16,
     },
-    /// A string is longer than any may be.
+    /// A string exceeds the length limit.
     #[error("a string of {0} bytes is over the limit of {limit}", limit = MAX_STRING_LEN)]
     StringTooLong(usize),
-    /// A frame, an array or a byte field is over the 2 GiB that a length can say.
+    /// A frame, array or byte field exceeds the 2 GiB that a length can represent.
     #[error("a length of {0} is over the limit of {limit}", limit = i32::MAX)]
     TooLong(usize),
 }
 
-/// One frame in the making.
+/// A frame being encoded.
 #[derive(Debug)]
 pub(crate) struct Writer {
     buffer: Vec<u8>,
-    /// What goes between the parts of the buffer: each at its offset in the buffer.
+    /// The referenced byte fields, each with its insertion offset in the buffer.
     inserts: Vec<(usize, Bytes)>,
     inserted_len: usize,
     max_copied_len: usize,
-    /// The version that the message is in.
+    /// The message version.
     pub(crate) version: i16,
     /// Whether lengths are compact and structures end in tagged fields.
     pub(crate) flexible: bool,
 }
 
 impl Writer {
-    /// A writer whose frame refers to the long byte fields that it is given.
+    /// Creates a writer that references long byte fields instead of copying them.
     pub(crate) fn rope(version: i16, flexible: bool) -> Self {
         Self {
             buffer: Vec::with_capacity(128),
@@ -66,7 +66,7 @@ impl Writer {
         }
     }
 
-    /// A writer that copies everything into one piece.
+    /// Creates a writer that copies everything into one buffer.
     pub(crate) fn contiguous(version: i16, flexible: bool) -> Self {
         Self {
             max_copied_len: usize::MAX,
@@ -82,7 +82,7 @@ impl Writer {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The bytes themselves when they are few, else a reference to them.
+    /// Copies short byte strings and references long ones.
     pub(crate) fn put_bytes(&mut self, bytes: &Bytes) {
         if bytes.len() <= self.max_copied_len {
             return self.put(bytes);
@@ -96,7 +96,7 @@ impl Writer {
         self.put(&bytes[..len]);
     }
 
-    /// The length of a string: `None` for null.
+    /// Writes a string length; `None` for null.
     pub(crate) fn put_string_len(&mut self, len: Option<usize>) -> Result<(), EncodeError> {
         match len {
             Some(len) if len > MAX_STRING_LEN => return Err(EncodeError::StringTooLong(len)),
@@ -110,7 +110,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The length of bytes or the count of an array: `None` for null.
+    /// Writes a byte length or array count; `None` for null.
     pub(crate) fn put_len(&mut self, len: Option<usize>) -> Result<(), EncodeError> {
         let signed = match len {
             None => -1,
@@ -124,7 +124,7 @@ impl Writer {
         Ok(())
     }
 
-    /// One tagged field: its tag, its length and what `value` writes.
+    /// Writes a tagged field: its tag, its length and the output of `value`.
     pub(crate) fn put_tagged(
         &mut self,
         tag: u32,
@@ -143,7 +143,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The frame in its pieces, with its length in the four bytes that it began with.
+    /// Fills in the four-byte length prefix and returns the frame's chunks.
     pub(crate) fn finish_frame(mut self) -> Result<Vec<Bytes>, EncodeError> {
         let len = self.len() - FRAME_LEN_LEN;
         let signed = i32::try_from(len).map_err(|_| EncodeError::TooLong(len))?;
@@ -151,7 +151,7 @@ impl Writer {
         Ok(self.finish())
     }
 
-    /// What was written, in its pieces.
+    /// Returns the written chunks.
     pub(crate) fn finish(self) -> Vec<Bytes> {
         let buffer = Bytes::from(self.buffer);
         let mut pieces = Vec::with_capacity(self.inserts.len() * 2 + 1);
@@ -170,7 +170,7 @@ impl Writer {
     }
 }
 
-/// Bytes of the length that precedes each frame.
+/// Size of the length prefix of a frame.
 pub const FRAME_LEN_LEN: usize = 4;
 
 fn uvarint(mut value: u32) -> ([u8; 5], usize) {

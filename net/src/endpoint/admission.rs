@@ -1,27 +1,27 @@
-//! Whether a new connection is let in.
+//! Admission control for new connections.
 
 use std::time::Duration;
 
-/// Connections that a shard will serve, and how it deals with more.
+/// A shard's limits on connections and handshakes.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectionLimits {
-    /// Connections of this shard, those that shake hands included. One more is told so and
-    /// closed.
+    /// Maximum connections on this shard, including handshakes. Further connections are closed with
+    /// an error.
     pub connections: usize,
-    /// Handshakes under way. One more gets no answer; a client repeats its first datagram after
-    /// about a second and is let in then.
+    /// Maximum concurrent handshakes. Further attempts are ignored; the client resends its first
+    /// datagram after about a second.
     pub handshakes: usize,
-    /// Handshakes under way above which a client must first show that it receives at its
-    /// address (a QUIC retry), so that forged addresses cost no handshakes.
+    /// Number of concurrent handshakes above which clients must validate their address with a QUIC
+    /// retry, so that spoofed addresses cost no handshakes.
     pub retry_above: usize,
-    /// A handshake must be done by then.
+    /// Timeout for a handshake.
     pub handshake_timeout: Duration,
 }
 
 impl Default for ConnectionLimits {
-    /// 1,024 connections a shard, some 100 KiB each while idle. A handshake takes about a
-    /// millisecond of a core and as much memory, so 512 at once are 50 MiB and done in half a
-    /// second; a thousand clients that come at the same moment to two shards all fit.
+    /// Allows 1,024 connections per shard, about 100 KiB each while idle. A handshake needs the
+    /// same memory and about a millisecond of CPU, so 512 use 50 MiB and finish in half a second.
+    /// This admits a thousand simultaneous clients on two shards.
     fn default() -> Self {
         Self {
             connections: 1024,
@@ -32,20 +32,20 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// What becomes of a connection attempt.
+/// The decision on a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Shake hands.
+    /// Complete the handshake.
     Accept,
-    /// Shake hands, and then say that there are too many connections.
+    /// Complete the handshake, then close with a "too many connections" error.
     TurnAway,
-    /// Let the client prove its address first.
+    /// Require address validation first.
     Retry,
-    /// Say nothing: the client will try again.
+    /// Ignore the attempt; the client will retry.
     Postpone,
 }
 
-/// Whether a client has proved that it receives at its address.
+/// Whether a client's address has been validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Address {
     Proved,
@@ -53,7 +53,7 @@ pub(super) enum Address {
 }
 
 impl ConnectionLimits {
-    /// Judges an attempt while `handshakes` are under way out of `connections`.
+    /// Decides on an attempt. `connections` includes the `handshakes` in progress.
     pub(super) fn judge(&self, address: Address, handshakes: usize, connections: usize) -> Verdict {
         if handshakes >= self.handshakes {
             Verdict::Postpone

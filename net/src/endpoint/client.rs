@@ -1,4 +1,4 @@
-//! A client's endpoint inside a shard, or a glommio executor of the caller's.
+//! A client endpoint that runs on a shard or on the caller's glommio executor.
 
 use crate::runtime::ShardRuntime;
 use crate::steering::{RECEIVE_BUFFER, SEND_BUFFER, SocketOptions, bind_group};
@@ -8,31 +8,32 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// An endpoint for outgoing connections, run by the caller's shard.
+/// Creates an endpoint for outgoing connections on the caller's shard.
 ///
-/// `bind` is the local address, as a rule the unspecified one with port 0. All connections of
-/// the endpoint share its socket; `client_config` is the default of
-/// [`Endpoint::connect`]. Pass other configurations to [`Endpoint::connect_with`], each with
-/// its own `initial_dst_cid_provider`, to reach certain shards.
+/// `bind` is the local address, usually the unspecified address with port 0. All connections of the
+/// endpoint share its socket. `client_config` is the default for [`Endpoint::connect`]. To reach
+/// specific shards, pass configurations with their own `initial_dst_cid_provider` to
+/// [`Endpoint::connect_with`].
 ///
 /// # Errors
 /// The address cannot be bound.
 ///
 /// # Panics
-/// Outside of a runtime.
+/// If called outside a runtime.
 pub fn client_endpoint(bind: SocketAddr, client_config: ClientConfig) -> io::Result<Endpoint> {
     let mut endpoint = outgoing_endpoint(bind, ShardRuntime::default())?;
     endpoint.set_default_client_config(client_config);
     Ok(endpoint)
 }
 
-/// As [`client_endpoint`], with a runtime of the caller's, and a configuration of its own for each connection.
+/// Like [`client_endpoint`], but with the caller's runtime and without a default client
+/// configuration.
 ///
 /// # Errors
 /// The address cannot be bound.
 ///
 /// # Panics
-/// Outside of a runtime.
+/// If called outside a runtime.
 pub fn outgoing_endpoint(bind: SocketAddr, runtime: ShardRuntime) -> io::Result<Endpoint> {
     let options = SocketOptions {
         receive_buffer: RECEIVE_BUFFER,

@@ -1,4 +1,4 @@
-//! A shard's QUIC endpoint, and a client's.
+//! QUIC endpoints for shards and clients.
 
 mod admission;
 mod client;

@@ -1,4 +1,4 @@
-//! The endpoint of one of the broker's shards.
+//! The QUIC endpoint of a broker shard.
 
 use super::admission::{Address, ConnectionLimits, Verdict};
 use super::transport::TransportLimits;
@@ -18,22 +18,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Connection attempts that quinn holds before this shard has judged them. They are judged in
-/// the same round of the executor, so this only bounds a burst.
+/// Maximum connection attempts that quinn queues for admission. They are processed in the same
+/// executor round, so this only bounds a burst.
 const MAX_INCOMING: usize = 1024;
 
-/// Bytes of early data that quinn holds for one attempt and for all together, in that time.
+/// Maximum early data that quinn buffers for queued attempts, per attempt and in total.
 const INCOMING_BUFFER: u64 = 16 << 10;
 const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 
-/// Established connections that wait to be taken with [`ShardEndpoint::accept`]. Further ones
-/// keep their place among the handshakes.
+/// Maximum established connections waiting for [`ShardEndpoint::accept`]. Further ones still count
+/// as handshakes.
 const ACCEPT_QUEUE: usize = 64;
 
-/// The log has one failed handshake in so much time: whoever reaches the port can cause them.
+/// Minimum interval between log messages about failed handshakes, which any host that can reach the
+/// port can cause.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a shard's endpoint is made of.
+/// Options for a shard's endpoint.
 #[derive(Debug)]
 pub struct EndpointOptions {
     /// This shard's socket, from [`crate::steering::bind_group`].
@@ -42,31 +43,31 @@ pub struct EndpointOptions {
     pub forwarding: Forwarding,
     /// Certificate and keys.
     pub identity: ServerIdentity,
-    /// What a connection may take.
+    /// The per-connection limits.
     pub transport: TransportLimits,
-    /// How many connections are let in.
+    /// The admission limits.
     pub limits: ConnectionLimits,
     /// How long the socket is polled after its last datagram before the shard may sleep;
     /// zero turns it off. See [`crate::runtime::DEFAULT_SPIN`].
     pub spin: Duration,
 }
 
-/// What became of a shard's connection attempts.
+/// Counters for the outcomes of a shard's connection attempts.
 #[derive(Debug, Default)]
 pub struct EndpointCounters {
-    /// Connections established and let in.
+    /// Connections established and accepted.
     pub accepted: Cell<u64>,
-    /// Connections established and closed because the shard had its limit.
+    /// Connections established and then closed because the shard was at its limit.
     pub turned_away: Cell<u64>,
-    /// Attempts left without an answer because too many handshakes were under way.
+    /// Attempts ignored because too many handshakes were in progress.
     pub postponed: Cell<u64>,
-    /// Attempts asked to prove their address.
+    /// Attempts that required address validation.
     pub retried: Cell<u64>,
     /// Handshakes that failed.
     pub failed: Cell<u64>,
-    /// Handshakes that took too long.
+    /// Handshakes that timed out.
     pub timed_out: Cell<u64>,
-    /// Handshakes under way.
+    /// Handshakes in progress.
     pub handshakes: Cell<usize>,
 }
 
@@ -82,11 +83,11 @@ struct Shared {
     datagrams: Rc<DatagramCounters>,
     established: flume::Receiver<Connection>,
     establish: flume::Sender<Connection>,
-    /// When a failed handshake was last in the log.
+    /// The time a failed handshake was last logged.
     failure_logged: Cell<Option<Instant>>,
 }
 
-/// Who brings connections.
+/// The source of connections.
 #[derive(Debug)]
 enum Carrier {
     Quic(Quic),
@@ -97,7 +98,7 @@ enum Carrier {
 #[derive(Clone, Debug)]
 struct Quic {
     endpoint: Endpoint,
-    /// What holds for connections from this host, instead of the endpoint's own configuration.
+    /// The server configuration for loopback connections.
     near: Arc<ServerConfig>,
 }
 
@@ -108,7 +109,7 @@ impl ShardEndpoint {
     /// The socket cannot be set up.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub fn start(options: EndpointOptions) -> io::Result<Self> {
         let datagrams = Rc::new(DatagramCounters::default());
         let config = endpoint_config(&options);
@@ -137,7 +138,7 @@ impl ShardEndpoint {
         Ok(Self(shared))
     }
 
-    /// One to which a simulation brings connections, and where it hands them in.
+    /// Creates a simulated endpoint, and the channel on which the simulation delivers connections.
     #[cfg(feature = "simulated")]
     pub(super) fn of_simulated(
         carrier: Rc<super::simulated::SimulatedEndpoint>,
@@ -153,7 +154,7 @@ impl ShardEndpoint {
         self.0.spawn(future);
     }
 
-    /// Lets so many connections in from now on. Those that are there stay.
+    /// Changes the connection limit. Existing connections are kept.
     pub fn limit_connections(&self, connections: usize) {
         let limits = self.0.limits.get();
         self.0.limits.set(ConnectionLimits {
@@ -162,13 +163,13 @@ impl ShardEndpoint {
         });
     }
 
-    /// The next established connection; `None` once the endpoint is closed.
+    /// Waits for the next established connection. Returns `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Connection> {
         self.0.established.recv_async().await.ok()
     }
 
-    /// Closes all connections, telling the clients `reason`, and waits until they know or
-    /// `timeout` is over.
+    /// Closes all connections with `reason`, and waits up to `timeout` for the clients to be
+    /// notified.
     pub async fn shut_down(&self, reason: &str, timeout: Duration) {
         match &self.0.carrier {
             Carrier::Quic(Quic { endpoint, .. }) => {
@@ -186,7 +187,7 @@ impl ShardEndpoint {
         }
     }
 
-    /// quinn's endpoint, for its address and statistics.
+    /// Returns quinn's endpoint, for its address and statistics.
     ///
     /// # Panics
     /// In a simulation.
@@ -199,7 +200,7 @@ impl ShardEndpoint {
         }
     }
 
-    /// Connections: established, shaking hands, or not yet forgotten after their end.
+    /// Returns the number of connections, including those that are handshaking or draining.
     #[must_use]
     pub fn connections(&self) -> usize {
         match &self.0.carrier {
@@ -209,13 +210,13 @@ impl ShardEndpoint {
         }
     }
 
-    /// What became of connection attempts.
+    /// Returns the counters for connection attempts.
     #[must_use]
     pub fn counters(&self) -> &Rc<EndpointCounters> {
         &self.0.counters
     }
 
-    /// What the socket has seen.
+    /// Returns the socket's datagram counters.
     #[must_use]
     pub fn datagrams(&self) -> &Rc<DatagramCounters> {
         &self.0.datagrams
@@ -275,7 +276,7 @@ impl Shared {
             .judge(address, self.counters.handshakes.get(), connections)
     }
 
-    /// Finishes a handshake and hands the connection on, or turns it away.
+    /// Completes a handshake, then queues the connection or rejects it.
     async fn shake_hands(&self, incoming: Incoming, near: Arc<ServerConfig>, verdict: Verdict) {
         let timeout = async {
             sleep(self.limits.get().handshake_timeout).await;
@@ -304,7 +305,8 @@ impl Shared {
         }
     }
 
-    /// A broker with another cluster's certificate is seen here, or a client that trusts another broker.
+    /// Logs a failed handshake, rate-limited. Typical causes are a broker with another cluster's
+    /// certificate and a client that trusts a different broker.
     fn log_failure(&self, address: SocketAddr, error: &ConnectionError) {
         let now = millrace_runtime::now();
         let last = self.failure_logged.get();
@@ -322,7 +324,7 @@ impl Shared {
     }
 }
 
-/// Judges connection attempts until the endpoint is closed.
+/// Admits or rejects connection attempts until the endpoint is closed.
 async fn admit(shared: Rc<Shared>, quic: Quic) {
     while let Some(incoming) = quic.endpoint.accept().await {
         match shared.judge(&incoming, quic.endpoint.open_connections()) {
@@ -337,7 +339,8 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
                     .expect("an address that is not proved may be asked to be");
             }
             verdict => {
-                // Counted before the task runs: the next attempt is judged before that.
+                // Count the handshake now, because the next attempt is checked before the task
+                // runs.
                 let handshakes = &shared.counters.handshakes;
                 handshakes.set(handshakes.get() + 1);
                 let near = Arc::clone(&quic.near);

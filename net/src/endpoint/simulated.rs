@@ -11,7 +11,7 @@ use super::shard::ShardEndpoint;
 use crate::runtime::add;
 use crate::transport::Connection;
 
-/// Connections that have arrived, and whether more may.
+/// The accepted connections and the open state of a simulated endpoint.
 #[derive(Debug, Default)]
 pub(super) struct SimulatedEndpoint {
     all: RefCell<Vec<WeakConnection>>,
@@ -47,10 +47,10 @@ impl SimulatedEndpoint {
 }
 
 impl ShardEndpoint {
-    /// Takes connections at a port of this process of a world, as who has this name.
+    /// Listens on a port of the current simulated process, with this peer name.
     ///
     /// # Panics
-    /// Outside of a world.
+    /// If called outside a simulation.
     #[must_use]
     pub fn simulated(port: u16, name: Option<&str>) -> Self {
         let carrier = Rc::new(SimulatedEndpoint::default());
@@ -82,7 +82,7 @@ impl ShardEndpoint {
     }
 }
 
-/// What a farewell takes when nobody has to confirm it.
+/// Simulates the delay of closing connections, without waiting for the peers.
 pub(super) async fn farewell() {
     sleep(std::time::Duration::from_millis(5)).await;
 }

@@ -1,66 +1,67 @@
-//! QUIC's transport parameters, each with its reason.
+//! QUIC transport parameters.
 
 use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt, congestion};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What one connection may take, and when it is given up. Each side sets its own; the shorter
-/// idle timeout of the two holds.
+/// Resource limits and timeouts for one connection. Each side sets its own, and the shorter idle
+/// timeout applies.
 #[derive(Debug, Clone, Copy)]
 pub struct TransportLimits {
-    /// Bytes that a peer may send on one stream beyond what was read from it.
+    /// Maximum unread bytes that a peer may send on one stream.
     pub stream_window: u32,
-    /// The same for all streams of a connection together: the most that a peer can make this
-    /// side hold by sending what nobody reads.
+    /// Maximum unread bytes across all streams of a connection. This bounds the receive memory that
+    /// a peer can occupy.
     pub connection_window: u32,
-    /// Bytes that this side sends on a connection before they are acknowledged: the most that
-    /// a peer that does not read makes this side hold.
+    /// Maximum unacknowledged bytes sent on a connection. This bounds the send memory that a slow
+    /// reader can occupy.
     pub send_window: u32,
-    /// Bidirectional streams that a peer may have open at once. quinn allocates some 70 bytes
-    /// for each in advance.
+    /// Maximum concurrent bidirectional streams opened by a peer. quinn preallocates about 70 bytes
+    /// for each.
     pub streams: u32,
-    /// A connection without a packet for so long is given up, without a farewell.
+    /// A connection is dropped silently after this long without a packet.
     pub idle_timeout: Duration,
-    /// Send something after so long without a packet, to keep the connection.
+    /// The keep-alive interval for an idle connection.
     pub keep_alive: Option<Duration>,
 }
 
-/// A stream's window: at a round trip of 1 ms it allows 1 GB/s.
+/// The stream window, which allows 1 GB/s at a round trip of 1 ms.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// A connection's window, for streams that fill theirs at the same time.
+/// The connection window, shared by streams that fill their windows concurrently.
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// What a connection may have in flight, in a network with a round trip of 1 ms: 2 GB/s.
+/// The send window, which allows 2 GB/s at a round trip of 1 ms.
 const SEND_WINDOW: u32 = 2 << 20;
 
-/// Streams of a connection at first: some control requests and one for each partition that a client produces to or
-/// consumes from on this shard. quinn reserves some 85 bytes for each that may be open, used or not, so whoever serves
-/// connections allows more as these come into use.
+/// The initial stream limit: a few control requests, plus one stream for each partition that the
+/// client uses on this shard. quinn reserves about 85 bytes per allowed stream, used or not, so the
+/// server raises the limit on demand.
 const STREAMS: u32 = 32;
 
-/// Short enough that a client's place is free soon after it vanished.
+/// Short enough to free a vanished client's connection slot quickly.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often an idle client reports: three times within [`IDLE_TIMEOUT`].
+/// The client's keep-alive interval: three per [`IDLE_TIMEOUT`].
 const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// What a leader may send ahead of a follower's disk: one stream carries all that joins two shards.
+/// Bytes that a leader may send ahead of a follower's disk. One stream carries all replication
+/// between two shards.
 const PEER_STREAM_WINDOW: u32 = 4 << 20;
 
-/// Beside that stream there are short requests.
+/// Leaves room for short requests alongside the replication stream.
 const PEER_CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// A peer that says nothing for so long has died, is cut off, or is too slow to lead anything.
+/// A peer that is silent this long has failed, is cut off, or is too slow to be a leader.
 const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Three times within [`PEER_IDLE_TIMEOUT`], so that a lost packet or two do no harm.
+/// Three per [`PEER_IDLE_TIMEOUT`], so that one or two lost packets are harmless.
 const PEER_KEEP_ALIVE: Duration = Duration::from_millis(300);
 
 impl TransportLimits {
-    /// What a broker grants a client. The client keeps the connection alive, not the broker:
-    /// one that vanished must time out, and an idle broker must sleep.
+    /// Returns the broker's limits for client connections. Only the client sends keep-alives, so
+    /// that a vanished client times out and an idle broker can sleep.
     #[must_use]
     pub fn broker() -> Self {
         Self {
@@ -73,7 +74,7 @@ impl TransportLimits {
         }
     }
 
-    /// What suits a client of a broker.
+    /// Returns the limits for a client.
     #[must_use]
     pub fn client() -> Self {
         Self {
@@ -83,9 +84,9 @@ impl TransportLimits {
         }
     }
 
-    /// What a broker grants another that it connects to, mainly to follow the logs that it leads. Silence
-    /// means that others have to lead them, so it is noticed soon; the shorter timeout of the two
-    /// sides holds, so this one does for both.
+    /// Returns the limits for a broker's outgoing connection to another broker, mainly for
+    /// replication. The idle timeout is short because a silent leader must be replaced quickly. It
+    /// applies to both sides, because QUIC uses the shorter one.
     #[must_use]
     pub fn peer() -> Self {
         Self {
@@ -98,10 +99,10 @@ impl TransportLimits {
         }
     }
 
-    /// These limits as quinn's.
+    /// Converts these limits to quinn's configuration.
     ///
     /// # Panics
-    /// If the idle timeout is beyond what QUIC can say, 2^62 milliseconds.
+    /// If the idle timeout exceeds QUIC's maximum of 2^62 milliseconds.
     #[must_use]
     pub fn to_quinn(&self) -> TransportConfig {
         let idle = IdleTimeout::try_from(self.idle_timeout).expect("an idle timeout below 2^62 ms");
@@ -124,8 +125,11 @@ impl TransportLimits {
         transport
     }
 
-    /// The same for connections to or from this address. Within a host the longest packets are known to pass. The search for them
-    /// sends nine of a few thousand bytes of padding, which quinn reads one by one: half of what a new connection takes.
+    /// Converts these limits for connections to or from this address.
+    ///
+    /// Loopback starts at the maximum MTU. MTU discovery would send nine probes with a few thousand
+    /// bytes of padding each, which quinn parses byte by byte; that is half the cost of a new
+    /// connection.
     #[must_use]
     pub fn to_quinn_towards(&self, address: IpAddr) -> TransportConfig {
         let mut transport = self.to_quinn();

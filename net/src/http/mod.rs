@@ -1,13 +1,14 @@
-//! A small HTTP/1.1 server for metrics, health and the console: few clients, short requests.
+//! A small HTTP/1.1 server for metrics, health checks and the console, designed for few clients and
+//! short requests.
 //!
-//! Every wait has an end: for the head and the body of a request, between requests, for a client that does
-//! not read its response, and for a connection as a whole. So a slow client holds one of few
-//! places for a bounded time, and nothing else.
+//! Every wait has a timeout: the request head and body, the time between requests, an unread
+//! response, and the connection as a whole. A slow client therefore occupies only one connection
+//! slot, for a bounded time.
 //!
-//! Requests that change something are taken below some paths only ([`HttpLimits::changing`]); elsewhere there are
-//! `GET` and `HEAD`, and nobody reads a body.
+//! Mutating requests are accepted only under certain paths ([`HttpLimits::changing`]). Other paths
+//! allow only `GET` and `HEAD`, and their request bodies are not read.
 //!
-//! Absent on purpose: TLS, routing, compression.
+//! TLS, routing and compression are deliberately not supported.
 
 mod reply;
 mod stream;
@@ -35,34 +36,35 @@ use stream::{HyperStream, HyperTimer};
 pub use hyper::{Method, StatusCode};
 pub use reply::{Body, Reply};
 
-/// What clients may take.
+/// Limits for HTTP clients.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpLimits {
-    /// Connections at once. One more is answered 503 and closed.
+    /// Maximum concurrent connections. Further ones get a 503 and are closed.
     pub connections: usize,
-    /// Bytes of a request's head. A longer one is answered 431.
+    /// Maximum size of a request head. A longer one gets a 431.
     pub head_bytes: usize,
-    /// Headers of a request. More are answered 431.
+    /// Maximum number of request headers. A request with more gets a 431.
     pub headers: usize,
-    /// What paths begin with below which `POST`, `PATCH` and `DELETE` are taken. Elsewhere they are answered 405.
+    /// Path prefixes that accept `POST`, `PATCH` and `DELETE`. Elsewhere these methods get a 405.
     pub changing: &'static [&'static str],
-    /// Bytes of a request's body. A longer one is answered 413.
+    /// Maximum size of a request body. A longer one gets a 413.
     pub body_bytes: usize,
-    /// The body of a request must have arrived in this time after its head.
+    /// Timeout for the request body, measured from the end of the head.
     pub body_timeout: Duration,
-    /// How a client below one of these paths is told that its request is refused before anybody has looked at it.
+    /// Builds the response for a request under these prefixes that is rejected before it reaches
+    /// the handler.
     pub refusal: fn(StatusCode, String) -> Reply,
-    /// The head of a request must have arrived in this time.
+    /// Timeout for the request head.
     pub head_timeout: Duration,
     /// A connection is closed when nothing could be read (between requests) or written for so
     /// long.
     pub idle_timeout: Duration,
-    /// A connection is closed after this time in any case.
+    /// Maximum lifetime of a connection.
     pub lifetime: Duration,
 }
 
 impl Default for HttpLimits {
-    /// A few scrapers, probes and people with a browser. hyper's least buffer is 8 KiB.
+    /// Sized for a few scrapers, probes and browsers. hyper's minimum buffer is 8 KiB.
     fn default() -> Self {
         Self {
             connections: 64,
@@ -79,37 +81,37 @@ impl Default for HttpLimits {
     }
 }
 
-/// Pause after `accept` failed, for example because the process has no descriptor left: the
-/// waiting client stays in the backlog, so trying again at once would be a busy loop.
+/// Delay after a failed `accept`, for example when the process is out of file descriptors. The
+/// client stays in the backlog, so an immediate retry would be a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a client over the limit of connections is told.
+/// The response for a client over the connection limit.
 const BUSY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
-/// What is asked for.
+/// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
     /// `GET`, `HEAD`, or what [`HttpLimits::changing`] allows.
     pub method: Method,
-    /// The path, as it came.
+    /// The raw path.
     pub path: String,
-    /// What stands behind the question mark, as it came; empty without one.
+    /// The raw query string; empty if there is none.
     pub query: String,
-    /// The media types that the client takes, as it says so; empty if it does not.
+    /// The value of the `Accept` header; empty if there is none.
     pub accept: String,
-    /// Where the client is; none where its connection has ended.
+    /// The client's address; `None` if the connection has already closed.
     pub from: Option<IpAddr>,
-    /// What the client says of who it is, as it came.
+    /// The raw `Authorization` header.
     pub authorization: Option<Secret>,
-    /// The body; empty without one.
+    /// The body; empty if there is none.
     pub body: Bytes,
     /// The headers, for [`Asked::header`].
     headers: HeaderMap,
 }
 
 impl Asked {
-    /// A header, if it stands there once and is text. The name is in lower case.
+    /// Returns a header's value if it occurs exactly once and is text. `name` must be lower case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut values = self.headers.get_all(name).into_iter();
@@ -117,21 +119,21 @@ impl Asked {
         value.filter(|_| values.next().is_none())
     }
 
-    /// Whether there is such a header at all.
+    /// Returns whether the header is present.
     #[must_use]
     pub fn has_header(&self, name: &str) -> bool {
         self.headers.contains_key(name)
     }
 }
 
-/// Serves `listener` on the current executor until the future is dropped. `handler` is given
-/// each request that is taken, with its body.
+/// Serves `listener` on the current executor until the future is dropped. Calls `handler` for each
+/// accepted request, including its body.
 ///
 /// # Errors
-/// The listener cannot be used at all.
+/// The listener is unusable.
 ///
 /// # Panics
-/// Outside of a runtime.
+/// If called outside a runtime.
 pub async fn serve<H>(listener: TcpListener, limits: HttpLimits, handler: H) -> io::Result<()>
 where
     H: AsyncFn(Asked) -> Reply + 'static,
@@ -218,7 +220,7 @@ impl<H: AsyncFn(Asked) -> Reply + 'static> Server<H> {
             Err(refusal) => return refusal.into_response(),
         };
         let authorization = head.headers.remove(AUTHORIZATION);
-        // What a browser keeps of a login is in no log.
+        // Keep the session cookie out of logs.
         if let Some(cookie) = head.headers.get_mut(COOKIE) {
             cookie.set_sensitive(true);
         }
@@ -260,7 +262,7 @@ impl<H: AsyncFn(Asked) -> Reply + 'static> Server<H> {
         (self.limits.refusal)(status, message.into())
     }
 
-    /// The body of a request. That of one that only reads is left where it is.
+    /// Reads the request body. The body of a `GET` or `HEAD` is not read.
     async fn body(&self, method: &Method, body: Incoming) -> Result<Bytes, Reply> {
         if [Method::GET, Method::HEAD].contains(method) {
             return Ok(Bytes::new());
@@ -290,14 +292,14 @@ impl<H: AsyncFn(Asked) -> Reply + 'static> Server<H> {
     }
 }
 
-/// All that the client says of the media types that it takes: the header may stand several times.
+/// Joins the values of all `Accept` headers.
 fn accept(headers: &HeaderMap) -> String {
     let values = headers.get_all(ACCEPT).into_iter();
     let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
     values.join(",")
 }
 
-/// Says that there are too many connections, if that fits into the socket's buffer.
+/// Sends the 503 response, if it fits in the socket's buffer.
 fn turn_away(mut stream: TcpStream) {
     let told = stream
         .set_nonblocking(true)

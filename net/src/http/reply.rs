@@ -1,4 +1,4 @@
-//! Answers: a status, headers, and a body that is there or is made while it is sent.
+//! HTTP responses: a status, headers, and a buffered or streamed body.
 
 use bytes::Bytes;
 use futures_lite::Stream;
@@ -12,32 +12,32 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// What a client is told that has to say who it is (RFC 7617).
+/// The challenge for Basic authentication (RFC 7617).
 const PASSWORD_WANTED: &str = "Basic realm=\"Millrace\", charset=\"UTF-8\"";
 
-/// An answer to a request.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Reply {
     /// The status.
     pub status: StatusCode,
     /// The media type of the body.
     pub content_type: &'static str,
-    /// Further headers, the names in lower case. One whose value cannot stand in a header is left out.
+    /// Additional headers, with lower-case names. A header with an invalid value is omitted.
     pub headers: Vec<(&'static str, String)>,
-    /// The body. Left out for `HEAD`.
+    /// The body. Omitted for `HEAD`.
     pub body: Body,
 }
 
-/// The body of an answer.
+/// A response body.
 pub enum Body {
-    /// It is there.
+    /// A buffered body.
     Whole(Full<Bytes>),
-    /// It is sent piece by piece, as it is made. Dropped when the client is gone.
+    /// A body that is sent in chunks as it is produced. Dropped when the client disconnects.
     Streamed(Pin<Box<dyn Stream<Item = Bytes>>>),
 }
 
 impl Reply {
-    /// An answer of this media type.
+    /// Creates a response with this media type.
     #[must_use]
     pub fn new(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
@@ -48,13 +48,13 @@ impl Reply {
         }
     }
 
-    /// Plain text.
+    /// Creates a plain text response.
     #[must_use]
     pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Self {
         Self::new(status, "text/plain; charset=utf-8", body)
     }
 
-    /// A body that is made while it is sent.
+    /// Creates a response with a streamed body.
     #[must_use]
     pub fn streamed(
         content_type: &'static str,
@@ -66,13 +66,13 @@ impl Reply {
         }
     }
 
-    /// There is nothing at this path.
+    /// Creates a 404 response.
     #[must_use]
     pub fn not_found() -> Self {
         Self::text(StatusCode::NOT_FOUND, "not found\n")
     }
 
-    /// The answer with one more header.
+    /// Adds a header.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));

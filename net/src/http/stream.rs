@@ -1,4 +1,4 @@
-//! A TCP stream and timers of the executor's ring, as hyper wants them.
+//! Adapts the executor's TCP streams and timers to hyper's traits.
 
 use crate::runtime::ThreadBound;
 use futures_lite::ready;
@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Bytes of one read, on the stack: a request's head is rarely longer.
+/// Size of the read buffer on the stack. A request head is rarely longer.
 const READ_LEN: usize = 2048;
 
 /// A TCP connection for hyper.
@@ -20,13 +20,13 @@ pub(super) struct HyperStream {
     stream: TcpStream,
     readable: Ready,
     writable: Ready,
-    /// How long nothing may be moved.
+    /// The idle timeout.
     timeout: Duration,
     gives_up: Sleep,
 }
 
 impl HyperStream {
-    /// A connection that fails when nothing could be read or written for `timeout`.
+    /// Wraps a connection that fails if nothing can be read or written for `timeout`.
     pub(super) fn new(stream: TcpStream, timeout: Duration) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
@@ -39,7 +39,7 @@ impl HyperStream {
         })
     }
 
-    /// Moves bytes by `once`, as soon as `wait` says that it can.
+    /// Runs the I/O operation `once`, waiting on `wait` whenever it would block.
     fn poll_moved(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,26 +1,26 @@
-//! What a shard's UDP socket has seen.
+//! Counters for a shard's UDP socket.
 
 use std::cell::Cell;
 
-/// Counts of one socket, for the metrics of its shard. Plain cells: only the shard's own
-/// thread reads and writes them.
+/// Counters of one socket, for its shard's metrics. They are plain cells because only the shard's
+/// thread accesses them.
 #[derive(Debug, Default)]
 pub struct DatagramCounters {
-    /// Datagrams that the kernel gave to this socket.
+    /// Datagrams received from the kernel.
     pub received: Cell<u64>,
-    /// Of these, handed to the shard that their connection id names.
+    /// Received datagrams that were forwarded to the shard that owns the connection.
     pub forwarded_out: Cell<u64>,
-    /// Datagrams that other shards handed to this one.
+    /// Datagrams forwarded to this shard by other shards.
     pub forwarded_in: Cell<u64>,
-    /// Datagrams that were not handed over because the owner's queue was full.
+    /// Datagrams dropped because the owning shard's queue was full.
     pub dropped_full: Cell<u64>,
     /// Datagrams too short to be QUIC.
     pub garbage: Cell<u64>,
-    /// Times that the socket had nothing, and then something.
+    /// Times the socket became readable after being empty.
     pub wakeups: Cell<u64>,
     /// Sends that found the socket's send buffer full.
     pub send_blocked: Cell<u64>,
-    /// Receives that failed for another reason than an empty socket.
+    /// Receives that failed for a reason other than an empty socket.
     pub receive_errors: Cell<u64>,
 }
 

@@ -1,12 +1,12 @@
-//! quinn on a shard.
+//! Runs quinn on a shard.
 //!
-//! [`ShardRuntime`] gives quinn tasks, a timer over the shard's, and a UDP socket that quinn-udp drives (GSO, GRO, ECN) and whose readiness
-//! comes from what the shard runs on ([`millrace_runtime`]).
+//! [`ShardRuntime`] provides quinn with tasks, timers and a UDP socket. quinn-udp drives the socket
+//! (GSO, GRO, ECN), and [`millrace_runtime`] reports its readiness.
 //!
-//! Invariant: everything here stays on the thread that made it; quinn's `Send` bounds are met
-//! by asserting the thread at each access.
+//! Invariant: all values stay on the thread that created them. quinn's `Send` bounds are met by
+//! asserting the thread on each access.
 //!
-//! Invariant: an endpoint without traffic causes no wake-up. Nothing here runs on a period.
+//! Invariant: an idle endpoint causes no wake-ups, because nothing here runs periodically.
 
 mod counters;
 mod socket;
@@ -35,25 +35,26 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a socket is polled after its last datagram before the executor may sleep.
+/// Default time to keep polling a socket after its last datagram before the executor may sleep.
 ///
-/// Measured on loopback, two cores, 1 KiB there and back (`tests/speed.rs`): 115 us when both
-/// executors sleep between packets, 17 us when both poll for 30 us, and no better for longer;
-/// 10 us is too short to catch the answer. Kept below a device write (some 80 us), so that a
-/// shard that waits for its disk sleeps.
+/// A 1 KiB round trip on loopback with two cores (`tests/speed.rs`) takes 115 us if both executors
+/// sleep between packets and 17 us if both poll for 30 us. Longer polling gains nothing, and 10 us
+/// misses the response. The value is below the latency of a device write (about 80 us), so a shard
+/// that waits for its disk sleeps.
 pub const DEFAULT_SPIN: Duration = Duration::from_micros(30);
 
-/// quinn's runtime on the shard that it is used in.
+/// A quinn runtime for the current shard.
 ///
-/// A glommio executor of one's own does as well: build it with [`PREEMPTION_TIMER`], for with a short one glommio may sleep while tasks could
-/// run.
+/// It also works in a standalone glommio executor. Build that with [`PREEMPTION_TIMER`], because
+/// with a short timer glommio may sleep while tasks are runnable.
 #[derive(Debug, Clone)]
 pub struct ShardRuntime {
     spin: Duration,
 }
 
 impl ShardRuntime {
-    /// A runtime whose sockets are polled for `spin` after the last datagram before the shard may sleep; zero turns that off.
+    /// Creates a runtime that polls its sockets for `spin` after the last datagram before the shard
+    /// may sleep. Zero disables polling.
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self { spin }

@@ -1,16 +1,15 @@
-//! A shard's UDP socket, as quinn drives it.
+//! A shard's UDP socket for quinn.
 //!
-//! Receiving: first what other shards forwarded, then the socket itself. Each datagram of the
-//! socket is looked at once, for the shard that its connection id names; a stranger is handed
-//! to its owner and taken out of the batch.
+//! Receiving takes datagrams forwarded by other shards first, then reads the socket. A datagram
+//! whose connection id belongs to another shard is forwarded there and removed from the batch.
 //!
-//! A socket that always has more would keep the executor from its rings, and with them the
-//! disk from being written; so receiving goes by the [`Stint`].
+//! Receiving yields after each [`Stint`], because a constantly readable socket would keep the
+//! executor from its rings and so starve disk writes.
 //!
-//! Sending: a send that finds the buffer full is repeated after [`SEND_RETRY`]. glommio offers
-//! no wait for a writable UDP socket short of sending through the ring, which knows neither
-//! GSO nor ECN. The buffer of [`crate::steering::SEND_BUFFER`] holds more than a link drains
-//! in that time, so the link does not run dry.
+//! A send that finds the buffer full is retried after [`SEND_RETRY`]. glommio can wait for a
+//! writable UDP socket only by sending through the ring, which supports neither GSO nor ECN.
+//! [`crate::steering::SEND_BUFFER`] holds more than a link drains in that time, so the link stays
+//! busy.
 
 use super::counters::{DatagramCounters, add};
 use super::spin::Spinner;
@@ -35,32 +34,32 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Messages taken by one `recvmmsg`. Each may be a train of segments of up to 64 KiB, and
-/// quinn's receive buffer has room for 32 of them; only the part that is used becomes
-/// resident, so this bounds it to 1 MiB an endpoint.
+/// Messages per `recvmmsg` call. Each can be a GRO batch of up to 64 KiB. quinn's receive buffer
+/// has room for 32, but only the used part becomes resident, so this limits it to 1 MiB per
+/// endpoint.
 const RECEIVE_BATCH: usize = 16;
 
-/// Batches in a row of which nothing was kept before the executor's other tasks get a turn, so
-/// that a flood of garbage does not hold it.
+/// Number of consecutive batches without a usable datagram after which receiving yields, so that a
+/// flood of garbage cannot monopolize the executor.
 const EMPTY_BATCHES: usize = 8;
 
-/// Pause after a receive failed for an unknown reason. Such an error might repeat at once
-/// (no memory for the ring, a socket in an error state), and must not become a busy loop.
+/// Delay after an unexpected receive error. Such an error (no memory for the ring, a socket in an
+/// error state) may repeat immediately and must not cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
-/// Pause before a send that found the send buffer full is tried again.
+/// Delay before retrying a send after the send buffer was full.
 const SEND_RETRY: Duration = Duration::from_millis(1);
 
 /// One UDP socket of one executor.
 #[derive(Debug)]
 pub(crate) struct ShardSocket(ThreadBound<Inner>);
 
-/// How addresses of IPv4 peers are given to quinn where the socket is one of IPv6.
+/// The form in which an IPv6 socket reports IPv4 peer addresses to quinn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerAddresses {
-    /// As those of IPv4, for a listener. The kernel takes them in this form when it sends.
+    /// Plain IPv4, for listeners. The kernel accepts this form when sending.
     Plain,
-    /// As those of IPv6, for a caller: quinn has written them so itself and compares.
+    /// IPv4-mapped IPv6, for clients, because quinn compares addresses with its own mapped form.
     Mapped,
 }
 
@@ -68,13 +67,13 @@ struct Inner {
     socket: UdpSocket,
     peer_addresses: PeerAddresses,
     state: UdpSocketState,
-    /// Before the next receive.
+    /// The event to wait for before the next receive.
     waiting: RefCell<Option<Waiting>>,
     stint: RefCell<Stint>,
     route: Option<Route>,
     counters: Rc<DatagramCounters>,
     spinner: Spinner,
-    /// For the next datagram, once something was sent or received.
+    /// Estimates the wait for the next datagram after a send or receive.
     wait_estimate: WaitEstimate,
     /// Bytes sent and received since the socket was last found empty.
     moved: Cell<usize>,
@@ -84,7 +83,7 @@ struct Inner {
     send_blocked_until: Cell<Option<Instant>>,
 }
 
-/// What a socket that has nothing waits for.
+/// The event that an empty socket waits for.
 enum Waiting {
     Readable(millrace_runtime::Ready),
     Pause(Sleep),
@@ -101,7 +100,7 @@ impl Waiting {
 
 impl ShardSocket {
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub(crate) fn new(
         socket: UdpSocket,
         spin: Duration,
@@ -183,7 +182,8 @@ impl Inner {
         sent
     }
 
-    /// Fills `buffers`. Never fails: an error would end the endpoint with all its connections.
+    /// Fills `buffers`. Never fails, because an error would close the endpoint and all its
+    /// connections.
     fn poll_recv(
         &self,
         cx: &mut Context<'_>,
@@ -220,7 +220,7 @@ impl Inner {
                     }
                     self.has_moved(metas[..count].iter().map(|meta| meta.len).sum());
                     if count < batch {
-                        // Whether there is more the ring says for less than another call.
+                        // Asking the ring whether more has arrived is cheaper than another call.
                         *waiting = Some(self.readable());
                     }
                     match self.keep_own(buffers, metas, count) {
@@ -235,7 +235,7 @@ impl Inner {
         Poll::Pending
     }
 
-    /// What to wait for before the next receive, after one that failed.
+    /// Returns the event to wait for after a failed receive.
     fn after(&self, error: &io::Error) -> Option<Waiting> {
         match error.kind() {
             io::ErrorKind::Interrupted => None,
@@ -248,7 +248,7 @@ impl Inner {
         }
     }
 
-    /// Waits for the next datagram, awake if it is expected soon and little was exchanged.
+    /// Waits for the next datagram. Spins if one is expected soon and little data was exchanged.
     fn readable(&self) -> Waiting {
         if Spinner::is_worth_it(self.moved.take()) {
             let usual = self.wait_estimate.next().unwrap_or_default();
@@ -261,7 +261,7 @@ impl Inner {
         self.moved.set(self.moved.get() + len);
     }
 
-    /// Datagrams have come.
+    /// Updates the wait estimate when datagrams arrive.
     fn came(&self, now: Instant) {
         let before = self.last_active.replace(now);
         self.wait_estimate.took(now.duration_since(before));
@@ -279,8 +279,8 @@ impl Inner {
         (count > 0).then_some(count)
     }
 
-    /// Counts what was received, forwards what belongs to other shards, and closes the gaps.
-    /// Returns how many messages are left.
+    /// Counts the received datagrams, forwards those of other shards and compacts the batch.
+    /// Returns the number of remaining messages.
     fn keep_own(
         &self,
         buffers: &mut [IoSliceMut<'_>],
@@ -310,7 +310,7 @@ impl Inner {
     }
 }
 
-/// Datagrams in one received message.
+/// Returns the number of datagrams in a received message.
 fn segments(meta: &RecvMeta) -> usize {
     meta.len.div_ceil(meta.stride.max(1)).max(1)
 }

@@ -1,45 +1,45 @@
-//! Keeps an executor from sleeping for a while after something has happened.
+//! Keeps an executor awake for a short time after activity.
 //!
-//! A thread that sleeps is told late of what it waits for; one that stays awake sees it at once. How it does so, and that it offers its
-//! core to others meanwhile, is the ring's matter: see [`millrace_runtime`].
+//! A spinning thread sees an event immediately, whereas a sleeping thread sees it late.
+//! [`millrace_runtime`] implements the spinning and yields the core to other threads meanwhile.
 
 use std::time::Duration;
 
-/// What is exchanged in longer pieces takes so long that a thread's way from its sleep does not matter, while the core that it
-/// would stay awake on does.
+/// Transfers above this size take so long that wake-up latency does not matter, while the CPU spent
+/// on spinning does.
 const BULK: usize = 16 << 10;
 
-/// How long an executor stays awake for what is expected soon.
+/// The time an executor stays awake for an expected event.
 #[derive(Clone, Copy, Debug)]
 pub struct Spinner {
     spin: Duration,
 }
 
 impl Spinner {
-    /// Keeps the executor awake for `spin` after each [`Spinner::active`]; zero turns it off.
+    /// Keeps the executor awake for `spin` after each [`Spinner::active`]. Zero disables spinning.
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self { spin }
     }
 
-    /// How long the executor stays awake after something has happened; zero where it does not.
+    /// Returns the spin time; zero if spinning is disabled.
     #[must_use]
     pub fn spin(self) -> Duration {
         self.spin
     }
 
-    /// Whether so many bytes are few enough to stay awake for what comes next.
+    /// Returns whether a transfer of `len` bytes is small enough to spin for the next one.
     #[must_use]
     pub fn is_worth_it(len: usize) -> bool {
         len <= BULK
     }
 
-    /// Something has happened: more is likely to follow.
+    /// Spins for the default time, because more activity is likely to follow.
     pub fn active(self) {
         self.expect_within(self.spin);
     }
 
-    /// Something is expected to happen within this time: until then the executor stays awake.
+    /// Keeps the executor awake for `time`, unless spinning is disabled.
     pub fn expect_within(self, time: Duration) {
         if !self.spin.is_zero() {
             millrace_runtime::stay_awake(time);

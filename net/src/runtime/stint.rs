@@ -1,6 +1,7 @@
-//! Lets the executor go round while there is always more to do.
+//! Cooperative time slices.
 //!
-//! No runtime interrupts a task. So what could keep a shard busy for ever works by the [`Stint`].
+//! Tasks are never preempted, so a loop that could keep a shard busy indefinitely must yield
+//! through a [`Stint`].
 
 use futures_lite::ready;
 use millrace_runtime::YieldToAll;
@@ -9,26 +10,26 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// How long work goes on before the executor looks at its rings and timers: a few datagrams'
-/// worth, and long against the few microseconds of such a look.
+/// Time that a task runs before the executor checks its rings and timers. It covers a few
+/// datagrams, and is long compared with the few microseconds that the check takes.
 const STINT: Duration = Duration::from_millis(1);
 
-/// The time that one worker goes on without a pause.
+/// A task's time slice.
 #[derive(Debug, Default)]
 pub struct Stint {
-    /// When the worker went on after its last pause.
+    /// The start of the current slice.
     begun: Option<Instant>,
-    /// Set while the executor goes round.
+    /// Set while the task is yielding.
     round: Option<YieldToAll>,
 }
 
 impl Stint {
-    /// The worker pauses of itself, so that nothing is left of this stint.
+    /// Ends the current slice because the task is about to wait anyway.
     pub fn pause(&mut self) {
         self.begun = None;
     }
 
-    /// Ready while the stint lasts; when it is over, once the executor has gone round.
+    /// Returns `Ready` while the slice lasts. Once it has expired, yields to all other tasks first.
     pub fn poll_go_on(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.round.is_none() {
             if !millrace_runtime::is_over(
@@ -47,12 +48,12 @@ impl Stint {
         Poll::Ready(())
     }
 
-    /// As [`Stint::poll_go_on`].
+    /// The async version of [`Stint::poll_go_on`].
     pub async fn go_on(&mut self) {
         poll_fn(|cx| self.poll_go_on(cx)).await;
     }
 
-    /// Awaits something, which is a pause unless it is there at once.
+    /// Awaits a future, and ends the slice if it is not immediately ready.
     pub async fn awaiting<T>(&mut self, something: impl Future<Output = T>) -> T {
         let mut something = pin!(something);
         poll_fn(|cx| {

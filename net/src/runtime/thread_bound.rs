@@ -1,4 +1,4 @@
-//! Carries what is not `Send` through quinn's traits, which demand it.
+//! Wraps non-`Send` values for quinn's traits, which require `Send`.
 
 use std::fmt;
 use std::mem::ManuallyDrop;
@@ -6,11 +6,11 @@ use std::ops::{Deref, DerefMut};
 
 use millrace_runtime::{Place, place};
 
-/// A value that only the thread that made it may touch.
+/// A value that only its creating thread may access.
 ///
-/// quinn wants `Send + Sync` of its runtime's parts, while a shard never moves a
-/// task off its thread. So the bounds are promised here, and each access asserts that the
-/// promise is kept. A value dropped on another thread is leaked, with a line in the log.
+/// quinn requires `Send + Sync` for the parts of its runtime, but a shard never moves a task to
+/// another thread. This type implements both traits and asserts the thread on each access. A value
+/// dropped on another thread is leaked, and an error is logged.
 pub(crate) struct ThreadBound<T> {
     owner: Place,
     value: ManuallyDrop<T>,
@@ -51,7 +51,7 @@ impl<T> DerefMut for ThreadBound<T> {
 impl<T> Drop for ThreadBound<T> {
     fn drop(&mut self) {
         if self.owner == place() {
-            // SAFETY: the value is not touched again, for this is its owner's drop.
+            // SAFETY: this is the wrapper's drop, so the value is never used again.
             unsafe { ManuallyDrop::drop(&mut self.value) }
         } else {
             tracing::error!("a part of a shard was dropped on another thread: leaked");

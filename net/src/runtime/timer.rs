@@ -1,4 +1,4 @@
-//! quinn's timer over the executor's.
+//! A quinn timer built on the executor's timers.
 
 use super::thread_bound::ThreadBound;
 use quinn::AsyncTimer;
@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-/// A timer that is cheap to move.
+/// A timer that is cheap to reset.
 ///
-/// quinn moves a connection's timer with almost every packet, nearly always to a later time.
-/// Such a move only notes the new deadline: what is registered with the ring stays, fires
-/// at the old time, and is registered again then. An idle connection thus costs one early
-/// wake-up after its last packet, a busy one no work for timers per packet.
+/// quinn resets a connection's timer on almost every packet, nearly always to a later time. A reset
+/// only stores the new deadline; the timer registered with the ring fires at the old time and is
+/// re-registered then. An idle connection therefore costs one early wake-up after its last packet,
+/// and a busy one needs no timer work per packet.
 #[derive(Debug)]
 pub(super) struct ShardTimer {
     deadline: Instant,
@@ -20,7 +20,7 @@ pub(super) struct ShardTimer {
 
 #[derive(Debug)]
 struct Registered {
-    /// Held, because dropping it ends it.
+    /// Held because dropping it cancels the timer.
     _timer: millrace_runtime::Sleep,
     at: Instant,
     waker: Waker,

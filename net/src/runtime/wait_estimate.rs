@@ -1,21 +1,21 @@
-//! How long something that comes again and again is worth waiting for awake. Pure.
+//! Estimates how long to spin for a recurring event. This module is pure.
 //!
-//! A thread that sleeps is told late of what it waits for: its core has to leave its idle state first, and the
-//! thread to be scheduled. What usually comes soon is better waited for awake, a little longer than it usually takes.
-//! What usually takes long is slept through, for there the sleep costs nothing in comparison.
+//! Waking a thread takes time: its core must leave the idle state and the thread must be scheduled.
+//! For an event that usually arrives soon, the executor spins slightly longer than the usual wait.
+//! For a slow event it sleeps, because the wake-up latency is then negligible.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The longest wait is this many times as long as the executor spins after anything: with the default 0.4 ms, in which
-/// a flash device has written a few blocks durably and a client on the same machine has answered. Being awake for
-/// longer costs more than the sleep.
+/// The maximum wait as a multiple of the executor's spin time. The default gives 0.4 ms, enough for
+/// a durable write of a few blocks to flash or for a response from a local client. Spinning longer
+/// costs more than sleeping.
 const SPINS: u32 = 4;
 
-/// Of waits, one in so many decides over what is usual, so that a single long one changes little.
+/// Each wait has a weight of 1/`WEIGHT` in the moving average, so one long wait has little effect.
 const WEIGHT: u32 = 8;
 
-/// What is known of the waits for one thing.
+/// The moving average of the waits for one kind of event.
 #[derive(Debug)]
 pub struct WaitEstimate {
     most: Duration,
@@ -23,7 +23,7 @@ pub struct WaitEstimate {
 }
 
 impl WaitEstimate {
-    /// The estimate of an executor that spins for so long after anything has happened. It begins with that.
+    /// Creates an estimate for an executor with this spin time, which is also the initial average.
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self {
@@ -32,14 +32,14 @@ impl WaitEstimate {
         }
     }
 
-    /// It took `time` to come. Nothing counts for more than what is too long anyway.
+    /// Records a wait of `time`, capped at the maximum.
     pub fn took(&self, time: Duration) {
         let usual = self.usual.get() * (WEIGHT - 1) + time.min(self.most);
         self.usual.set(usual / WEIGHT);
     }
 
-    /// How long the next one is waited for awake: half as long again as is usual, for they differ. `None` where that
-    /// is too long.
+    /// Returns how long to spin for the next event: 1.5 times the average, to allow for variance.
+    /// Returns `None` if that exceeds the maximum.
     #[must_use]
     pub fn next(&self) -> Option<Duration> {
         Some(self.usual.get() * 3 / 2).filter(|time| *time <= self.most)

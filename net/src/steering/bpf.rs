@@ -1,4 +1,4 @@
-//! The program that makes the kernel steer.
+//! The BPF program that steers datagrams to shards in the kernel.
 
 use super::cid::{LONG_CID_AT, LONG_HEADER, SHORT_CID_AT};
 use libc::{
@@ -10,10 +10,10 @@ use std::io;
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
 
-/// Makes the group that `socket` belongs to choose its socket by connection id. The answer of
-/// the program is an index into the group, in the order in which its sockets were bound.
+/// Attaches the program to the socket's `SO_REUSEPORT` group, so that the kernel chooses a socket
+/// by connection id. The program returns an index into the group, in bind order.
 ///
-/// A datagram shorter than a load ends the program with 0, the first socket.
+/// If a datagram is too short for a load, the program returns 0, the first socket.
 pub(super) fn attach(socket: &UdpSocket, shards: ShardCount) -> io::Result<()> {
     let mut program = steering_program(shards);
     let filter = sock_fprog {

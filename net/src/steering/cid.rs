@@ -1,13 +1,12 @@
-//! Connection ids that name their shard.
+//! Connection ids that encode their shard.
 
 use millrace_model::{ShardCount, ShardId};
 use quinn::{ConnectionId, ConnectionIdGenerator};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::time::Duration;
 
-/// Length of the connection ids that the broker hands out, and of those that a client invents
-/// for its first datagram (QUIC demands 8 there, RFC 9000 section 7.2). One byte names the
-/// shard, the other seven are random.
+/// Length of the broker's connection ids and of a client's initial id (RFC 9000 section 7.2
+/// requires at least 8 bytes). The first byte selects the shard and the other seven are random.
 pub const CID_LEN: usize = 8;
 
 /// Datagrams shorter than this cannot be QUIC: no packet with its 16-byte authentication tag
@@ -17,16 +16,17 @@ pub(super) const MIN_DATAGRAM_LEN: usize = 21;
 /// Set in the first byte of a packet with a long header.
 pub(super) const LONG_HEADER: u8 = 0x80;
 
-/// Where the destination connection id starts behind a short header.
+/// Offset of the destination connection id in a short header.
 pub(super) const SHORT_CID_AT: usize = 1;
 
-/// Where it starts behind a long header: after the first byte, the version and its length.
+/// Offset of the destination connection id in a long header, after the first byte, the version and
+/// the id's length.
 pub(super) const LONG_CID_AT: usize = 6;
 
 const _: () = assert!(MIN_DATAGRAM_LEN > LONG_CID_AT);
 
-/// The shard that a datagram belongs to, by the first byte of its destination connection id;
-/// `None` for what is too short to be QUIC.
+/// Returns a datagram's shard, based on the first byte of its destination connection id. Returns
+/// `None` if the datagram is too short to be QUIC.
 #[must_use]
 pub fn shard_of(datagram: &[u8], shards: ShardCount) -> Option<ShardId> {
     if datagram.len() < MIN_DATAGRAM_LEN {
@@ -37,11 +37,11 @@ pub fn shard_of(datagram: &[u8], shards: ShardCount) -> Option<ShardId> {
     Some(ShardId(byte % shards.get()))
 }
 
-/// A connection id of which the broker's shard `shard` takes care: for a client's
-/// `initial_dst_cid_provider`. A new one for each call.
+/// Generates a new connection id that is steered to `shard`, for a client's
+/// `initial_dst_cid_provider`.
 ///
 /// # Panics
-/// If the broker has no such shard, or the system no randomness.
+/// If `shard` is out of range or the system's random source fails.
 #[must_use]
 pub fn initial_cid_for(shard: ShardId, shards: ShardCount) -> ConnectionId {
     assert!(shard.0 < shards.get(), "shard {shard} of {shards} shards");
@@ -53,13 +53,14 @@ pub fn initial_cid_for(shard: ShardId, shards: ShardCount) -> ConnectionId {
     ConnectionId::new(&bytes)
 }
 
-/// A connection id of which shard 0 takes care, of however many: for who does not know the number.
+/// Generates a connection id that is steered to shard 0, for callers that do not know the shard
+/// count.
 ///
 /// # Panics
-/// If the system has no randomness.
+/// If the system's random source fails.
 #[must_use]
 pub fn initial_cid_for_first_shard() -> ConnectionId {
-    // The only byte that is 0 modulo every number. One byte more makes up for its certainty.
+    // Only zero is 0 modulo every shard count. An extra random byte makes up for the fixed one.
     let mut bytes = [0; CID_LEN + 1];
     SystemRandom::new()
         .fill(&mut bytes[1..])
@@ -67,13 +68,13 @@ pub fn initial_cid_for_first_shard() -> ConnectionId {
     ConnectionId::new(&bytes)
 }
 
-/// The byte nearest below `random` that names `shard`, or the first above.
+/// Returns a byte near `random` that selects `shard`, or `shard` itself on overflow.
 fn byte_for(shard: ShardId, shards: ShardCount, random: u8) -> u8 {
     let base = random - random % shards.get();
     base.checked_add(shard.0).unwrap_or(shard.0)
 }
 
-/// Makes the connection ids of one shard.
+/// Generates the connection ids of one shard.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardCidGenerator {
     shard: ShardId,
@@ -81,10 +82,10 @@ pub struct ShardCidGenerator {
 }
 
 impl ShardCidGenerator {
-    /// A generator for `shard` of `shards`.
+    /// Creates a generator for `shard` of `shards`.
     ///
     /// # Panics
-    /// If there is no such shard.
+    /// If `shard` is out of range.
     #[must_use]
     pub fn new(shard: ShardId, shards: ShardCount) -> Self {
         assert!(shard.0 < shards.get(), "shard {shard} of {shards} shards");
@@ -101,7 +102,7 @@ impl ConnectionIdGenerator for ShardCidGenerator {
         CID_LEN
     }
 
-    /// Ids do not expire: a connection stays with its shard as long as it lives.
+    /// Ids never expire, because a connection stays on its shard for its whole lifetime.
     fn cid_lifetime(&self) -> Option<Duration> {
         None
     }

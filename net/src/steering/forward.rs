@@ -1,8 +1,8 @@
-//! Datagrams that reached the wrong shard's socket.
+//! Forwards datagrams that arrived on the wrong shard's socket.
 //!
-//! Correct, counted, and slow: each is copied and crosses a bounded channel. With kernel
-//! steering only stragglers come this way, for example those that arrived between the binding
-//! of the sockets and the attaching of the program.
+//! This is the slow path: each datagram is counted, copied and sent over a bounded channel. With
+//! kernel steering, few datagrams take it, such as those that arrive between binding the sockets
+//! and attaching the BPF program.
 
 use super::cid::shard_of;
 use crate::runtime::{DatagramCounters, add};
@@ -18,15 +18,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::task::Waker;
 
-/// The longest datagram that is forwarded. Peers are told to send no longer ones, and every
-/// receive buffer holds one.
+/// Maximum length of a forwarded datagram. Peers are told not to exceed it, and it fits in every
+/// receive buffer.
 const MAX_DATAGRAM_LEN: usize = millrace_wire::MAX_DATAGRAM_LEN as usize;
 
-/// Datagrams that wait for one shard, in its channel and again in its inbox. At the longest this is
-/// 6 MiB a shard; what comes on top is dropped, and QUIC sends it again.
+/// Capacity of a shard's channel and of its inbox, in datagrams; together at most 6 MiB per shard.
+/// Excess datagrams are dropped and QUIC retransmits them.
 const FORWARD_QUEUE: usize = 512;
 
-/// A datagram on its way to its shard.
+/// A datagram being forwarded to its shard.
 #[derive(Debug)]
 struct Forwarded {
     from: SocketAddr,
@@ -35,8 +35,8 @@ struct Forwarded {
     datagram: Bytes,
 }
 
-/// One shard's ends of the channels between all shards of a broker. Made by the main thread,
-/// given to each shard's endpoint.
+/// One shard's ends of the forwarding channels. The main thread creates them and passes them to
+/// each shard's endpoint.
 #[derive(Debug)]
 pub struct Forwarding {
     shard: ShardId,
@@ -45,7 +45,7 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    /// The channels between `shards` shards, in shard order.
+    /// Creates the channels between `shards` shards and returns each shard's ends, in shard order.
     #[must_use]
     pub fn between(shards: ShardCount) -> Vec<Self> {
         let channels = (0..shards.get()).map(|_| flume::bounded(FORWARD_QUEUE));
@@ -58,13 +58,13 @@ impl Forwarding {
         incoming.into_iter().zip(0..).map(ends).collect()
     }
 
-    /// The shard that these ends are for.
+    /// Returns the shard that owns these ends.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         self.shard
     }
 
-    /// How many shards are connected.
+    /// Returns the number of connected shards.
     #[must_use]
     pub fn shards(&self) -> ShardCount {
         u8::try_from(self.outgoing.len())
@@ -73,7 +73,8 @@ impl Forwarding {
             .expect("made for 1 to 255 shards")
     }
 
-    /// Starts to receive on the current shard, and gives what a socket needs to take part.
+    /// Starts receiving forwarded datagrams on the current shard, and returns the route for its
+    /// socket.
     pub(crate) fn start(self, counters: Rc<DatagramCounters>) -> Route {
         let shards = self.shards();
         let peers = ForwardPeers {
@@ -92,14 +93,14 @@ impl Forwarding {
     }
 }
 
-/// A socket's connection to the other shards. Ends with it.
+/// A socket's link to the other shards. Dropping it stops the receiving task.
 pub(crate) struct Route {
     pub(crate) peers: ForwardPeers,
     pub(crate) inbox: Rc<ForwardInbox>,
     _receiver: Task<()>,
 }
 
-/// Where datagrams of other shards go.
+/// The senders for other shards' datagrams.
 pub(crate) struct ForwardPeers {
     shard: ShardId,
     shards: ShardCount,
@@ -107,11 +108,10 @@ pub(crate) struct ForwardPeers {
 }
 
 impl ForwardPeers {
-    /// Takes out of `buffer` what is not for this shard, and hands it to its owner. What is
-    /// left is moved together; returns its length.
+    /// Forwards other shards' datagrams from `buffer`, compacts the rest and returns its length.
     ///
-    /// One message may carry datagrams of several connections of one client, and these belong
-    /// to any shards.
+    /// One message may contain datagrams of several connections from the same client, which may
+    /// belong to different shards.
     pub(crate) fn keep_own(
         &self,
         buffer: &mut [u8],
@@ -156,8 +156,8 @@ impl ForwardPeers {
     }
 }
 
-/// Datagrams of other shards that wait for this shard's endpoint. Between the channel and the
-/// socket, so that a receive looks at a plain queue and not at a channel.
+/// Forwarded datagrams waiting for this shard's endpoint. The inbox sits between the channel and
+/// the socket so that a receive checks only a plain queue.
 pub(crate) struct ForwardInbox {
     waiting: RefCell<VecDeque<Forwarded>>,
     driver: RefCell<Option<Waker>>,
@@ -173,7 +173,7 @@ impl ForwardInbox {
         }
     }
 
-    /// Names the task to wake when a datagram arrives.
+    /// Registers the task to wake when a datagram arrives.
     pub(crate) fn wake_with(&self, driver: &Waker) {
         let mut held = self.driver.borrow_mut();
         if !held.as_ref().is_some_and(|held| held.will_wake(driver)) {
@@ -181,7 +181,7 @@ impl ForwardInbox {
         }
     }
 
-    /// Moves what waits into `buffers`; returns how many it filled.
+    /// Moves waiting datagrams into `buffers` and returns the number of buffers filled.
     pub(crate) fn take(&self, buffers: &mut [IoSliceMut<'_>], metas: &mut [RecvMeta]) -> usize {
         let mut waiting = self.waiting.borrow_mut();
         let count = waiting.len().min(buffers.len()).min(metas.len());

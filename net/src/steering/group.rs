@@ -1,4 +1,4 @@
-//! The sockets of one port.
+//! The group of UDP sockets that share one port.
 
 use super::bpf;
 use crate::bind::{BindError, bind_exactly, bind_widely};
@@ -8,24 +8,24 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 
-/// Receive buffer asked for each socket: 20 ms of one shard's traffic at 200 MB/s, which rides
-/// over the pauses of a shard that shares its core. Kernel memory, taken only when filled.
+/// Requested receive buffer per socket: 20 ms of traffic at 200 MB/s, enough to cover the pauses of
+/// a shard that shares its core. The kernel allocates the memory only as it fills.
 pub const RECEIVE_BUFFER: usize = 4 << 20;
 
-/// Send buffer asked for each socket: more than a 10 Gbit/s link drains in the millisecond
-/// after which a blocked send is tried again.
+/// Requested send buffer per socket: more than a 10 Gbit/s link drains in the millisecond before a
+/// blocked send is retried.
 pub const SEND_BUFFER: usize = 2 << 20;
 
-/// How the sockets of a group are made.
+/// Options for the sockets of a group.
 #[derive(Debug, Clone, Copy)]
 pub struct SocketOptions {
-    /// Bytes asked for each receive buffer.
+    /// The requested receive buffer size, in bytes.
     pub receive_buffer: usize,
-    /// Bytes asked for each send buffer.
+    /// The requested send buffer size, in bytes.
     pub send_buffer: usize,
-    /// Whether to let the kernel steer. Without it every datagram may need forwarding.
+    /// Whether to use kernel steering. Without it, any datagram may need forwarding.
     pub kernel_steering: bool,
-    /// Whether `0.0.0.0` takes the datagrams of IPv6 too.
+    /// Whether `0.0.0.0` also receives IPv6 datagrams.
     pub every_family: bool,
 }
 
@@ -40,29 +40,29 @@ impl Default for SocketOptions {
     }
 }
 
-/// The sockets of one UDP port, one a shard, in shard order.
+/// The sockets of one UDP port, one per shard.
 #[derive(Debug)]
 pub struct SocketGroup {
-    /// The address that was asked for, with the actual port.
+    /// The requested address, with the actual port.
     pub addr: SocketAddr,
-    /// One a shard, in shard order.
+    /// One socket per shard, in shard order.
     pub sockets: Vec<UdpSocket>,
-    /// Who places datagrams.
+    /// The steering mode in effect.
     pub steering: Steering,
-    /// What the kernel granted each socket.
+    /// The buffer sizes that the kernel granted.
     pub buffers: Buffers,
 }
 
-/// Who brings a datagram to its shard.
+/// The mechanism that delivers datagrams to their shards.
 #[derive(Debug)]
 pub enum Steering {
-    /// The kernel; forwarding only corrects.
+    /// Kernel steering; only misrouted datagrams are forwarded.
     Kernel,
-    /// Forwarding alone, as the options ask.
+    /// Forwarding only, because the options disable kernel steering.
     Off,
-    /// Forwarding alone, since the kernel refused the program.
+    /// Forwarding only, because the kernel rejected the BPF program.
     Refused(io::Error),
-    /// There is one shard only.
+    /// No steering is needed for a single shard.
     OneShard,
 }
 
@@ -75,11 +75,11 @@ pub struct Buffers {
     pub send: usize,
 }
 
-/// Binds a socket for each shard to `addr`; of port 0 the kernel makes a free one.
+/// Binds one socket per shard to `addr`. Port 0 selects a free port.
 ///
 /// # Errors
-/// The port is taken, also by another group of sockets that would share it, or a socket call
-/// fails. That the kernel refuses to steer or to enlarge buffers is no error, but reported.
+/// The port is in use, even by another `SO_REUSEPORT` group, or a socket call fails. If the kernel
+/// refuses steering or larger buffers, the result reports that instead of failing.
 pub fn bind_group(
     addr: SocketAddr,
     shards: ShardCount,
@@ -106,7 +106,7 @@ pub fn bind_group(
     })
 }
 
-/// Binds without sharing, so that a port in use is an error, and shares from then on.
+/// Binds without `SO_REUSEPORT`, so that a port in use is an error, and then enables it.
 fn bind_first(addr: SocketAddr, options: &SocketOptions) -> io::Result<UdpSocket> {
     let socket = open(addr, options)?;
     socket.bind(&addr.into())?;
@@ -121,7 +121,7 @@ fn bind_next(addr: SocketAddr, options: &SocketOptions) -> io::Result<UdpSocket>
     Ok(socket.into())
 }
 
-/// A non-blocking UDP socket with its buffers enlarged; `[::]` takes IPv4 too.
+/// Opens a non-blocking UDP socket with enlarged buffers. `[::]` also accepts IPv4.
 fn open(addr: SocketAddr, options: &SocketOptions) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() {
@@ -143,8 +143,8 @@ fn open(addr: SocketAddr, options: &SocketOptions) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Asks for a buffer of `bytes`: beyond the system's limit if the process may, else up to it.
-/// A refusal leaves the buffer as it is, which [`granted`] then reports.
+/// Requests a buffer of `bytes`, above the system limit if the process is privileged. A failure
+/// leaves the buffer unchanged, which [`granted`] then reports.
 fn enlarge(socket: &Socket, force: libc::c_int, ask: libc::c_int, bytes: usize) {
     let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
     for option in [force, ask] {
@@ -174,8 +174,8 @@ fn steer(first: &UdpSocket, shards: ShardCount, options: &SocketOptions) -> Stee
     }
 }
 
-/// The smallest buffers of the group. Linux reports twice what may be asked for, the half
-/// being its own overhead; here it is the part that was asked for.
+/// Returns the smallest buffer sizes in the group. Linux reports twice the requested size to
+/// account for its overhead, so the values are halved.
 fn granted(sockets: &[UdpSocket]) -> io::Result<Buffers> {
     let mut buffers = Buffers {
         receive: usize::MAX,

@@ -1,11 +1,10 @@
-//! One UDP port, a socket per shard, and each datagram at the shard that owns its connection.
+//! Routes each datagram on a shared UDP port to the shard that owns its connection.
 //!
-//! The first byte of a connection id names the shard: byte modulo the number of shards. A
-//! client writes it into the first id that it invents, the broker into all ids that it hands
-//! out ([`cid`]), the kernel steers by it ([`group`]), and what the kernel could not place is
-//! forwarded ([`forward`]).
+//! The shard is the first byte of the connection id modulo the shard count. The client sets that
+//! byte in its initial id and the broker in every id it issues ([`cid`]). The kernel steers by it
+//! ([`group`]), and shards forward misrouted datagrams ([`forward`]).
 //!
-//! Invariant: kernel and forwarding apply the same rule, [`shard_of`], so a datagram is
+//! Invariant: the kernel and forwarding apply the same rule, [`shard_of`], so a datagram is
 //! forwarded at most once.
 
 mod bpf;

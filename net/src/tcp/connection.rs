@@ -1,4 +1,4 @@
-//! One TCP connection on its executor.
+//! A TCP connection bound to an executor.
 
 use super::rope::Rope;
 use super::socket::TcpSocket;
@@ -13,11 +13,11 @@ use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
 
-/// Bytes that a long message is read by, unless less of it is left: a wake-up for each segment or TLS record would cost more than to
-/// read it. Few enough that the other end is never held up.
+/// Bytes of a long message to wait for per wake-up, unless fewer remain. Waking for each segment or
+/// TLS record would cost more than the read. The value is small enough never to block the sender.
 const LONG_READ: usize = 64 << 10;
 
-/// Fewer are read as they come.
+/// Remainders shorter than this are read as they arrive.
 const SHORT_READ: usize = 16 << 10;
 
 /// Accepts the connections of one listening socket.
@@ -35,8 +35,8 @@ enum Listener {
 }
 
 impl TcpAcceptor {
-    /// Takes over a listening socket of [`super::bind_tcp_group`]. Its connections keep the
-    /// executor awake by `spinner`.
+    /// Takes over a listening socket from [`super::bind_tcp_group`]. Its connections use `spinner`
+    /// to keep the executor awake.
     ///
     /// # Errors
     /// The socket is broken.
@@ -55,13 +55,13 @@ impl TcpAcceptor {
         Self { listener, spinner }
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     ///
     /// # Errors
-    /// The system has no descriptor or memory for it.
+    /// The system is out of file descriptors or memory.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub async fn accept(&self) -> io::Result<TcpConnection> {
         let listener = match &self.listener {
             Listener::System(listener) => listener,
@@ -75,7 +75,8 @@ impl TcpAcceptor {
         loop {
             stint.go_on().await;
             match listener.accept() {
-                // Who was reset before it was accepted, as by a scanner of ports, is gone already.
+                // Skip a connection that was reset before it was accepted, for example by a port
+                // scanner.
                 Ok((stream, _)) => match TcpConnection::join(stream.into(), self.spinner) {
                     Ok(connection) => return Ok(connection),
                     Err(_) => continue,
@@ -89,12 +90,12 @@ impl TcpAcceptor {
     }
 }
 
-/// Up to `len` more bytes at the end of a buffer, no more than it has capacity for.
+/// Space for up to `len` more bytes at the end of a buffer, limited by its capacity.
 #[derive(Debug)]
 pub struct Room<'a> {
     /// The buffer.
     pub of: &'a mut BytesMut,
-    /// Bytes.
+    /// The maximum number of bytes to append.
     pub len: usize,
 }
 
@@ -108,7 +109,7 @@ impl Room<'_> {
         &mut self.of.spare_capacity_mut()[..len]
     }
 
-    /// Copies what fits of `bytes`, and returns how many that are.
+    /// Copies as much of `bytes` as fits and returns the number of bytes copied.
     pub(super) fn put(&mut self, bytes: &[u8]) -> usize {
         let len = bytes.len().min(self.spare_len());
         self.of.extend_from_slice(&bytes[..len]);
@@ -117,26 +118,26 @@ impl Room<'_> {
     }
 }
 
-/// A connection. What it reads and writes may be awaited by two tasks at the same time, one
-/// each.
+/// A TCP connection. One task may await reads while another awaits writes.
 #[derive(Debug)]
 pub struct TcpConnection {
     socket: TcpSocket,
-    /// None for one in plain.
+    /// `None` for a plaintext connection.
     tls: RefCell<Option<TlsLayer>>,
     local: SocketAddr,
     peer: SocketAddr,
     spinner: Spinner,
     received: Cell<u64>,
     sent: Cell<u64>,
-    /// The client sent much at once when it was heard last.
+    /// Whether the client's last message was large.
     is_bulk: Cell<bool>,
-    /// Bytes with which the socket counts as readable.
+    /// The number of bytes that makes the socket readable (`SO_RCVLOWAT`).
     least: Cell<usize>,
 }
 
 impl TcpConnection {
-    /// Takes over a connection: a new one, or one that has left its executor ([`TcpConnection::leave`]).
+    /// Takes over a new connection, or one that has left another executor
+    /// ([`TcpConnection::leave`]).
     ///
     /// # Errors
     /// The connection is broken.
@@ -164,16 +165,17 @@ impl TcpConnection {
         self.socket.limit_buffers(len)
     }
 
-    /// The connection, for another executor. Nothing may be read or written here any more, nor the connection shut down.
+    /// Duplicates the socket for another executor. Afterwards this handle must not be read, written
+    /// or shut down.
     ///
     /// # Errors
-    /// The process has no descriptor left.
+    /// The process is out of file descriptors.
     pub fn leave(&self) -> io::Result<TcpSocket> {
         self.read_by(1);
         self.socket.try_clone()
     }
 
-    /// Goes on by TLS: `begun` are the first bytes of the client, which were read in plain.
+    /// Starts TLS. `begun` holds the bytes already read from the client.
     ///
     /// # Errors
     /// The identity cannot be used.
@@ -183,52 +185,54 @@ impl TcpConnection {
         Ok(())
     }
 
-    /// The state of TLS, if there is any, for the executor that goes on with the connection.
+    /// Takes the TLS state, if any, for the executor that takes over the connection.
     #[must_use]
     pub fn take_tls(&self) -> Option<TlsLayer> {
         self.tls.take()
     }
 
-    /// The connection with the state of TLS that it had on another executor.
+    /// Attaches the TLS state that the connection had on another executor.
     #[must_use]
     pub fn with_tls(self, layer: Option<TlsLayer>) -> Self {
         self.tls.replace(layer);
         self
     }
 
-    /// Whether nobody can listen to it.
+    /// Returns whether the connection is encrypted.
     #[must_use]
     pub fn has_tls(&self) -> bool {
         self.tls.borrow().is_some()
     }
 
-    /// The certificate by which the client has proved who it is, if it has shown one. A broker's is none.
+    /// Returns the client's verified certificate, if it presented one. Broker certificates are
+    /// excluded.
     #[must_use]
     pub fn client_certificate(&self) -> Option<Vec<u8>> {
         let tls = self.tls.borrow();
         tls.as_ref()?.client_certificate().map(<[u8]>::to_vec)
     }
 
-    /// The name by which the client has called, if it did so by TLS.
+    /// Returns the server name (SNI) that a TLS client requested.
     #[must_use]
     pub fn server_name(&self) -> Option<String> {
         let tls = self.tls.borrow();
         tls.as_ref()?.server_name().map(str::to_owned)
     }
 
-    /// The address that the client connected to.
+    /// Returns the address that the client connected to.
     #[must_use]
     pub fn local(&self) -> SocketAddr {
         self.local
     }
 
-    /// The client's address.
+    /// Returns the client's address.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Bytes received and sent so far, read or not: what has changed since a look shows life.
+    /// Returns the total bytes sent and received, including unread ones. A change shows that the
+    /// connection is alive.
     #[must_use]
     pub fn traffic(&self) -> u64 {
         let unread = match self.least.get() {
@@ -238,26 +242,26 @@ impl TcpConnection {
         self.received.get() + self.sent.get() + unread as u64
     }
 
-    /// Bytes received so far.
+    /// Returns the bytes received so far.
     #[must_use]
     pub fn received(&self) -> u64 {
         self.received.get()
     }
 
-    /// Bytes sent so far.
+    /// Returns the bytes sent so far.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sent.get()
     }
 
-    /// Reads what is there into the rooms, one after the other, and returns how many bytes that are. `None`: nothing is there now.
-    /// `Some(0)`: the client sends no more.
+    /// Reads available bytes into the rooms, in order, and returns their number. Returns `None` if
+    /// no data is available and `Some(0)` at end of stream.
     ///
     /// # Errors
     /// The connection is broken.
     ///
     /// # Panics
-    /// If the first room is empty: the answer would look like the end.
+    /// If the first room has no space, because the result would look like end of stream.
     pub fn try_read<const N: usize>(&self, rooms: [Room<'_>; N]) -> io::Result<Option<usize>> {
         assert!(rooms[0].spare_len() > 0, "there is room to read into");
         let read = match &mut *self.tls.borrow_mut() {
@@ -271,29 +275,30 @@ impl TcpConnection {
         Ok(Some(read))
     }
 
-    /// A message of `len` bytes has been read. Unless it is long, more is likely to follow soon, and the executor stays awake
-    /// for it.
+    /// Records that a message of `len` bytes was read. After a short message the executor spins,
+    /// because more is likely to follow soon.
     pub fn heard(&self, len: usize) {
         self.is_bulk.set(!Spinner::is_worth_it(len));
         self.was_active(len);
     }
 
-    /// Waits until there is something to read, the end, or an error.
+    /// Waits for data, end of stream or an error.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub async fn readable(&self) {
         self.read_by(1);
         self.news().await;
     }
 
-    /// The same for who still needs `wanted` bytes before it can begin. Returns when they or many of them are there.
+    /// Like `readable`, for a caller that needs `wanted` more bytes. Returns when all or a large
+    /// part of them have arrived.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub async fn readable_for(&self, wanted: usize) {
         let here = self.tls.borrow().as_ref().map_or(0, TlsLayer::here);
-        // What is encrypted is no shorter than what it says.
+        // Ciphertext is never shorter than its plaintext.
         match wanted.saturating_sub(here) {
             ..SHORT_READ => self.read_by(1),
             missing => self.read_by(missing.min(LONG_READ)),
@@ -301,7 +306,8 @@ impl TcpConnection {
         self.news().await;
     }
 
-    /// A client that has said goodbye by TLS may wait for the answer: its socket has nothing more to tell then.
+    /// Waits for the socket unless the client has closed its TLS side. Such a client may be waiting
+    /// for a response, so its socket would never become readable.
     async fn news(&self) {
         let has_ended = self.tls.borrow().as_ref().is_some_and(TlsLayer::has_ended);
         if !has_ended {
@@ -310,13 +316,13 @@ impl TcpConnection {
     }
 
     fn read_by(&self, least: usize) {
-        // Where the system refuses it, it goes on as it was: readable at every byte.
+        // If the system refuses, the previous threshold stays in effect.
         if self.least.get() != least && self.socket.set_least(least).is_ok() {
             self.least.set(least);
         }
     }
 
-    /// Writes of `rope` what the socket takes now. True when that is all.
+    /// Writes as much of `rope` as the socket accepts now. Returns true if everything was written.
     ///
     /// # Errors
     /// The connection is broken.
@@ -338,7 +344,7 @@ impl TcpConnection {
         Ok(true)
     }
 
-    /// Writes the next `len` bytes of `rope`, or all if there are fewer, perhaps more.
+    /// Writes at least the next `len` bytes of `rope`, or all of it if it is shorter.
     ///
     /// # Errors
     /// The connection is broken.
@@ -354,7 +360,7 @@ impl TcpConnection {
         Ok(())
     }
 
-    /// Tells the client, and whoever waits here, that the connection is over.
+    /// Shuts the connection down, which notifies the client and wakes waiting tasks.
     pub fn shut_down(&self) {
         if let Some(tls) = &mut *self.tls.borrow_mut() {
             tls.close(&self.socket);

@@ -6,24 +6,22 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
-/// Connections that the kernel holds until a shard accepts them: a burst of reconnecting clients
-/// after a restart.
+/// The listen backlog, sized for a burst of reconnecting clients after a restart.
 const BACKLOG: i32 = 1024;
 
 /// The listening sockets of one TCP port. The kernel spreads connections over them.
 #[derive(Debug)]
 pub struct TcpGroup {
-    /// The address that was asked for, with the actual port.
+    /// The requested address, with the actual port.
     pub addr: SocketAddr,
-    /// One a shard, in shard order.
+    /// One listener per shard, in shard order.
     pub listeners: Vec<TcpListener>,
 }
 
-/// Binds a listening socket for each shard to `addr`; of port 0 the kernel makes a free one.
+/// Binds one listening socket per shard to `addr`. Port 0 selects a free port.
 ///
 /// # Errors
-/// The port is taken, also by another group of sockets that would share it, or a socket call
-/// fails.
+/// The port is in use, even by another `SO_REUSEPORT` group, or a socket call fails.
 pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, BindError> {
     let fail = |source| BindError::new(addr, source);
     let local_addr = |socket: &Socket| Ok(socket.local_addr()?.as_socket().unwrap_or(addr));
@@ -32,7 +30,8 @@ pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, 
     for _ in 1..shards.get() {
         sockets.push(bind_next(first.to).map_err(fail)?);
     }
-    // Only now: a connection that came before the last socket could reset others' distribution.
+    // Listen only after all sockets are bound, because adding a socket changes how the kernel
+    // distributes connections.
     for socket in &sockets {
         socket.listen(BACKLOG).map_err(fail)?;
     }
@@ -42,7 +41,7 @@ pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, 
     })
 }
 
-/// Binds without sharing, so that a port in use is an error, and shares from then on.
+/// Binds without `SO_REUSEPORT`, so that a port in use is an error, and then enables it.
 fn bind_first(addr: SocketAddr) -> io::Result<Socket> {
     let socket = open(addr)?;
     socket.bind(&addr.into())?;
@@ -57,7 +56,8 @@ fn bind_next(addr: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A TCP socket; `[::]` takes IPv4 too. Old connections of a former life of the broker do not keep the port.
+/// Opens a TCP socket. `[::]` also accepts IPv4. `SO_REUSEADDR` keeps connections from a previous
+/// run from blocking the port.
 fn open(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {

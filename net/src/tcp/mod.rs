@@ -1,10 +1,10 @@
-//! TCP for protocols that come over it: listening sockets that share a port, one a shard, and
-//! connections that read into the caller's memory and write ropes of chunks.
+//! TCP support: one listening socket per shard on a shared port, and connections that read into the
+//! caller's memory and write ropes of chunks.
 //!
-//! The executor's ring does the waiting ([`millrace_runtime`]), raw system calls move the bytes.
+//! The executor's ring waits for readiness ([`millrace_runtime`]), and plain system calls transfer
+//! the bytes.
 //!
-//! Invariant: a connection without traffic has one entry in the ring and no memory for what
-//! might arrive.
+//! Invariant: an idle connection has one entry in the ring and no receive buffer.
 
 mod connection;
 mod group;

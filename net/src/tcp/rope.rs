@@ -1,13 +1,13 @@
-//! Chunks that are to be written one after the other, as far as they are not yet.
+//! A queue of chunks waiting to be written.
 
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// Chunks handed to the kernel at a time; its own limit is 1,024.
+/// Maximum chunks per system call. The kernel's limit is 1,024.
 const SLICES_A_WRITE: usize = 64;
 
-/// Bytes in chunks, in the order in which they are written. Chunks are held by reference.
+/// Unwritten bytes, in order, as chunks held by reference.
 #[derive(Debug, Default)]
 pub struct Rope {
     chunks: VecDeque<Bytes>,
@@ -15,7 +15,7 @@ pub struct Rope {
 }
 
 impl Rope {
-    /// Adds a chunk behind all others.
+    /// Appends a chunk.
     pub fn push(&mut self, chunk: Bytes) {
         if !chunk.is_empty() {
             self.len += chunk.len();
@@ -23,19 +23,19 @@ impl Rope {
         }
     }
 
-    /// Bytes that are left.
+    /// Returns the number of remaining bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing is left.
+    /// Returns whether no bytes remain.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Fills `slices` with what comes next, and returns how many there are.
+    /// Fills `slices` with the next chunks and returns their number.
     pub(super) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_A_WRITE]) -> usize {
         let filled = slices.iter_mut().zip(&self.chunks);
         filled
@@ -43,7 +43,7 @@ impl Rope {
             .count()
     }
 
-    /// So many bytes are written.
+    /// Removes `written` bytes from the front.
     pub(super) fn advance(&mut self, mut written: usize) {
         assert!(written <= self.len, "no more is written than there was");
         self.len -= written;

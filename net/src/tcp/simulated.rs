@@ -12,10 +12,10 @@ use millrace_runtime::simulated::network::{
 use super::connection::{Room, TcpAcceptor};
 use crate::runtime::Spinner;
 
-/// Nobody gives a TCP connection up for being silent.
+/// TCP connections have no idle timeout.
 const IDLE_TIMEOUT: Duration = Duration::MAX;
 
-/// The two directions of a connection. Clones are of the same one.
+/// Both directions of a connection. Clones share the connection.
 #[derive(Clone, Debug)]
 pub(super) struct Streams(Arc<(Outgoing, Incoming)>);
 
@@ -36,7 +36,7 @@ pub(super) async fn connect(to: SocketAddr) -> io::Result<Streams> {
     Ok(Streams(Arc::new(streams)))
 }
 
-/// The next connection that is not lost already.
+/// Accepts the next connection, skipping those that are already lost.
 pub(super) async fn accept(listener: &Listener) -> Streams {
     loop {
         if let Ok(streams) = listener.accept().await.accept().await {
@@ -46,10 +46,10 @@ pub(super) async fn accept(listener: &Listener) -> Streams {
 }
 
 impl TcpAcceptor {
-    /// Accepts connections to a port of this process of a world.
+    /// Accepts connections on a port of the current simulated process.
     ///
     /// # Panics
-    /// Outside of a world.
+    /// If called outside a simulation.
     #[must_use]
     pub fn simulated(port: u16, spinner: Spinner) -> Self {
         Self::of_simulated(listen(port, Transport::Tcp, None), spinner)
@@ -93,7 +93,7 @@ impl Streams {
                     Ok(Some(bytes)) if !bytes.is_empty() => {
                         read += room.put(&bytes);
                     }
-                    // What was read before an end or an error comes first.
+                    // Return the bytes already read before reporting end of stream or an error.
                     _ if read > 0 => return Ok(Some(read)),
                     Ok(end) => return Ok(end.map(|_| 0)),
                     Err(kind) => return Err(kind.into()),

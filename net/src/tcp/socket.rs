@@ -1,4 +1,4 @@
-//! A connected socket: the system's, or one of a simulated network.
+//! A connected TCP socket, real or simulated.
 
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
 use crate::bind::plain;
 
-/// See the module's documentation. May be handed to another shard.
+/// A connected TCP socket, real or simulated. It can be moved to another shard.
 #[derive(Debug)]
 pub struct TcpSocket(Carrier);
 
@@ -37,13 +37,13 @@ impl From<super::simulated::Streams> for TcpSocket {
 }
 
 impl TcpSocket {
-    /// Connects to whoever listens there.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// Nobody does, or the host is not reached.
+    /// The connection is refused or the host is unreachable.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         #[cfg(feature = "simulated")]
         if millrace_runtime::simulated::is_here() {
@@ -63,7 +63,7 @@ impl TcpSocket {
         }
     }
 
-    /// The addresses of this end and of the other.
+    /// Returns the local and peer addresses.
     pub(super) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
         match &self.0 {
             Carrier::System(stream) => {
@@ -74,7 +74,7 @@ impl TcpSocket {
         }
     }
 
-    /// Sends small pieces at once.
+    /// Sets `TCP_NODELAY`.
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
         match &self.0 {
             Carrier::System(stream) => stream.set_nodelay(true),
@@ -99,7 +99,7 @@ impl TcpSocket {
         }
     }
 
-    /// The same connection, for another shard.
+    /// Duplicates the socket for another shard.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
         match &self.0 {
             Carrier::System(stream) => stream.try_clone().map(Self::from),
@@ -108,10 +108,10 @@ impl TcpSocket {
         }
     }
 
-    /// Waits until there is something to read, the end, or an error.
+    /// Waits for data, end of stream or an error.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// If called outside a runtime.
     pub async fn readable(&self) {
         match &self.0 {
             Carrier::System(stream) => readable(stream.as_raw_fd()).await,
@@ -120,7 +120,7 @@ impl TcpSocket {
         }
     }
 
-    /// Waits until something can be written, or there is an error.
+    /// Waits until the socket is writable or has an error.
     pub(super) async fn writable(&self) {
         match &self.0 {
             Carrier::System(stream) => writable(stream.as_raw_fd()).await,
@@ -129,17 +129,17 @@ impl TcpSocket {
         }
     }
 
-    /// Ends both directions.
+    /// Shuts down both directions.
     pub(super) fn shut_down(&self) {
         match &self.0 {
-            // An error means that the connection is over already.
+            // An error means that the connection is already closed.
             Carrier::System(stream) => drop(stream.shutdown(Shutdown::Both)),
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => streams.shut_down(),
         }
     }
 
-    /// Reads what is there into the rooms, one after the other. `None`: nothing is there now.
+    /// Reads available bytes into the rooms, in order. Returns `None` if no data is available.
     pub(super) fn receive<const N: usize>(
         &self,
         mut rooms: [Room<'_>; N],
@@ -153,11 +153,12 @@ impl TcpSocket {
             iov_base: room.spare().as_mut_ptr().cast(),
             iov_len: room.spare().len(),
         });
-        // SAFETY: zeros are a message without name, control data and slices.
+        // SAFETY: an all-zero `msghdr` is valid; it has no name, control data or slices.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
         message.msg_iov = slices.as_mut_ptr();
         message.msg_iovlen = N;
-        // SAFETY: the message names live memory that nobody else has, and the kernel writes within it.
+        // SAFETY: the message points to live, exclusively borrowed memory, and the kernel writes
+        // only within it.
         let read =
             unsafe { libc::recvmsg(stream.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
         let Some(read) = outcome(read)? else {
@@ -166,14 +167,16 @@ impl TcpSocket {
         let mut left = read;
         for room in rooms {
             let filled = left.min(room.spare_len());
-            // SAFETY: the kernel has just filled so many bytes of the spare capacity, room after room.
+            // SAFETY: the kernel has just initialized this many bytes of spare capacity, filling
+            // the rooms in order.
             unsafe { room.of.advance_mut(filled) };
             left -= filled;
         }
         Ok(Some(read))
     }
 
-    /// Lets it count as readable with no less than so many bytes, but for the end, an error, and a system that needs the memory.
+    /// Sets `SO_RCVLOWAT`. With fewer than `len` bytes, the socket becomes readable only at end of
+    /// stream, on an error or under memory pressure.
     pub(super) fn set_least(&self, len: usize) -> io::Result<()> {
         match &self.0 {
             Carrier::System(stream) => {
@@ -194,7 +197,7 @@ impl TcpSocket {
         }
     }
 
-    /// Bytes that have arrived and are not read.
+    /// Returns the number of bytes received but not yet read.
     pub(super) fn unread(&self) -> usize {
         match &self.0 {
             Carrier::System(stream) => {
@@ -208,14 +211,15 @@ impl TcpSocket {
         }
     }
 
-    /// Writes what it takes now of the rope, and says how much. `None`: it takes nothing now.
+    /// Writes as much of the rope as the socket accepts and returns the byte count, or `None` if it
+    /// would block.
     pub(super) fn send_rope(&self, rope: &Rope) -> io::Result<Option<usize>> {
         let mut slices = NO_SLICES.map(IoSlice::new);
         let count = rope.slices(&mut slices);
         self.send(&slices[..count], 0)
     }
 
-    /// The same for slices, with further flags of the system.
+    /// Like `send_rope`, for slices and with additional `sendmsg` flags.
     pub(super) fn send(
         &self,
         slices: &[IoSlice<'_>],
@@ -226,18 +230,18 @@ impl TcpSocket {
             #[cfg(feature = "simulated")]
             Carrier::Simulated(streams) => return streams.send(slices),
         };
-        // SAFETY: zeros are a message without name, control data and slices.
+        // SAFETY: an all-zero `msghdr` is valid; it has no name, control data or slices.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-        // `IoSlice` is `iovec` in memory; the kernel only reads what it names.
+        // `IoSlice` has the layout of `iovec`, and the kernel only reads the slices.
         message.msg_iov = slices.as_ptr().cast_mut().cast();
         message.msg_iovlen = slices.len();
         let flags = flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        // SAFETY: the message names slices of live memory.
+        // SAFETY: the message points to slices of live memory.
         outcome(unsafe { libc::sendmsg(stream.as_raw_fd(), &raw const message, flags) })
     }
 }
 
-/// The bytes that a system call moved; `None` if it would have had to wait.
+/// Converts a system call's result to a byte count, or `None` if it would block.
 fn outcome(moved: isize) -> io::Result<Option<usize>> {
     if let Ok(moved) = usize::try_from(moved) {
         return Ok(Some(moved));

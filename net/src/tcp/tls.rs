@@ -1,10 +1,12 @@
-//! TLS between a socket and who reads and writes it.
+//! The TLS layer of a TCP connection.
 //!
-//! rustls does no I/O: it is given the bytes of the socket, and what it has to say is taken from it. All of its state moves with the
-//! connection to another executor. Records are decrypted where they have arrived, and encrypted into memory that all connections of a
-//! thread share, which the processor's cache holds.
+//! rustls does no I/O itself; this layer feeds it the socket's bytes and sends its output. All TLS
+//! state moves with the connection to another executor. Records are decrypted in place. They are
+//! encrypted into a buffer that all of a thread's connections share, so that it stays in the CPU
+//! cache.
 //!
-//! **Invariant:** bytes leave the rope of a writer when their records are with the system, so a rope that is empty has been sent.
+//! **Invariant:** bytes are removed from the writer's rope only when the kernel has accepted their
+//! records, so an empty rope has been sent.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -22,57 +24,57 @@ use crate::tls::{Called, TcpIdentity, is_brokers};
 /// Bytes read from the socket at a time.
 const READ_LEN: usize = 64 << 10;
 
-/// The most that a record holds.
+/// Maximum plaintext size of a TLS record.
 const RECORD_LEN: usize = 16 << 10;
 
-/// Records that are encrypted at a time: no more is lost where the client does not read on.
+/// Records encrypted at a time. This bounds the waste if the client stops reading.
 const RECORDS_A_WRITE: usize = 4;
 
-/// A record with what is around it, in any version, and with the news of other keys that may come before it.
+/// Maximum wire size of a record in any TLS version, including a preceding key update.
 const WIRE_LEN: usize = RECORD_LEN + 256;
 
 thread_local! {
     static WORKSPACE: RefCell<Workspace> = RefCell::default();
 }
 
-/// Memory that is used only while a thread encrypts.
+/// Per-thread scratch buffers for encryption.
 #[derive(Default)]
 struct Workspace {
-    /// The contents of a record that are in several pieces.
+    /// The plaintext of a record that spans several chunks.
     joined: Vec<u8>,
     records: Vec<u8>,
 }
 
-/// See the module's documentation.
+/// The TLS state and buffers of one connection.
 pub struct TlsLayer {
     connection: Box<UnbufferedServerConnection>,
     called: Called,
-    /// Records that are not decrypted.
+    /// Received records that are not decrypted yet.
     arrived: BytesMut,
-    /// What was decrypted and found no room.
+    /// Plaintext that did not fit in the caller's buffers.
     plain: BytesMut,
-    /// Records that are not sent.
+    /// Encrypted records that are not sent yet.
     leaving: Rope,
-    /// Bytes of the writer's rope that these hold.
+    /// The number of bytes of the writer's rope that those records contain.
     owed: usize,
-    /// The client sends no more.
+    /// Whether the client has closed its side.
     has_ended: bool,
-    /// It was ended for an error.
+    /// Whether the connection failed with an error.
     is_broken: bool,
 }
 
-/// What a step of the connection came to.
+/// The result of one step of the TLS state machine.
 enum Step {
-    /// There are more to take.
+    /// Progress was made; step again.
     Taken,
-    /// The next one takes further bytes of the client.
+    /// More bytes from the client are needed.
     Blocked,
-    /// The same, and bytes for the client can be encrypted.
+    /// More bytes from the client are needed, but application data can be encrypted.
     Open,
 }
 
 impl TlsLayer {
-    /// Begins with the client's first bytes.
+    /// Starts the handshake with the client's first bytes.
     pub(super) fn begin(identity: &TcpIdentity, arrived: BytesMut) -> io::Result<Self> {
         let (config, called) = identity.for_connection();
         let connection = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
@@ -88,35 +90,35 @@ impl TlsLayer {
         })
     }
 
-    /// The certificate by which the client has proved who it is. A broker's is none.
+    /// Returns the client's verified certificate. Broker certificates are excluded.
     pub(super) fn client_certificate(&self) -> Option<&[u8]> {
         let certificate = self.connection.peer_certificates()?.first()?;
         (!is_brokers(certificate)).then_some(certificate.as_ref())
     }
 
-    /// The name by which the client has called.
+    /// Returns the server name (SNI) that the client requested.
     pub(super) fn server_name(&self) -> Option<&str> {
         self.called.name()
     }
 
-    /// Bytes that the socket need not bring any more for those that are awaited.
+    /// Returns the number of bytes received but not decrypted yet.
     pub(super) fn here(&self) -> usize {
         self.arrived.len()
     }
 
-    /// Whether the client sends no more, as far as it was read.
+    /// Returns whether the client has been seen to close its side.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// As [`TcpSocket::receive`], decrypted.
+    /// Like [`TcpSocket::receive`], but returns decrypted bytes.
     pub(super) fn read<const N: usize>(
         &mut self,
         socket: &TcpSocket,
         rooms: [Room<'_>; N],
     ) -> io::Result<Option<usize>> {
         let mut read = 0;
-        // Less was there than would have been read: another look finds nothing.
+        // Set after a short read, because another read would find nothing.
         let mut is_drained = false;
         for mut room in rooms {
             while room.spare_len() > 0 {
@@ -138,7 +140,7 @@ impl TlsLayer {
                         return Err(error);
                     }
                 };
-                // The client may wait for what this end has to say.
+                // The client may be waiting for pending TLS messages.
                 self.flush(socket)?;
                 if is_over || !self.receive(socket, &mut is_drained)? {
                     self.rest();
@@ -150,7 +152,8 @@ impl TlsLayer {
         Ok(Some(read))
     }
 
-    /// Writes of `rope` what the socket takes now, and returns how many bytes that are. More can be written if the rope is empty then.
+    /// Writes as much of `rope` as the socket accepts and returns the byte count. If the rope is
+    /// then empty, the socket may accept more.
     pub(super) fn write(&mut self, socket: &TcpSocket, rope: &mut Rope) -> io::Result<usize> {
         let mut written = 0;
         while self.flush(socket)? {
@@ -164,9 +167,9 @@ impl TlsLayer {
         Ok(written)
     }
 
-    /// Tells the client that nothing more comes, as far as the socket takes that now.
+    /// Sends `close_notify` if the socket can accept it now.
     pub(super) fn close(&mut self, socket: &TcpSocket) {
-        // The connection is over in any case.
+        // Ignore errors because the connection is closing anyway.
         let _ = self.say_goodbye();
         let _ = self.flush(socket);
     }
@@ -180,8 +183,8 @@ impl TlsLayer {
         Ok(())
     }
 
-    /// Takes the next record of those that have arrived, or the next that rustls has to send. What was sent goes into the room, as far as
-    /// there is any.
+    /// Processes the next received record or the next message that rustls wants to send. Plaintext
+    /// goes into `room` as far as it fits.
     fn step(&mut self, room: Option<&mut Room<'_>>) -> Result<Step, rustls::Error> {
         let status = self.connection.process_tls_records(&mut self.arrived);
         let mut discard = status.discard;
@@ -204,7 +207,7 @@ impl TlsLayer {
                 Ok(Step::Taken)
             }
             Ok(ConnectionState::TransmitTlsData(data)) => {
-                // They are on their way before whatever comes later.
+                // The records are queued ahead of all later output.
                 data.done();
                 Ok(Step::Taken)
             }
@@ -213,7 +216,7 @@ impl TlsLayer {
                 self.has_ended = true;
                 Ok(Step::Taken)
             }
-            // There is no early data: none is allowed.
+            // Early data is disabled, so it cannot occur here.
             Ok(_) => Ok(Step::Blocked),
             Err(error) => Err(error),
         };
@@ -221,15 +224,15 @@ impl TlsLayer {
         step
     }
 
-    /// Ends the connection for an error, of which the client is told, too.
+    /// Marks the connection as failed and queues the alert for the client.
     fn break_off(&mut self, error: rustls::Error) -> io::Error {
         self.is_broken = true;
-        // Nothing that has arrived is looked at as long as there is something to say.
+        // rustls processes no input while it has output pending.
         while self.connection.wants_write() && self.step(None).is_ok() {}
         io::Error::new(ErrorKind::InvalidData, error)
     }
 
-    /// Reads further records. False where there are none now, or never again.
+    /// Reads more records. Returns false if none are available or the stream has ended.
     fn receive(&mut self, socket: &TcpSocket, is_drained: &mut bool) -> io::Result<bool> {
         self.arrived.reserve(READ_LEN);
         let room = Room {
@@ -237,13 +240,13 @@ impl TlsLayer {
             len: READ_LEN,
         };
         let received = socket.receive([room])?;
-        // Many clients end a connection without saying so before.
+        // Many clients close without sending `close_notify`.
         self.has_ended |= received == Some(0);
         *is_drained = received.is_some_and(|len| len < READ_LEN);
         Ok(received.is_some_and(|len| len > 0))
     }
 
-    /// An idle connection holds no memory.
+    /// Frees empty buffers, so that an idle connection holds no memory.
     fn rest(&mut self) {
         if self.arrived.is_empty() {
             self.arrived = BytesMut::new();
@@ -253,7 +256,8 @@ impl TlsLayer {
         }
     }
 
-    /// What encrypts, once the connection is that far. What has come meanwhile is kept.
+    /// Returns the encryptor if the handshake allows it. Plaintext received in the meantime is
+    /// buffered.
     fn open(&mut self) -> io::Result<WriteTraffic<'_, ServerConnectionData>> {
         if self.is_broken {
             return Err(ErrorKind::NotConnected.into());
@@ -268,12 +272,12 @@ impl TlsLayer {
         }
         match self.connection.process_tls_records(&mut self.arrived).state {
             Ok(ConnectionState::WriteTraffic(traffic)) => Ok(traffic),
-            // It has just said otherwise.
+            // Not expected: the previous step returned `Open`.
             _ => Err(ErrorKind::NotConnected.into()),
         }
     }
 
-    /// Encrypts the next bytes and sends what the socket takes of them.
+    /// Encrypts the next bytes and sends as much as the socket accepts.
     fn encrypt(
         &mut self,
         socket: &TcpSocket,
@@ -300,7 +304,7 @@ impl TlsLayer {
         }
         self.owed = owed;
         let records = &records[..len];
-        // Else a segment would end with each write.
+        // Without `MSG_MORE`, each write would end a TCP segment.
         let flags = match owed < rope.len() {
             true => libc::MSG_MORE,
             false => 0,
@@ -310,7 +314,7 @@ impl TlsLayer {
         Ok(())
     }
 
-    /// Sends what is not sent. Whether that is all of it.
+    /// Sends the queued records. Returns whether all were sent.
     fn flush(&mut self, socket: &TcpSocket) -> io::Result<bool> {
         while !self.leaving.is_empty() {
             match socket.send_rope(&self.leaving)? {
@@ -322,10 +326,10 @@ impl TlsLayer {
     }
 }
 
-/// What the next records hold: pieces of a rope, of which short ones are joined.
+/// Splits a rope's chunks into record payloads, joining short chunks.
 struct Contents<'a> {
     slices: &'a [IoSlice<'a>],
-    /// Bytes of the first that are taken.
+    /// Bytes already taken from the first slice.
     at: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The certificate that a broker makes for itself.
+//! The broker's self-signed certificate.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -10,19 +10,19 @@ use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 
 use super::TlsError;
 
-/// Where a broker keeps the certificate that it made, inside its data directory.
+/// The subdirectory of the data directory that holds the generated certificate.
 const DIRECTORY: &str = "tls";
-/// Where it makes it. Renamed to [`DIRECTORY`] when whole, so that a crash leaves both files or
-/// none.
+/// The staging directory. It is renamed to [`DIRECTORY`] when complete, so a crash leaves both
+/// files or neither.
 const NEW_DIRECTORY: &str = "tls.new";
 const CERTIFICATE_FILE: &str = "cert.pem";
 const KEY_FILE: &str = "key.pem";
 
-/// The name in certificates that the broker makes. Clients pin the certificate and do not
-/// compare names; this one is for `quinn::Endpoint::connect`, which wants one.
+/// The name in generated certificates. Clients pin the certificate and ignore names, but
+/// `quinn::Endpoint::connect` requires one.
 pub const SERVER_NAME: &str = "millrace";
 
-/// The files of the certificate and key in `data_dir`, made there if there are none yet.
+/// Returns the certificate and key files in `data_dir`, generating them if they do not exist.
 pub(super) fn in_data_dir(data_dir: &Path) -> Result<(PathBuf, PathBuf), TlsError> {
     let certificate = data_dir.join(DIRECTORY).join(CERTIFICATE_FILE);
     let key = data_dir.join(DIRECTORY).join(KEY_FILE);
@@ -45,11 +45,11 @@ pub(super) fn in_data_dir(data_dir: &Path) -> Result<(PathBuf, PathBuf), TlsErro
     Ok((certificate, key))
 }
 
-/// Only the broker's user reads the key.
+/// Only the broker's user may read the key.
 const KEY_MODE: u32 = 0o600;
 const CERTIFICATE_MODE: u32 = 0o644;
 
-/// Makes a self-signed certificate.
+/// Generates a self-signed certificate.
 fn generate(data_dir: &Path) -> Result<(), TlsError> {
     let pair = KeyPair::generate()?;
     let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned(), "localhost".to_owned()])?;
@@ -80,7 +80,7 @@ fn store(data_dir: &Path, key: &str, certificate: &str) -> Result<(), TlsError> 
     sync_dir(data_dir).map_err(io(data_dir))
 }
 
-/// Writes `text` to a file of its own, never readable by more than `mode` says.
+/// Writes `text` to a new file that never has wider permissions than `mode`.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
     let io = |source| TlsError::Io {
         path: path.to_owned(),

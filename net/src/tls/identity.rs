@@ -1,8 +1,8 @@
-//! What a broker shows to whoever connects to it.
+//! The broker's TLS server identity.
 //!
-//! The keys of stateless resets and retry tokens are derived from the private key. So they are
-//! the same on all shards, and a broker that was killed and started again can tell the clients
-//! of its former life at once that their connections are gone.
+//! The keys for stateless resets and retry tokens are derived from the private key. They are
+//! therefore the same on all shards and across restarts, so a restarted broker can immediately
+//! reset the connections of its previous run.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -20,12 +20,12 @@ use super::shown::{Credential, Shown};
 use super::validity::check_time;
 use super::{Fingerprint, TlsError, generated};
 
-/// Tell apart the keys that are derived from the private key.
+/// Labels that separate the keys derived from the private key.
 const RESET_KEY_LABEL: &[u8] = b"millrace stateless reset 1";
 const TOKEN_KEY_LABEL: &[u8] = b"millrace retry token 1";
 
-/// A certificate with its key, ready for QUIC. Cheap to clone; give each shard a clone. All clones show the same, also
-/// after [`ServerIdentity::exchange`].
+/// A certificate and key, ready for QUIC. Cloning is cheap; give each shard a clone. All clones
+/// present the same certificate, even after [`ServerIdentity::exchange`].
 #[derive(Clone)]
 pub struct ServerIdentity {
     crypto: Arc<QuicServerConfig>,
@@ -35,7 +35,7 @@ pub struct ServerIdentity {
 }
 
 impl ServerIdentity {
-    /// The identity in `data_dir`, made there if it has none yet.
+    /// Loads the identity from `data_dir`, generating it if there is none.
     ///
     /// # Errors
     /// The files cannot be written, read or used.
@@ -44,7 +44,7 @@ impl ServerIdentity {
         Self::from_files(&certificate, &key)
     }
 
-    /// The identity of a user's own PEM files: the certificate with its chain, and its key.
+    /// Loads an identity from PEM files: a certificate with its chain, and its key.
     ///
     /// # Errors
     /// The files cannot be read or used.
@@ -53,7 +53,7 @@ impl ServerIdentity {
         Self::new(credentials, WebPkiClientVerifier::no_client_auth())
     }
 
-    /// An identity that judges the certificates of clients so.
+    /// Creates an identity that verifies client certificates with `clients`.
     pub(super) fn new(
         credentials: Credentials,
         clients: Arc<dyn ClientCertVerifier>,
@@ -77,16 +77,16 @@ impl ServerIdentity {
         })
     }
 
-    /// Shows what `other` shows from the next handshake on, in all clones. The keys that are derived from the private
-    /// key stay until the broker starts again: they are this broker's word to clients that it has now.
+    /// Switches all clones to the certificate of `other`, starting with the next handshake. The
+    /// derived keys stay until restart, because current clients hold tokens made with them.
     pub fn exchange(&self, other: &Self) {
         self.shown.exchange(other.shown.now());
     }
 
-    /// Makes sure that clients who compare dates take the certificate now.
+    /// Checks that the certificate is currently valid, for clients that check dates.
     ///
     /// # Errors
-    /// It has expired, or is not good yet.
+    /// The certificate has expired or is not valid yet.
     pub fn check_time(&self) -> Result<(), TlsError> {
         let shown = self.shown.now();
         let certificate = shown.key.end_entity_cert();
@@ -94,19 +94,19 @@ impl ServerIdentity {
         check_time(&shown.certificate, certificate, UnixTime::now())
     }
 
-    /// What clients pin.
+    /// Returns the fingerprint that clients pin.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         self.shown.now().fingerprint
     }
 
-    /// The certificate's file, which clients may be given.
+    /// Returns the path of the certificate file, which can be distributed to clients.
     #[must_use]
     pub fn certificate(&self) -> PathBuf {
         self.shown.now().certificate.clone()
     }
 
-    /// Who shows the certificate in force in each handshake.
+    /// Returns the resolver that supplies the current certificate to each handshake.
     pub(super) fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
         Arc::<Shown>::clone(&self.shown)
     }
@@ -134,7 +134,7 @@ impl fmt::Debug for ServerIdentity {
     }
 }
 
-/// A key for one purpose, as secret as the private key.
+/// Derives a key for one purpose. It is as secret as the private key.
 fn derive(key: &PrivateKeyDer<'_>, label: &[u8]) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.secret_der()), label)
 }
@@ -151,8 +151,8 @@ fn quic_config(shown: &Arc<Shown>) -> Result<QuicServerConfig, rustls::Error> {
     QuicServerConfig::try_from(config).map_err(no_initial_suite)
 }
 
-/// ring, with AES-128-GCM first: the cheapest suite on processors with AES instructions, and
-/// beyond what anybody breaks. A client that prefers another one gets it.
+/// Returns the ring provider with AES-128-GCM first, which is both secure and the cheapest suite on
+/// processors with AES instructions. The client's preference takes precedence.
 pub(super) fn provider() -> CryptoProvider {
     use rustls::crypto::ring::{cipher_suite, default_provider};
     CryptoProvider {

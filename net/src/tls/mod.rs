@@ -1,18 +1,16 @@
-//! The broker's certificate, the keys that follow from it, and how brokers of a cluster know each
-//! other.
+//! The broker's certificate, the keys derived from it, and authentication between brokers.
 //!
-//! - [`ServerIdentity`]: what a broker shows to whoever connects. One alone makes a self-signed
-//!   certificate on its first start, which clients pin by its fingerprint.
-//! - [`PeerIdentity`]: what it shows and asks for among the brokers of a cluster, whose certificates
-//!   one authority signs.
+//! - [`ServerIdentity`]: the certificate that a broker presents. A standalone broker generates a
+//!   self-signed certificate on first start, which clients pin by fingerprint.
+//! - [`PeerIdentity`]: mutual authentication between the brokers of a cluster, whose certificates
+//!   are signed by one CA.
+//! - [`TcpIdentity`]: the TLS configuration for clients over TCP.
 //!
-//! - [`TcpIdentity`]: what it shows to clients over TCP.
+//! QUIC uses only TLS 1.3, with ring. Session tickets and 0-RTT are disabled because a produce
+//! request must not be replayed.
 //!
-//! TLS 1.3 only over QUIC, with ring; no session tickets and no 0-RTT, for a produce request must not be
-//! replayed.
-//!
-//! Invariant: a connection is a broker's only if [`proven_peer`] says so. Clients need no
-//! certificate, and one that shows a certificate of another authority is refused in the handshake.
+//! Invariant: a connection is treated as a broker's only if [`proven_peer`] confirms it. Clients
+//! need no certificate, and a certificate from another CA is rejected in the handshake.
 
 mod generated;
 mod identity;
@@ -45,7 +43,7 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// Why there is no certificate to serve with.
+/// An error from loading or generating the broker's certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file or directory cannot be read or written.
@@ -53,15 +51,15 @@ pub enum TlsError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A file is not what it should be.
+    /// A file has invalid content.
     #[error("{path}: {what}", path = path.display())]
     Content {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
     /// One of the two generated files is missing.
@@ -73,18 +71,18 @@ pub enum TlsError {
     Half {
         /// The file that exists.
         present: PathBuf,
-        /// The file that does not.
+        /// The missing file.
         missing: PathBuf,
     },
-    /// Certificate and key do not work together.
+    /// rustls rejects the certificate or its key.
     #[error("the certificate {path} cannot be served: {source}", path = path.display())]
     Unusable {
         /// The certificate's file.
         path: PathBuf,
-        /// What rustls said.
+        /// The error from rustls.
         source: rustls::Error,
     },
-    /// The key is that of another certificate.
+    /// The key belongs to a different certificate.
     #[error(
         "{key} is not the key of the certificate {certificate}: one of the two files was exchanged without the other",
         certificate = certificate.display(), key = key.display()
@@ -95,7 +93,7 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
-    /// The certificate is not that of the broker that is to show it.
+    /// The certificate was not issued for this broker.
     #[error(
         "{path} is not the certificate of {expected}, but of {found}; make one with `millctl certs`",
         path = path.display()
@@ -103,12 +101,12 @@ pub enum TlsError {
     Another {
         /// The certificate's file.
         path: PathBuf,
-        /// Who shows it.
+        /// This broker's name.
         expected: PeerName,
-        /// Whose names are in it.
+        /// The broker names in the certificate.
         found: String,
     },
-    /// The peers would refuse the certificate.
+    /// The other brokers would reject the certificate.
     #[error(
         "{path} would be refused by the other brokers, who trust {authority}: {source}; make one with `millctl certs`",
         path = path.display(), authority = authority.display()
@@ -116,12 +114,12 @@ pub enum TlsError {
     Refused {
         /// The certificate's file.
         path: PathBuf,
-        /// The file of the authority that they trust.
+        /// The file of the CA that the brokers trust.
         authority: PathBuf,
-        /// Why.
+        /// The verification error.
         source: rustls::Error,
     },
-    /// The certificate could not be made.
+    /// The certificate could not be generated.
     #[error("no certificate could be made: {0}")]
     Generate(#[from] rcgen::Error),
 }

@@ -1,5 +1,5 @@
-//! What a broker shows to clients over TCP: the certificate of its other listeners, by TLS 1.3 and 1.2, for some of Kafka's clients have no
-//! later version.
+//! The broker's TLS configuration for TCP clients. It uses the same certificate as the other
+//! listeners, and supports TLS 1.2 as well as 1.3 because some Kafka clients lack 1.3.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -13,12 +13,12 @@ use rustls::{CipherSuite, ServerConfig};
 use super::peers::{peer_names, read_authority};
 use super::{ServerIdentity, TlsError};
 
-/// Begins TLS on connections over TCP. Cheap to clone. It shows what the identity shows that it was made of, also after
-/// [`ServerIdentity::exchange`].
+/// The server configuration for TLS over TCP. Cloning is cheap. It presents the current certificate
+/// of its source identity, even after [`ServerIdentity::exchange`].
 #[derive(Clone, Debug)]
 pub struct TcpIdentity(Arc<ServerConfig>);
 
-/// The name by which a client calls, once it has said that.
+/// The server name (SNI) that a client requested, set during the handshake.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Called(Arc<OnceLock<String>>);
 
@@ -28,7 +28,7 @@ impl Called {
     }
 }
 
-/// Hears by which name a client calls, and lets another one choose the certificate.
+/// Records the client's SNI and delegates the choice of certificate.
 #[derive(Debug)]
 struct Hearing {
     chooser: Arc<dyn ResolvesServerCert>,
@@ -38,7 +38,7 @@ struct Hearing {
 impl ResolvesServerCert for Hearing {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(name) = hello.server_name() {
-            // A client that is asked for another hello says the same again.
+            // A retried hello repeats the same name.
             let _ = self.called.0.set(name.to_ascii_lowercase());
         }
         self.chooser.resolve(hello)
@@ -46,7 +46,8 @@ impl ResolvesServerCert for Hearing {
 }
 
 impl TcpIdentity {
-    /// An identity that knows clients by certificates of this authority, if there is one. None of them needs any.
+    /// Creates an identity that verifies client certificates against `authority`, if given. Client
+    /// certificates are optional.
     ///
     /// # Errors
     /// The file cannot be read or used.
@@ -75,15 +76,16 @@ impl TcpIdentity {
             .map_err(unusable)?
             .with_client_cert_verifier(clients)
             .with_cert_resolver(shown.resolver());
-        // Most clients name AES-256 first, which costs half as much again, and do so because their library does.
+        // Most clients prefer AES-256 only because of library defaults, and it costs 50% more.
         config.ignore_client_order = true;
-        // A resumed session would skip the look at the client's certificate, and the store of sessions is one lock for all shards.
+        // Resumption would skip client certificate verification, and the session store is one lock
+        // shared by all shards.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         Ok(Self(Arc::new(config)))
     }
 
-    /// What one connection begins with, and the name by which its client will call.
+    /// Returns the configuration for one connection, and the cell that will receive its SNI.
     pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, Called) {
         let called = Called::default();
         let mut config = ServerConfig::clone(&self.0);
@@ -95,8 +97,9 @@ impl TcpIdentity {
     }
 }
 
-/// ring, with AES-128-GCM first in each version: the cheapest suites on processors with AES instructions, and beyond what anybody breaks.
-/// Who wants another one offers no other.
+/// Returns the ring provider with AES-128-GCM first in each TLS version. These suites are both
+/// secure and the cheapest on processors with AES instructions. A client that wants another suite
+/// must offer only that one.
 fn provider() -> CryptoProvider {
     let mut provider = default_provider();
     let cheapest = [
@@ -110,7 +113,8 @@ fn provider() -> CryptoProvider {
     provider
 }
 
-/// Whether a certificate is that of a broker, which no user may pass for, nor the other way.
+/// Returns whether a certificate is a broker's. Users and brokers must not be able to impersonate
+/// each other.
 pub(crate) fn is_brokers(certificate: &rustls_pki_types::CertificateDer<'_>) -> bool {
     !peer_names(certificate).is_empty()
 }

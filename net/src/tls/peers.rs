@@ -1,8 +1,9 @@
-//! How brokers of a cluster know each other: each has a certificate with its [`PeerName`], signed by the
-//! cluster's authority, and shows it whether it calls or is called.
+//! Mutual authentication between brokers. Each broker has a certificate with its [`PeerName`],
+//! signed by the cluster's CA, and presents it on both incoming and outgoing connections.
 //!
-//! The caller knows whom it wants and demands that name. Who is called asks everybody for a
-//! certificate and demands none, for clients have none; a caller is a broker if it showed one.
+//! The connecting broker verifies the name it expects. The accepting broker requests a certificate
+//! but does not require one, because clients have none. It treats the other side as a broker only
+//! if that side presents one.
 
 use std::fmt;
 use std::path::Path;
@@ -23,21 +24,23 @@ use super::pem::{Credentials, read_chain};
 use super::{ServerIdentity, TlsError};
 use crate::transport::Connection;
 
-/// Names of a certificate that are looked at: a broker's has its peer name and those of its host.
+/// Maximum number of names examined in a certificate. A broker's certificate has its peer name and
+/// its host names.
 const MAX_NAMES: usize = 64;
 
-/// The files of a broker of a cluster, all PEM.
+/// A cluster broker's PEM files.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerFiles<'a> {
     /// The broker's certificate.
     pub certificate: &'a Path,
     /// Its private key.
     pub key: &'a Path,
-    /// The certificate of the cluster's authority, or several while one is replaced.
+    /// The cluster's CA certificate, or several during a CA rotation.
     pub authority: &'a Path,
 }
 
-/// What a broker is among its peers. Cheap to clone. All clones show the same, also after [`PeerIdentity::exchange`].
+/// A broker's identity among its peers. Cloning is cheap. All clones present the same certificate,
+/// even after [`PeerIdentity::exchange`].
 #[derive(Clone)]
 pub struct PeerIdentity {
     name: PeerName,
@@ -46,14 +49,15 @@ pub struct PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// The identity in these files, which must be that of `name`.
+    /// Loads the identity of `name` from these files.
     ///
     /// # Errors
-    /// The files cannot be read or used, the certificate has another name, or the peers would refuse
-    /// it: another authority has signed it, it has expired, or it is not made for both directions.
+    /// The files cannot be read or used, the certificate has a different name, or the peers would
+    /// reject it because it is signed by another CA, has expired, or is not valid for both server
+    /// and client use.
     pub fn from_files(files: PeerFiles<'_>, name: PeerName) -> Result<Self, TlsError> {
         let credentials = Credentials::read(files.certificate, files.key)?;
-        // First, for this is what people get wrong: one file of a pair is new, the other is not.
+        // Check this first because the most common mistake is replacing only one of the two files.
         credentials.certified_key()?;
         let roots = Arc::new(read_authority(files.authority)?);
         let content = |error: rustls::server::VerifierBuilderError| TlsError::Content {
@@ -85,27 +89,28 @@ impl PeerIdentity {
         })
     }
 
-    /// The broker.
+    /// Returns the broker's name.
     #[must_use]
     pub fn name(&self) -> PeerName {
         self.name
     }
 
-    /// What it shows to whoever connects.
+    /// Returns the identity for incoming connections.
     #[must_use]
     pub fn server(&self) -> &ServerIdentity {
         &self.server
     }
 
-    /// What it shows to peers that it connects to. The name to demand of one is that of its
-    /// [`PeerName`], given to [`quinn::Endpoint::connect_with`].
+    /// Returns the configuration for connecting to peers. Pass the peer's [`PeerName`] as the
+    /// server name to [`quinn::Endpoint::connect_with`].
     #[must_use]
     pub fn client(&self) -> Arc<QuicClientConfig> {
-        // Nobody panics while holding the lock: it guards one assignment.
+        // The lock guards a single assignment, which cannot panic.
         Arc::clone(&self.client.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Shows what `other` shows, and trusts whom it trusts, from the next connection on, in all clones.
+    /// Switches all clones to the certificate and CAs of `other`, starting with the next
+    /// connection.
     ///
     /// # Panics
     /// If `other` is another broker's identity.
@@ -127,8 +132,8 @@ impl fmt::Debug for PeerIdentity {
     }
 }
 
-/// The broker that the other end of a connection has proved to be, whichever end has called; `None`
-/// for a client. Its cluster is to be compared: an authority may sign for several.
+/// Returns the authenticated broker at the other end of an incoming or outgoing connection, or
+/// `None` for a client. The caller must compare the cluster, because one CA may sign for several.
 #[must_use]
 pub fn proven_peer(connection: &Connection) -> Option<PeerName> {
     #[cfg(feature = "simulated")]
@@ -141,34 +146,34 @@ pub fn proven_peer(connection: &Connection) -> Option<PeerName> {
     only_peer_name(chain.first()?)
 }
 
-/// Why two brokers do not talk: something that a person mends, so that trying again is slow or vain.
+/// A TLS failure between brokers. It needs an operator to fix it, so quick retries are pointless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFault {
-    /// The other's certificate is of another authority.
+    /// The peer's certificate is signed by a different CA.
     #[error(
         "its certificate is not signed by our authority (tls.ca.file); is it a broker of this cluster?"
     )]
     UnknownAuthority,
-    /// The other is not who was called.
+    /// The peer is not the expected broker.
     #[error("another broker, or one of another cluster, answers at that address")]
     AnotherBroker,
-    /// The other's certificate is out of date.
+    /// The peer's certificate has expired or is not valid yet.
     #[error(
         "its certificate has expired or is not valid yet; `millctl certs --renew` makes a new one"
     )]
     Expired,
-    /// The other refuses this broker's certificate, with this alert of TLS.
+    /// The peer rejected this broker's certificate with this TLS alert.
     #[error(
         "it refuses our certificate ({0}): its authority (tls.ca.file) is another, or the certificate has expired"
     )]
     Refused(u8),
-    /// Something else of TLS, with its alert.
+    /// Another TLS failure, with its alert.
     #[error("the handshake failed (TLS alert {0})")]
     Handshake(u8),
 }
 
 impl PeerFault {
-    /// The fault behind the end of a connection to a peer, if it is one.
+    /// Returns the TLS failure that ended a peer connection, if there was one.
     #[must_use]
     pub fn of(error: &ConnectionError) -> Option<Self> {
         match error {
@@ -178,7 +183,7 @@ impl PeerFault {
         }
     }
 
-    /// What this end has told the other.
+    /// Classifies an alert that this side sent.
     fn ours(alert: u8) -> Self {
         match AlertDescription::from(alert) {
             AlertDescription::UnknownCA => Self::UnknownAuthority,
@@ -189,7 +194,7 @@ impl PeerFault {
     }
 }
 
-/// The alert of TLS in a code of QUIC (RFC 9001 section 4.8).
+/// Extracts the TLS alert from a QUIC error code (RFC 9001 section 4.8).
 fn alert(code: TransportErrorCode) -> Option<u8> {
     (0..=u8::MAX).find(|alert| TransportErrorCode::crypto(*alert) == code)
 }
@@ -207,7 +212,7 @@ pub(super) fn read_authority(path: &Path) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// The names of brokers in a certificate; it parses nothing else of it.
+/// Returns the broker names in a certificate, without verifying it.
 pub(super) fn peer_names(certificate: &CertificateDer<'_>) -> Vec<PeerName> {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else {
         return Vec::new();
@@ -216,7 +221,7 @@ pub(super) fn peer_names(certificate: &CertificateDer<'_>) -> Vec<PeerName> {
     names.filter_map(|name| name.parse().ok()).collect()
 }
 
-/// The one broker that a certificate is of. One with two names is nobody's.
+/// Returns the certificate's broker name, or `None` unless it has exactly one.
 fn only_peer_name(certificate: &CertificateDer<'_>) -> Option<PeerName> {
     match peer_names(certificate)[..] {
         [name] => Some(name),
@@ -240,7 +245,7 @@ fn check_name(credentials: &Credentials, expected: PeerName) -> Result<(), TlsEr
     })
 }
 
-/// Judges the broker's own certificate as its peers will, in both directions.
+/// Verifies the broker's own certificate as its peers will, for both server and client use.
 fn check_trusted(
     credentials: &Credentials,
     name: PeerName,

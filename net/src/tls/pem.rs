@@ -12,12 +12,12 @@ use super::identity::provider;
 use super::{Fingerprint, TlsError};
 use crate::text::to_utf8;
 
-/// A certificate with its chain, and its key, as they are read.
+/// A certificate chain and private key read from files.
 pub(super) struct Credentials {
-    /// The certificate first.
+    /// The chain, starting with the end-entity certificate.
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
-    /// Where the certificate comes from.
+    /// The certificate's file.
     pub(super) path: PathBuf,
     key_path: PathBuf,
 }
@@ -32,7 +32,7 @@ impl Credentials {
         })
     }
 
-    /// Certificate and key as rustls shows them.
+    /// Converts the chain and key to the form that rustls presents.
     pub(super) fn certified_key(&self) -> Result<CertifiedKey, TlsError> {
         let (chain, key) = (self.chain.clone(), self.key.clone_key());
         CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
@@ -54,7 +54,7 @@ impl Credentials {
         Fingerprint(digest.expect("SHA-256 is 32 bytes"))
     }
 
-    /// What [`TlsError`] says when rustls does not take them.
+    /// Returns a function that wraps a rustls error in a [`TlsError`].
     pub(super) fn unusable(&self) -> impl FnOnce(rustls::Error) -> TlsError + use<> {
         let path = self.path.clone();
         |source| TlsError::Unusable { path, source }
@@ -98,7 +98,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     })
 }
 
-/// Whether a PEM file says of its key that it is encrypted, in either of the two ways there are.
+/// Returns whether a PEM file has an encrypted key, in either PKCS #8 or the legacy format.
 fn is_encrypted(pem: &[u8]) -> bool {
     let pem = String::from_utf8_lossy(pem);
     pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("4,ENCRYPTED")

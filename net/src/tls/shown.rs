@@ -1,7 +1,7 @@
-//! What handshakes show and how they judge what is shown to them, exchangeable while the broker serves.
+//! The current certificate and client verifier, which can be replaced while the broker runs.
 //!
-//! Each shard's endpoint asks here at each handshake, so one exchange counts for all of them from the next connection on.
-//! Connections that are there keep what they began with.
+//! Every shard's endpoint reads them on each handshake, so a replacement takes effect for all new
+//! connections. Existing connections are unaffected.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -15,7 +15,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::Fingerprint;
 
-/// A certificate with its key, and the judge of those of clients.
+/// A certificate with its key, and the verifier for client certificates.
 #[derive(Debug)]
 pub(super) struct Credential {
     pub(super) key: Arc<CertifiedKey>,
@@ -25,7 +25,7 @@ pub(super) struct Credential {
     pub(super) certificate: PathBuf,
 }
 
-/// The credential in force.
+/// The current credential.
 #[derive(Debug)]
 pub(super) struct Shown(RwLock<Arc<Credential>>);
 
@@ -35,7 +35,7 @@ impl Shown {
     }
 
     pub(super) fn now(&self) -> Arc<Credential> {
-        // Nobody panics while holding the lock: it guards one assignment.
+        // The lock guards a single assignment, which cannot panic.
         let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&current)
     }
@@ -60,7 +60,8 @@ impl ClientCertVerifier for Shown {
         self.now().clients.client_auth_mandatory()
     }
 
-    /// None: they would have to outlive the exchange, and peers have one certificate to show anyway.
+    /// Returns no hints, because they would have to outlive a replacement and peers have only one
+    /// certificate anyway.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -1,4 +1,4 @@
-//! From when until when certificates are good.
+//! Certificate validity periods.
 
 use std::path::Path;
 
@@ -9,10 +9,10 @@ use yasna::{ASN1Error, ASN1Result, BERReader, BERReaderSeq};
 use super::TlsError;
 use super::pem::read_chain;
 
-/// When each certificate of a PEM file ends, in seconds since 1970, in the order of the file.
+/// Returns the expiry time of each certificate in a PEM file, in file order, as Unix seconds.
 ///
 /// # Errors
-/// The file cannot be read, or holds something else.
+/// The file cannot be read or does not contain valid certificates.
 pub fn certificate_ends(path: &Path) -> Result<Vec<i64>, TlsError> {
     let chain = read_chain(path)?;
     let ends = chain.iter().map(|certificate| {
@@ -22,7 +22,7 @@ pub fn certificate_ends(path: &Path) -> Result<Vec<i64>, TlsError> {
     ends.collect()
 }
 
-/// Makes sure that a certificate is good now, for clients compare dates.
+/// Checks that a certificate is currently valid, because clients check its dates.
 pub(super) fn check_time(
     path: &Path,
     certificate: &CertificateDer<'_>,
@@ -48,13 +48,13 @@ fn malformed(path: &Path) -> impl Fn(ASN1Error) -> TlsError {
     }
 }
 
-/// The `notBefore` and the `notAfter` of a certificate (RFC 5280, section 4.1), in seconds since 1970.
+/// Returns a certificate's `notBefore` and `notAfter` (RFC 5280, section 4.1) as Unix seconds.
 fn validity(certificate: &CertificateDer<'_>) -> ASN1Result<(i64, i64)> {
     yasna::parse_der(certificate, |certificate| {
         certificate.read_sequence(|parts| {
             let times = parts.next().read_sequence(|signed| {
-                // The version is left out of certificates of the first one; what follows is the serial number, the
-                // algorithm and the issuer.
+                // Version 1 certificates omit the version field. The serial number, algorithm and
+                // issuer follow.
                 let has_version = signed.next().read_der()?.first() == Some(&0xA0);
                 for _ in 0..2 + usize::from(has_version) {
                     signed.next().read_der()?;
@@ -71,7 +71,7 @@ fn validity(certificate: &CertificateDer<'_>) -> ASN1Result<(i64, i64)> {
     })
 }
 
-/// A moment in either of its two forms.
+/// Reads a `UTCTime` or `GeneralizedTime`.
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     match reader.lookahead_tag()? == TAG_UTCTIME {
         true => Ok(reader.read_utctime()?.datetime().unix_timestamp()),
@@ -96,7 +96,7 @@ mod tests {
     fn the_end_is_read_in_both_forms_of_a_time() {
         let pair = KeyPair::generate().unwrap();
         let mut pem = String::new();
-        // The longer form begins with the year 2050.
+        // Dates from 2050 on use `GeneralizedTime`.
         for year in [2031, 2077] {
             let mut params = CertificateParams::new(vec!["a".to_owned()]).unwrap();
             params.not_after = date_time_ymd(year, 2, 3);

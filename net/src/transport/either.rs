@@ -1,4 +1,4 @@
-//! Connections that are QUIC's or a simulation's.
+//! Connections and streams that use either QUIC or the simulated network.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use quinn::{
     WriteError,
 };
 
-/// The stream has ended already.
+/// The error for a stream that has already ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream has ended")]
 pub struct HasEnded;
@@ -22,36 +22,36 @@ pub struct HasEnded;
 /// One end of a connection.
 #[derive(Clone, Debug)]
 pub enum Connection {
-    /// Of QUIC.
+    /// A QUIC connection.
     Quic(quinn::Connection),
-    /// Of a simulation.
+    /// A simulated connection.
     Simulated(network::Connection),
 }
 
-/// What this end writes.
+/// The sending half of a stream.
 #[derive(Debug)]
 pub enum SendStream {
-    /// Of QUIC.
+    /// A QUIC stream.
     Quic(quinn::SendStream),
-    /// Of a simulation.
+    /// A simulated stream.
     Simulated(network::Outgoing),
 }
 
-/// What this end reads.
+/// The receiving half of a stream.
 #[derive(Debug)]
 pub enum RecvStream {
-    /// Of QUIC.
+    /// A QUIC stream.
     Quic(quinn::RecvStream),
-    /// Of a simulation.
+    /// A simulated stream.
     Simulated(network::Incoming),
 }
 
 type Streams = (SendStream, RecvStream);
 
-/// Connects to a shard of a simulated broker, as who has this name.
+/// Connects to a shard of a simulated broker, presenting this peer name.
 ///
 /// # Errors
-/// The broker refuses. One that does not answer is waited for.
+/// The broker refuses the connection. If it does not respond, the call keeps waiting.
 pub async fn call(
     to: SocketAddr,
     shard: ShardId,
@@ -88,7 +88,7 @@ fn code_of(code: u64) -> VarInt {
 }
 
 impl Connection {
-    /// Begins a stream.
+    /// Opens a bidirectional stream.
     ///
     /// # Errors
     /// The connection is lost.
@@ -102,7 +102,7 @@ impl Connection {
         }
     }
 
-    /// The next stream that the other end begins.
+    /// Accepts the next stream that the peer opens.
     ///
     /// # Errors
     /// The connection is lost.
@@ -116,7 +116,7 @@ impl Connection {
         }
     }
 
-    /// Ends it at once.
+    /// Closes the connection immediately.
     pub fn close(&self, code: VarInt, reason: &[u8]) {
         match self {
             Self::Quic(quic) => quic.close(code, reason),
@@ -124,7 +124,7 @@ impl Connection {
         }
     }
 
-    /// Waits for its end.
+    /// Waits until the connection is closed.
     pub async fn closed(&self) -> ConnectionError {
         match self {
             Self::Quic(quic) => quic.closed().await,
@@ -132,7 +132,7 @@ impl Connection {
         }
     }
 
-    /// Why it has ended, if it has.
+    /// Returns the reason the connection closed, or `None` if it is open.
     #[must_use]
     pub fn close_reason(&self) -> Option<ConnectionError> {
         match self {
@@ -141,7 +141,7 @@ impl Connection {
         }
     }
 
-    /// What has passed over it. A simulated one knows frames with data only.
+    /// Returns the connection's statistics. A simulated connection counts only stream frames.
     #[must_use]
     pub fn stats(&self) -> ConnectionStats {
         match self {
@@ -154,7 +154,7 @@ impl Connection {
         }
     }
 
-    /// The other end's address.
+    /// Returns the peer's address.
     #[must_use]
     pub fn remote_address(&self) -> SocketAddr {
         match self {
@@ -163,10 +163,10 @@ impl Connection {
         }
     }
 
-    /// A key that TLS gives to both ends and to nobody else.
+    /// Exports a TLS key that only the two ends know.
     ///
     /// # Errors
-    /// A simulated connection has none.
+    /// The connection is simulated and has no TLS.
     pub fn export_keying_material(
         &self,
         output: &mut [u8],
@@ -179,7 +179,7 @@ impl Connection {
         }
     }
 
-    /// A number that no other connection has while this one lives.
+    /// Returns an id that is unique among live connections.
     #[must_use]
     pub fn stable_id(&self) -> usize {
         match self {
@@ -188,14 +188,14 @@ impl Connection {
         }
     }
 
-    /// How many unacknowledged bytes this end may have.
+    /// Sets the maximum number of unacknowledged bytes that this side may send.
     pub fn set_send_window(&self, bytes: u64) {
         if let Self::Quic(quic) = self {
             quic.set_send_window(bytes);
         }
     }
 
-    /// How many streams the other end may have at a time.
+    /// Sets the maximum number of concurrent streams that the peer may open.
     pub fn set_max_concurrent_bi_streams(&self, count: VarInt) {
         if let Self::Quic(quic) = self {
             quic.set_max_concurrent_bi_streams(count);
@@ -219,15 +219,15 @@ impl SendStream {
     /// Writes a chunk.
     ///
     /// # Errors
-    /// Nothing more can be written.
+    /// The stream or connection is closed.
     pub async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), WriteError> {
         self.write_all_chunks(&mut [chunk]).await
     }
 
-    /// Writes all of them, in order.
+    /// Writes all chunks, in order.
     ///
     /// # Errors
-    /// Nothing more can be written.
+    /// The stream or connection is closed.
     pub async fn write_all_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), WriteError> {
         match self {
             Self::Quic(quic) => quic.write_all_chunks(chunks).await,
@@ -241,10 +241,10 @@ impl SendStream {
         }
     }
 
-    /// Nothing follows what was written.
+    /// Signals that no more data follows.
     ///
     /// # Errors
-    /// It has ended already.
+    /// The stream has already ended.
     pub fn finish(&mut self) -> Result<(), HasEnded> {
         match self {
             Self::Quic(quic) => quic.finish().map_err(|_| HasEnded),
@@ -252,10 +252,10 @@ impl SendStream {
         }
     }
 
-    /// Gives it up.
+    /// Resets the stream.
     ///
     /// # Errors
-    /// It has ended already.
+    /// The stream has already ended.
     pub fn reset(&mut self, code: VarInt) -> Result<(), HasEnded> {
         match self {
             Self::Quic(quic) => quic.reset(code).map_err(|_| HasEnded),
@@ -266,7 +266,8 @@ impl SendStream {
         }
     }
 
-    /// Resolves when the other end has all of it, or does not want it, by the code.
+    /// Resolves when the peer has received all data, or with the error code if the peer stops the
+    /// stream.
     pub fn stopped(&self) -> impl Future<Output = Result<Option<VarInt>, StoppedError>> + use<> {
         type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, StoppedError>>>>;
         match self {
@@ -284,10 +285,10 @@ impl SendStream {
 }
 
 impl RecvStream {
-    /// The next bytes, `len` at most.
+    /// Reads the next chunk, of at most `len` bytes.
     ///
     /// # Errors
-    /// Nothing more can be read.
+    /// The stream was reset or the connection is lost.
     pub async fn read_chunk(
         &mut self,
         len: usize,
@@ -303,10 +304,10 @@ impl RecvStream {
         }
     }
 
-    /// Tells the other end that nothing more is read.
+    /// Asks the peer to stop sending.
     ///
     /// # Errors
-    /// It has ended already.
+    /// The stream has already ended.
     pub fn stop(&mut self, code: VarInt) -> Result<(), HasEnded> {
         match self {
             Self::Quic(quic) => quic.stop(code).map_err(|_| HasEnded),
@@ -326,7 +327,7 @@ impl From<quinn::Connection> for Connection {
 
 impl From<Connection> for quinn::Connection {
     /// # Panics
-    /// It is one of a simulation.
+    /// If the connection is simulated.
     fn from(connection: Connection) -> Self {
         match connection {
             Connection::Quic(quic) => quic,

@@ -1,5 +1,6 @@
-//! Connections and streams of the native protocol: those of QUIC. With the feature `simulated` they may also be those of a simulated
-//! network, which do the same as far as the broker asks for it.
+//! Connections and streams for the native protocol. These are quinn's types; with the `simulated`
+//! feature, they are wrappers that also support the simulated network, limited to the operations
+//! that the broker uses.
 
 #[cfg(not(feature = "simulated"))]
 pub use quinn::{Connection, RecvStream, SendStream};

@@ -1,71 +1,74 @@
-//! What administrators ask of users and access rules.
+//! Admin messages for users and access rules.
 
 use std::fmt;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// A question about users and access rules, or a change of them. Numbers are those of Kafka's protocol.
+/// A request that reads or changes users and access rules. Numeric codes are those of the Kafka
+/// protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum AccessAsk {
-    /// Who has a password: [`AccessTold::Users`].
+    /// Lists the users that have a password: [`AccessTold::Users`].
     ListUsers,
-    /// Makes a user: [`AccessTold::Done`].
+    /// Creates a user: [`AccessTold::Done`].
     CreateUser {
         /// The name.
         name: String,
-        /// What checks the password, for each mechanism.
+        /// The password verifier for each mechanism.
         passwords: Vec<StoredPassword>,
-        /// Whether the user may do everything.
+        /// Whether the user has all permissions.
         is_admin: bool,
     },
-    /// Gives a user another password: [`AccessTold::Done`].
+    /// Changes a user's password: [`AccessTold::Done`].
     ChangePassword {
-        /// Who.
+        /// The user name.
         name: String,
-        /// What checks it, for each mechanism.
+        /// The password verifier for each mechanism.
         passwords: Vec<StoredPassword>,
     },
-    /// Takes a user's passwords away: [`AccessTold::Done`].
+    /// Deletes a user's passwords: [`AccessTold::Done`].
     DeleteUser {
-        /// Who.
+        /// The user name.
         name: String,
     },
-    /// The rules that a filter finds: [`AccessTold::Rules`].
+    /// Lists the rules that match a filter: [`AccessTold::Rules`].
     FindRules(RuleFilter),
-    /// Removes the rules that these filters find and adds others, as one change: [`AccessTold::Removed`].
+    /// Atomically removes the rules that match the filters and adds new rules:
+    /// [`AccessTold::Removed`].
     ExchangeRules {
-        /// Those to remove.
+        /// Filters for the rules to remove.
         remove: Vec<RuleFilter>,
-        /// Those to add.
+        /// The rules to add.
         add: Vec<AccessRule>,
     },
-    /// Which rule decides whether somebody may do something: [`AccessTold::Explained`].
+    /// Finds the rule that decides whether a principal may perform an operation:
+    /// [`AccessTold::Explained`].
     Explain {
-        /// Who, as `User:alice`.
+        /// The principal, such as `User:alice`.
         principal: String,
-        /// From which address; `None` for that of the asker.
+        /// The client address; `None` for the requester's address.
         address: Option<String>,
-        /// What.
+        /// The operation.
         operation: i8,
-        /// With which kind of resource.
+        /// The resource type.
         resource: i8,
         /// The resource's name.
         name: String,
     },
 }
 
-/// What it is told.
+/// The response to an `AccessAsk`.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum AccessTold {
-    /// The change is made.
+    /// The change was applied.
     Done,
-    /// Users, by name.
+    /// The users, sorted by name.
     Users(Vec<UserEntry>),
-    /// Rules.
+    /// The matching rules.
     Rules(Vec<AccessRule>),
-    /// What each filter has removed.
+    /// The rules removed by each filter.
     Removed(Vec<Vec<AccessRule>>),
-    /// Why something is allowed, or not.
+    /// The explanation of an access decision.
     Explained(Explained),
 }
 
@@ -74,20 +77,20 @@ pub enum AccessTold {
 pub struct UserEntry {
     /// The name.
     pub name: String,
-    /// The mechanisms by which the user can log in, by their numbers.
+    /// The numbers of the mechanisms with which the user can log in.
     pub mechanisms: Vec<i8>,
-    /// Whether `super.users` has the user.
+    /// Whether the user is in `super.users`.
     pub is_super_user: bool,
 }
 
-/// What checks a password, by one mechanism of SCRAM. It has no text.
+/// A password verifier for one SCRAM mechanism. `Debug` hides its content.
 #[derive(Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct StoredPassword {
     /// The mechanism: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
     pub mechanism: i8,
-    /// Rounds of PBKDF2.
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
-    /// Drawn at random.
+    /// The random salt.
     pub salt: Vec<u8>,
     /// The hash of the client's key.
     pub stored_key: Vec<u8>,
@@ -104,43 +107,44 @@ impl fmt::Debug for StoredPassword {
 /// An access rule.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct AccessRule {
-    /// The kind of what it is about.
+    /// The resource type.
     pub resource: i8,
-    /// Its name, or how that begins.
+    /// The resource name or prefix.
     pub name: String,
-    /// Which of the two: 3 or 4.
+    /// The pattern type: 3 for literal, 4 for prefixed.
     pub pattern: i8,
-    /// For whom it is, as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// From where: an address, a range, or `*`.
+    /// The client host: an address, a range or `*`.
     pub host: String,
-    /// What is done.
+    /// The operation.
     pub operation: i8,
-    /// Whether it may be: 3, or 2 if not.
+    /// The permission type: 3 to allow, 2 to deny.
     pub permission: i8,
 }
 
-/// Finds rules: those that agree in everything that is said. 1 and `None` agree with all.
+/// A filter for access rules. A rule matches if all fields match; 1 and `None` match any value.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct RuleFilter {
-    /// The kind of what they are about.
+    /// The resource type.
     pub resource: i8,
-    /// Its name.
+    /// The resource name.
     pub name: Option<String>,
-    /// Which patterns: 2 is those that apply to the name, 3 and 4 those that are written so.
+    /// The pattern type: 2 matches all rules that apply to the name; 3 and 4 match literal and
+    /// prefixed rules with exactly that name.
     pub pattern: i8,
-    /// For whom they are.
+    /// The principal.
     pub principal: Option<String>,
-    /// From where, as it is written in the rule.
+    /// The host, exactly as written in the rule.
     pub host: Option<String>,
-    /// What is done.
+    /// The operation.
     pub operation: i8,
-    /// Whether it may be.
+    /// The permission type.
     pub permission: i8,
 }
 
 impl Default for RuleFilter {
-    /// Finds every rule.
+    /// Matches every rule.
     fn default() -> Self {
         Self {
             resource: 1,
@@ -154,30 +158,30 @@ impl Default for RuleFilter {
     }
 }
 
-/// Why somebody may do something, or not.
+/// The explanation of an access decision.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Explained {
-    /// Whether the rules allow it.
+    /// Whether the rules allow the operation.
     pub is_allowed: bool,
-    /// Whether rules hold: they do not where nobody has to log in.
+    /// Whether rules are enforced. They are not if no login is required.
     pub rules_hold: bool,
-    /// What decides.
+    /// The basis of the decision.
     pub decided_by: DecidedBy,
-    /// Rules whose removal is needed to allow it.
+    /// The rules that must be removed to allow the operation.
     pub in_the_way: Vec<AccessRule>,
-    /// Rules that are missing.
+    /// The rules that must be added to allow the operation.
     pub missing: Vec<AccessRule>,
 }
 
-/// What decides whether somebody may do something.
+/// The basis of an access decision.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum DecidedBy {
-    /// `super.users`.
+    /// The principal is in `super.users`.
     SuperUsers,
     /// This rule.
     Rule(AccessRule),
-    /// There are rules for the resource, and none allows it.
+    /// The resource has rules, but none allows the operation.
     NoRuleAllows,
-    /// There is no rule for the resource: `allow.everyone.if.no.acl.found`.
+    /// The resource has no rules, so `allow.everyone.if.no.acl.found` applies.
     NoRules,
 }

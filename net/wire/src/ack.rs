@@ -1,16 +1,16 @@
-//! Acknowledgements: fixed records of [`ACK_LEN`] bytes, one after another, without a
-//! preface of their own, so that many go in one write.
+//! Acknowledgements: consecutive fixed-size records of [`ACK_LEN`] bytes. They have no preface, so
+//! many fit in one write.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 
 use crate::{ACK_LEN, Ack, ChunkQueue};
 
-/// Bytes of [`Ack::reserved`].
+/// Length of [`Ack::reserved`].
 const RESERVED_LEN: usize = 6;
 
 impl Ack {
-    /// The acknowledgement of a frame that was appended.
+    /// Creates the acknowledgement for an appended frame.
     #[must_use]
     pub fn appended(base_offset: Offset, append_timestamp: Timestamp, log_start: Offset) -> Self {
         let reserved = [0; RESERVED_LEN];
@@ -23,7 +23,7 @@ impl Ack {
         }
     }
 
-    /// The answer to a frame that was refused.
+    /// Creates the acknowledgement for a rejected frame.
     #[must_use]
     pub fn refused(code: ErrorCode, log_start: Offset) -> Self {
         Self {
@@ -32,14 +32,14 @@ impl Ack {
         }
     }
 
-    /// The error, or [`ErrorCode::None`].
+    /// Returns the error code, or [`ErrorCode::None`].
     #[must_use]
     pub fn error(&self) -> ErrorCode {
         ErrorCode::from_i16(self.code)
     }
 
-    /// The archived form. Byte map, little-endian: `base_offset` at 0, `append_timestamp`
-    /// at 8, `log_start` at 16, `code` at 24, six zero bytes.
+    /// Encodes the acknowledgement. The layout is little-endian: `base_offset` at 0,
+    /// `append_timestamp` at 8, `log_start` at 16, `code` at 24, then six zero bytes.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; ACK_LEN] {
         let mut bytes = [0; ACK_LEN];
@@ -50,8 +50,7 @@ impl Ack {
         bytes
     }
 
-    /// The acknowledgement that these bytes are. Reserved bytes are not looked at, so that
-    /// a later version may use them.
+    /// Decodes an acknowledgement. Reserved bytes are ignored so that a later version can use them.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; ACK_LEN]) -> Self {
         let word = |at: usize| -> [u8; 8] {
@@ -69,31 +68,31 @@ impl Ack {
     }
 }
 
-/// Acknowledgements that go out in one write.
+/// Acknowledgements that are sent in one write.
 #[derive(Debug, Default)]
 pub struct AckBatch {
     bytes: BytesMut,
 }
 
 impl AckBatch {
-    /// Adds one, after all others.
+    /// Appends an acknowledgement.
     pub fn push(&mut self, ack: &Ack) {
         self.bytes.put_slice(&ack.to_bytes());
     }
 
-    /// How many wait.
+    /// Returns the number of acknowledgements.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len() / ACK_LEN
     }
 
-    /// Whether none waits.
+    /// Returns whether the batch is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Takes all of them as bytes to send, and keeps the allocation for the next.
+    /// Takes the encoded bytes, keeping the allocation for reuse.
     pub fn take(&mut self) -> Bytes {
         self.bytes.split().freeze()
     }
@@ -106,18 +105,18 @@ pub struct AckReader {
 }
 
 impl AckReader {
-    /// A reader that starts with what another one left over.
+    /// Creates a reader that starts with another reader's leftover bytes.
     #[must_use]
     pub fn new(chunks: ChunkQueue) -> Self {
         Self { chunks }
     }
 
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
     }
 
-    /// The next acknowledgement, or `None` until more bytes come.
+    /// Returns the next acknowledgement, or `None` if more bytes are needed.
     pub fn next_ack(&mut self) -> Option<Ack> {
         let mut bytes = [0; ACK_LEN];
         self.chunks
@@ -125,8 +124,8 @@ impl AckReader {
             .then(|| Ack::from_bytes(&bytes))
     }
 
-    /// Bytes of an acknowledgement that is not whole. Not zero at the end of a stream
-    /// means that the stream was cut.
+    /// Returns the length of a partial acknowledgement. A nonzero value at end of stream means that
+    /// the stream was truncated.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.chunks.len()

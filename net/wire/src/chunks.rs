@@ -1,10 +1,10 @@
-//! The bytes of a stream that have arrived and nobody has taken yet, by reference.
+//! A zero-copy queue of received stream bytes.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Chunks of a stream in order. Taking whole ranges out of it copies nothing.
+/// A stream's unread chunks, in order. Ranges can be taken without copying.
 #[derive(Debug, Default)]
 pub struct ChunkQueue {
     chunks: VecDeque<Bytes>,
@@ -12,7 +12,7 @@ pub struct ChunkQueue {
 }
 
 impl ChunkQueue {
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         if !chunk.is_empty() {
             self.len += chunk.len();
@@ -20,20 +20,20 @@ impl ChunkQueue {
         }
     }
 
-    /// Bytes that wait.
+    /// Returns the number of queued bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no byte waits.
+    /// Returns whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Copies the first bytes without taking them. False, and nothing copied, when there
-    /// are too few.
+    /// Copies the first bytes without removing them. Returns false and copies nothing if there are
+    /// too few.
     #[must_use]
     pub fn peek(&self, into: &mut [u8]) -> bool {
         if self.len < into.len() {
@@ -51,8 +51,7 @@ impl ChunkQueue {
         true
     }
 
-    /// Copies the first bytes and takes them. False, and nothing taken, when there are too
-    /// few.
+    /// Copies and removes the first bytes. Returns false and removes nothing if there are too few.
     #[must_use]
     pub fn copy_out(&mut self, into: &mut [u8]) -> bool {
         let whole = self.peek(into);
@@ -62,8 +61,8 @@ impl ChunkQueue {
         whole
     }
 
-    /// Takes the first `len` bytes as slices of the chunks, or nothing when there are
-    /// fewer.
+    /// Removes the first `len` bytes and returns them as slices of the chunks, or `None` if there
+    /// are too few.
     #[must_use]
     pub fn take(&mut self, len: usize) -> Option<Vec<Bytes>> {
         if self.len < len {

@@ -1,233 +1,236 @@
-//! What administrators ask of a cluster of brokers.
+//! Admin messages for the cluster.
 
 use millrace_model::{BrokerEpoch, BrokerId, LogId, PartitionId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::BrokerInfo;
 
-/// Partitions that a description names as in trouble; of more, only the number is told.
+/// Maximum number of unhealthy partitions listed in a description. Any others are only counted.
 pub const MAX_TROUBLED_PARTITIONS: usize = 100;
 
-/// A question about the cluster, or a change of it.
+/// A request that describes or changes the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum ClusterAsk {
-    /// Its brokers, its quorum, and how its partitions are.
+    /// Describes the brokers, the quorum and partition health.
     Describe,
-    /// A broker shall hold nothing any more, and get no new replicas; or may again.
+    /// Cordons a broker, so that it is drained and gets no new replicas, or uncordons it.
     Cordon {
-        /// Which.
+        /// The broker.
         broker: BrokerId,
-        /// Which of the two.
+        /// True to cordon, false to uncordon.
         cordoned: bool,
     },
-    /// A broker that holds nothing and does not run leaves for good.
+    /// Permanently removes a stopped broker that holds no replicas.
     Unregister {
-        /// Which.
+        /// The broker.
         broker: BrokerId,
     },
-    /// A partition shall have these replicas, the preferred leader first; `None` takes back a
-    /// change that is under way.
+    /// Reassigns a partition to these replicas, preferred leader first. `None` cancels a
+    /// reassignment in progress.
     Reassign {
-        /// Which.
+        /// The partition.
         log: LogId,
-        /// Its replicas.
+        /// The target replicas.
         replicas: Option<Vec<BrokerId>>,
     },
-    /// The first replica of each partition shall lead, where it can.
+    /// Elects each partition's first replica as its leader, where possible.
     ElectPreferred {
-        /// Which.
+        /// The partitions.
         logs: Vec<LogId>,
     },
-    /// How the metadata quorum stands, by its leader.
+    /// Describes the metadata quorum as seen by its leader.
     Voters,
-    /// A broker that learns the metadata shall vote on it.
+    /// Promotes a learner of the metadata quorum to a voter.
     AddVoter {
-        /// Which.
+        /// The broker.
         broker: BrokerId,
     },
-    /// A broker shall vote on the metadata no more.
+    /// Demotes a voter of the metadata quorum to a learner.
     RemoveVoter {
-        /// Which.
+        /// The broker.
         broker: BrokerId,
     },
-    /// How the metadata of each broker is that this one knows.
+    /// Reports the state of each known broker's copy of the metadata.
     Compare,
 }
 
-/// What it is told.
+/// The response to a `ClusterAsk`.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum ClusterTold {
-    /// The change is made.
+    /// The change was applied.
     Done,
-    /// To [`ClusterAsk::Describe`].
+    /// The response to [`ClusterAsk::Describe`].
     Described(ClusterDescription),
-    /// To [`ClusterAsk::Voters`].
+    /// The response to [`ClusterAsk::Voters`].
     Voters(QuorumStanding),
-    /// To [`ClusterAsk::Compare`]: that of the broker that answers first.
+    /// The response to [`ClusterAsk::Compare`], starting with the responding broker's copy.
     Compared(Vec<MetadataCopy>),
 }
 
 /// A broker's copy of the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct MetadataCopy {
-    /// Whose.
+    /// The broker.
     pub broker: BrokerId,
-    /// How it is; `None` if the broker does not answer, or its version cannot tell.
+    /// The state of the copy; `None` if the broker does not respond or its version does not support
+    /// the request.
     pub state: Option<CopyState>,
 }
 
-/// How a copy of the metadata is.
+/// The state of a copy of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct CopyState {
-    /// What tells the cluster from others that carry the same id: drawn when it was founded. `None` until that is
-    /// committed, and where an earlier version has founded it.
+    /// A random value, generated when the cluster was created, that distinguishes clusters with the
+    /// same id. `None` until it is committed, or if an earlier version created the cluster.
     pub founding: Option<String>,
-    /// The last record that is in the copy.
+    /// The last applied record.
     pub applied: u64,
-    /// The same in all copies of one founding with the same last record.
+    /// A fingerprint that is equal for all copies with the same `founding` and last applied record.
     pub fingerprint: u64,
-    /// Topics in it.
+    /// The number of topics.
     pub topics: u32,
-    /// Brokers in it.
+    /// The number of brokers.
     pub brokers: u32,
-    /// Whether its broker knows a leader of the quorum. Without one it may lack what its log holds.
+    /// Whether the broker knows the quorum's leader. If not, the copy may lag behind the broker's
+    /// log.
     pub has_leader: bool,
 }
 
 /// The metadata quorum, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct QuorumStanding {
-    /// Who leads it.
+    /// The leader.
     pub leader: BrokerId,
-    /// The term of that.
+    /// The leader's term.
     pub term: u64,
-    /// The last record that is committed.
+    /// The last committed record.
     pub committed: u64,
     /// The end of the leader's log.
     pub last: u64,
-    /// Its members, voters first.
+    /// The members, voters first.
     pub members: Vec<MemberStanding>,
 }
 
 /// A member of the metadata quorum, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct MemberStanding {
-    /// Which.
+    /// The broker.
     pub broker: BrokerId,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub votes: bool,
-    /// The last record that it is known to have on disk.
+    /// The last record known to be on the member's disk.
     pub matched: u64,
-    /// For how long it has been silent, in milliseconds.
+    /// Time since the member last responded, in milliseconds.
     pub silent_ms: u64,
-    /// Whether the leader counts it as alive.
+    /// Whether the leader considers the member alive.
     pub alive: bool,
 }
 
-/// A cluster.
+/// The description of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ClusterDescription {
-    /// Its identity.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Who answers.
+    /// The responding broker.
     pub broker: BrokerId,
-    /// Who leads the metadata quorum, as far as this broker knows.
+    /// The leader of the metadata quorum, if this broker knows it.
     pub controller: Option<BrokerId>,
-    /// The term of that.
+    /// The leader's term.
     pub term: u64,
     /// The last metadata record that this broker knows to be committed.
     pub committed: u64,
     /// The members of the quorum.
     pub quorum: Vec<QuorumMember>,
-    /// The feature level at which the cluster works.
+    /// The cluster's active feature level.
     pub feature_level: u16,
     /// The registered brokers.
     pub brokers: Vec<BrokerStanding>,
-    /// How the partitions are.
+    /// Partition counts by state.
     pub partitions: PartitionCounts,
-    /// The first partitions that are not as they should be.
+    /// The first unhealthy partitions.
     pub troubled: Vec<TroubledPartition>,
 }
 
 /// A member of the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct QuorumMember {
-    /// Its id.
+    /// The broker.
     pub broker: BrokerId,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub votes: bool,
-    /// Records that it has not confirmed yet. Known to the leader only.
+    /// The number of records that the member has not acknowledged. Known only to the leader.
     pub lag: Option<u64>,
 }
 
-/// What a broker may do.
+/// A broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum BrokerMode {
-    /// It leads nothing and is in no in-sync set: it is away, or starting.
+    /// Offline or starting. The broker leads no partition and is in no in-sync set.
     Fenced,
-    /// It serves.
+    /// Serving.
     Active,
-    /// It is going away in good order.
+    /// In a controlled shutdown.
     ShuttingDown,
 }
 
-/// A broker as the cluster knows it.
+/// A broker's state in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct BrokerStanding {
-    /// Who and where it is.
+    /// The broker's id and address.
     pub info: BrokerInfo,
-    /// What it may do.
+    /// The lifecycle state.
     pub mode: BrokerMode,
-    /// Whether it is being emptied.
+    /// Whether the broker is being drained.
     pub cordoned: bool,
-    /// Its present uptime.
+    /// The current broker epoch.
     pub epoch: BrokerEpoch,
-    /// Partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leaders: u32,
-    /// Partitions that it holds.
+    /// The number of replicas that the broker holds.
     pub replicas: u32,
 }
 
-/// How many partitions are how.
+/// Partition counts by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct PartitionCounts {
-    /// All.
+    /// All partitions.
     pub total: u32,
-    /// Without a leader: nobody can write or read them.
+    /// Partitions without a leader, which cannot be written or read.
     pub leaderless: u32,
-    /// With fewer replicas in sync than `min.insync.replicas`: nobody can write with acks=all.
+    /// Partitions with fewer in-sync replicas than `min.insync.replicas`, which reject writes with
+    /// acks=all.
     pub under_min_in_sync: u32,
-    /// With replicas that are not in sync.
+    /// Partitions with out-of-sync replicas.
     pub under_replicated: u32,
-    /// Whose replicas are changing.
+    /// Partitions that are being reassigned.
     pub reassigning: u32,
-    /// Whose leader is not the preferred one.
+    /// Partitions that are not led by their preferred leader.
     pub led_elsewhere: u32,
 }
 
-/// A partition that is not as it should be.
+/// An unhealthy partition.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct TroubledPartition {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// Who leads.
+    /// The leader.
     pub leader: Option<BrokerId>,
-    /// Every replica.
+    /// All replicas.
     pub replicas: Vec<BrokerId>,
     /// The in-sync set.
     pub in_sync: Vec<BrokerId>,
-    /// What is the matter, the worst first.
+    /// The most severe problem.
     pub trouble: Trouble,
 }
 
-/// What is the matter with a partition.
+/// A problem with a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Trouble {
-    /// Nobody leads.
+    /// The partition has no leader.
     Leaderless,
-    /// Fewer in sync than `min.insync.replicas`.
+    /// The partition has fewer in-sync replicas than `min.insync.replicas`.
     UnderMinInSync,
     /// Not all replicas are in sync.
     UnderReplicated,

@@ -1,5 +1,5 @@
-//! Messages to bytes and back. What arrives is checked as a whole before it becomes a
-//! message, so a receiver never holds half a one.
+//! Message encoding and decoding. A received message is validated completely before it is decoded,
+//! so a receiver never sees a partial message.
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::ErrorCode;
@@ -18,16 +18,16 @@ use crate::{
 
 /// A message that follows a [`Preface`].
 pub trait Message: Sized + sealed::Sealed {
-    /// The archived form, at most [`MAX_MESSAGE_LEN`] bytes of it.
+    /// Serializes the message to at most [`MAX_MESSAGE_LEN`] bytes.
     ///
     /// # Errors
-    /// [`EncodeError`] when it would be longer.
+    /// [`EncodeError`] if it would be longer.
     fn to_archive(&self) -> Result<AlignedVec, EncodeError>;
 
-    /// The message that these bytes are, wherever they lie in memory.
+    /// Deserializes a message. The bytes need not be aligned.
     ///
     /// # Errors
-    /// [`DecodeError::Archive`] when they are no message of this type.
+    /// [`DecodeError::Archive`] if they are not a valid message of this type.
     fn from_archive(bytes: &[u8]) -> Result<Self, DecodeError>;
 }
 
@@ -71,49 +71,49 @@ impl Message for QuorumOpen {
     }
 }
 
-/// A message is longer than any receiver takes.
+/// The error for a message that exceeds the length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a message of {len} bytes is over the limit of {limit}", limit = MAX_MESSAGE_LEN)]
 pub struct EncodeError {
-    /// Bytes it would have.
+    /// The encoded length of the message.
     pub len: usize,
 }
 
-/// Why bytes are no message.
+/// An error from decoding a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The preface does not hold.
+    /// The preface is invalid.
     #[error(transparent)]
     Preface(#[from] PrefaceError),
-    /// A stream of another kind than the one expected.
+    /// The stream has an unexpected kind.
     #[error("a {found:?} stream where a {expected:?} stream belongs")]
     Kind {
-        /// What was expected.
+        /// The expected kind.
         expected: StreamKind,
-        /// What came.
+        /// The received kind.
         found: StreamKind,
     },
-    /// The message does not pass its check.
+    /// The message failed validation.
     #[error("the message is malformed: {0}")]
     Archive(String),
-    /// More frames are announced than may come at once.
+    /// The announced run of frames exceeds the limit.
     #[error("a run of {0} bytes of frames is over the limit of {limit}", limit = crate::MAX_RUN_LEN)]
     RunLength(usize),
-    /// A message of the quorum is announced that is too long.
+    /// The announced quorum message exceeds the limit.
     #[error("a message of {0} bytes is over the limit of {limit}", limit = MAX_MESSAGE_LEN)]
     MessageLength(usize),
-    /// The bytes end early, or go on after the message.
+    /// The input is truncated or has trailing bytes.
     #[error("{found} bytes where the message has {expected}")]
     Length {
-        /// Bytes that preface and message have.
+        /// The length of the preface and message.
         expected: usize,
-        /// Bytes that came.
+        /// The received length.
         found: usize,
     },
 }
 
 impl DecodeError {
-    /// What to answer the sender.
+    /// Returns the error code to send back.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -128,10 +128,10 @@ impl DecodeError {
     }
 }
 
-/// A preface and a message, ready to send.
+/// Encodes a preface and a message.
 ///
 /// # Errors
-/// [`EncodeError`] when the message is over [`MAX_MESSAGE_LEN`].
+/// [`EncodeError`] if the message exceeds [`MAX_MESSAGE_LEN`].
 pub fn encode<M: Message>(kind: StreamKind, message: &M) -> Result<Bytes, EncodeError> {
     let archive = message.to_archive()?;
     let message_len = u32::try_from(archive.len()).expect("the limit of a message fits in u32");
@@ -141,8 +141,7 @@ pub fn encode<M: Message>(kind: StreamKind, message: &M) -> Result<Bytes, Encode
     Ok(bytes.freeze())
 }
 
-/// The message in `bytes`, which are a whole message as [`encode`] made it, and the kind
-/// that its preface names.
+/// Decodes the complete output of [`encode`], and returns the stream kind and the message.
 ///
 /// # Errors
 /// See [`DecodeError`].
@@ -181,7 +180,7 @@ where
     M::Archived: for<'a> CheckBytes<HighValidator<'a, rancor::Error>>
         + Deserialize<M, HighDeserializer<rancor::Error>>,
 {
-    // Network chunks lie anywhere, an archive is read in place: hence the aligned copy.
+    // An archive is read in place and network chunks are unaligned, so copy first.
     let mut aligned = AlignedVec::<16>::with_capacity(bytes.len());
     aligned.extend_from_slice(bytes);
     rkyv::from_bytes::<M, rancor::Error>(&aligned)

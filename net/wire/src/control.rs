@@ -9,42 +9,42 @@ use crate::{
     TransactionRequest, TransactionResponse, WireError,
 };
 
-/// Asks the broker for something on a control stream.
+/// A request on a control stream.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Request {
-    /// The topics of these names, or all: [`Response::Metadata`].
+    /// Fetches metadata for the named topics, or for all: [`Response::Metadata`].
     Metadata {
-        /// Names; `None` for every topic.
+        /// The topic names; `None` for all topics.
         topics: Option<Vec<String>>,
     },
-    /// Makes a topic: [`Response::TopicCreated`].
+    /// Creates a topic: [`Response::TopicCreated`].
     CreateTopic {
-        /// Its name: 1 to 249 of `a-zA-Z0-9._-`, neither `.` nor `..`.
+        /// The name: 1 to 249 characters from `a-zA-Z0-9._-`, and neither `.` nor `..`.
         name: String,
         /// Number of partitions; `None` for the broker's `num.partitions`.
         partitions: Option<u32>,
-        /// Replicas of each; `None` for the broker's `default.replication.factor`.
+        /// The replication factor; `None` for the broker's `default.replication.factor`.
         replication: Option<u8>,
-        /// Settings by Kafka's names that differ from the broker's defaults.
+        /// Overrides of the broker's defaults, by Kafka's setting names.
         configs: Vec<(String, String)>,
     },
-    /// Removes a topic and its data: [`Response::Done`].
+    /// Deletes a topic and its data: [`Response::Done`].
     DeleteTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
     },
-    /// Changes a topic's settings, or grows its partitions: [`Response::Done`].
+    /// Changes a topic's settings or adds partitions: [`Response::Done`].
     AlterTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// New number of partitions, above the present one; `None` leaves it.
+        /// The new partition count, which must exceed the current one; `None` for no change.
         partitions: Option<u32>,
         /// Settings to set (`Some`) or to reset to the broker's default (`None`).
         configs: Vec<(String, Option<String>)>,
     },
-    /// All settings of a topic, with defaults, and its partitions: [`Response::Topic`].
+    /// Describes a topic's settings, including defaults, and its partitions: [`Response::Topic`].
     DescribeTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
     },
     /// Raises the log start offset: [`Response::Offset`] with the new log start.
@@ -58,60 +58,60 @@ pub enum Request {
     ListOffset {
         /// The partition.
         log: LogId,
-        /// Which offset.
+        /// The offset to look up.
         at: OffsetSpec,
     },
-    /// The state of one partition's log: [`Response::Partition`].
+    /// Describes a partition's log: [`Response::Partition`].
     DescribePartition {
         /// The partition.
         log: LogId,
     },
-    /// A new identity for an idempotent producer: [`Response::ProducerId`].
+    /// Allocates an id for an idempotent producer: [`Response::ProducerId`].
     InitProducerId,
-    /// The broker's counters and histograms as Prometheus text: [`Response::Text`].
+    /// Fetches the broker's counters and histograms as Prometheus text: [`Response::Text`].
     Metrics,
-    /// Something of a consumer group: [`Response::Group`].
+    /// A consumer group request: [`Response::Group`].
     Group(Box<GroupRequest>),
-    /// What the broker tells of its own work, by the path and query that it serves over HTTP, for example
-    /// `/hist?format=json`: [`Response::Text`].
+    /// Fetches a diagnostic report by its HTTP path and query, for example `/hist?format=json`:
+    /// [`Response::Text`].
     Observe {
         /// The path, with its query.
         path: String,
     },
-    /// Something of the cluster: [`Response::Cluster`].
+    /// A cluster admin request: [`Response::Cluster`].
     Cluster(ClusterAsk),
-    /// A request of one broker's controller to another's, in bytes of its own: [`Response::Peer`]. Only on a
-    /// connection of a broker of the same cluster.
+    /// A request between two brokers' controllers, in the controller's own encoding:
+    /// [`Response::Peer`]. Accepted only from a broker of the same cluster.
     Peer(Vec<u8>),
-    /// Something of a transaction: [`Response::Transaction`].
+    /// A transaction request: [`Response::Transaction`].
     Transaction(Box<TransactionRequest>),
-    /// Something of users and access rules: [`Response::Access`].
+    /// A request for users or access rules: [`Response::Access`].
     Access(Box<AccessAsk>),
     /// A step of a login: [`Response::Login`].
     Login(Box<LoginMessage>),
-    /// Says what the client calls itself on this connection: [`Response::Done`]. Quotas go by it, and the log names it. A broker of an
-    /// earlier version answers `INVALID_REQUEST`.
+    /// Sets this connection's client id, which is used for quotas and in the log:
+    /// [`Response::Done`]. Older brokers respond with `INVALID_REQUEST`.
     Introduce {
         /// Kafka's `client.id`.
         client_id: String,
     },
-    /// The next topics in the order of their names: [`Response::Metadata`], without topics when there are no more. For clusters
-    /// that answer [`Request::Metadata`] with `MESSAGE_TOO_LARGE`.
+    /// Fetches the next page of topics in name order: [`Response::Metadata`], which has no topics
+    /// after the last page. Used when [`Request::Metadata`] fails with `MESSAGE_TOO_LARGE`.
     MetadataAfter {
         /// The last name of the previous page; empty for the first page.
         after: String,
     },
-    /// Has the broker forward a request to a third broker: [`Response::Transaction`]. Only on a connection of a broker of the same
-    /// cluster. A broker of an earlier version answers `INVALID_REQUEST`.
+    /// Asks the broker to forward a request to a third broker: [`Response::Transaction`]. Accepted
+    /// only from a broker of the same cluster. Older brokers respond with `INVALID_REQUEST`.
     Relay(Box<Relayed>),
 }
 
-/// Answers a [`Request`].
+/// The response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Response {
     /// The request failed.
     Error(WireError),
-    /// The request is done.
+    /// The request succeeded.
     Done,
     /// The broker and its topics.
     Metadata(Metadata),
@@ -119,7 +119,7 @@ pub enum Response {
     TopicCreated(TopicId),
     /// Settings of a topic.
     Topic(TopicDescription),
-    /// An offset, and the timestamp of its record where one was asked for.
+    /// An offset, and its record's timestamp if the lookup was by timestamp.
     Offset {
         /// The offset.
         offset: Offset,
@@ -132,23 +132,23 @@ pub enum Response {
     Partition(PartitionState),
     /// A new producer.
     ProducerId {
-        /// Its id.
+        /// The producer id.
         id: ProducerId,
-        /// Its epoch.
+        /// The producer epoch.
         epoch: ProducerEpoch,
     },
-    /// Text.
+    /// A text report.
     Text(String),
-    /// To a request of a consumer group.
+    /// The response to a consumer group request.
     Group(Box<GroupResponse>),
-    /// To a request of the cluster.
+    /// The response to a cluster admin request.
     Cluster(Box<ClusterTold>),
-    /// To [`Request::Peer`], in bytes of the controller's own.
+    /// The response to [`Request::Peer`], in the controller's own encoding.
     Peer(Vec<u8>),
-    /// To a request of a transaction.
+    /// The response to a transaction request.
     Transaction(Box<TransactionResponse>),
-    /// To a request of users and access rules.
+    /// The response to a request for users or access rules.
     Access(Box<AccessTold>),
-    /// To a step of a login.
+    /// The response to a login step.
     Login(Box<LoginAnswer>),
 }

@@ -1,15 +1,15 @@
-//! Frames from the chunks of a stream, by reference.
+//! Reassembles frames from a stream's chunks without copying.
 
 use bytes::Bytes;
 use millrace_model::{FRAME_HEADER_LEN, FrameError, FrameHeader};
 
 use crate::ChunkQueue;
 
-/// Reassembles the frames of one partition. Feed it chunks, ask for the header of the next
-/// frame, which says how long the frame is, then for the frame.
+/// Reassembles the frames of one partition. Push chunks, read the next frame's header to learn its
+/// length, then take the frame.
 ///
-/// It checks headers only. It buffers what it is fed: who feeds it stops when the frame is
-/// whole, so that a reader holds a frame and a chunk at most.
+/// Only headers are validated. The reader buffers everything pushed, so the caller must stop
+/// pushing once a frame is complete; the reader then holds at most one frame and one chunk.
 #[derive(Debug)]
 pub struct FrameReader {
     chunks: ChunkQueue,
@@ -19,16 +19,16 @@ pub struct FrameReader {
     header: Option<FrameHeader>,
 }
 
-/// Why a stream does not go on with a frame.
+/// An error from reading the next frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameReadError {
-    /// What comes is no frame of this partition.
+    /// The bytes are not a frame of this partition.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The frame is longer than this reader takes.
+    /// The frame exceeds this reader's limit.
     #[error("a frame of {len} bytes is over the limit of {limit}")]
     TooLong {
-        /// Bytes of the frame.
+        /// The frame length in bytes.
         len: usize,
         /// The limit.
         limit: usize,
@@ -36,8 +36,8 @@ pub enum FrameReadError {
 }
 
 impl FrameReader {
-    /// A reader of the frames of the log with this [`millrace_model::LogId::checksum_seed`],
-    /// none longer than `max_frame_len`. It starts with what another reader left over.
+    /// Creates a reader for the log with this [`millrace_model::LogId::checksum_seed`] that accepts
+    /// frames up to `max_frame_len`. It starts with another reader's leftover bytes.
     #[must_use]
     pub fn new(seed: u32, max_frame_len: usize, rest: ChunkQueue) -> Self {
         Self {
@@ -48,16 +48,17 @@ impl FrameReader {
         }
     }
 
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
     }
 
-    /// The header of the next frame, or `None` until more bytes come. May be asked again.
+    /// Returns the next frame's header, or `None` if more bytes are needed. May be called
+    /// repeatedly.
     ///
     /// # Errors
-    /// [`FrameReadError`] as soon as the header is there and does not hold. Nothing after it
-    /// can be read.
+    /// [`FrameReadError`] as soon as an invalid header has arrived. The rest of the stream is then
+    /// unreadable.
     pub fn next_header(&mut self) -> Result<Option<FrameHeader>, FrameReadError> {
         if self.header.is_none() {
             let mut bytes = [0; FRAME_HEADER_LEN];
@@ -73,23 +74,23 @@ impl FrameReader {
         Ok(self.header)
     }
 
-    /// Bytes that are missing until the frame whose header was read is whole.
+    /// Returns the number of bytes still needed to complete the current frame.
     #[must_use]
     pub fn missing_bytes(&self) -> usize {
         let wanted = self.header.map_or(FRAME_HEADER_LEN, |header| header.len());
         wanted.saturating_sub(self.chunks.len())
     }
 
-    /// The frame whose header [`FrameReader::next_header`] gave, as slices of the chunks
-    /// that cover exactly it, or `None` until more bytes come.
+    /// Takes the frame whose header [`FrameReader::next_header`] returned, as slices that cover
+    /// exactly that frame. Returns `None` if more bytes are needed.
     pub fn take_frame(&mut self) -> Option<Vec<Bytes>> {
         let frame = self.chunks.take(self.header?.len())?;
         self.header = None;
         Some(frame)
     }
 
-    /// Bytes that arrived and were not taken. Not zero at the end of a stream means that
-    /// the stream was cut inside a frame.
+    /// Returns the number of buffered bytes. A nonzero value at end of stream means that a frame
+    /// was truncated.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.chunks.len()

@@ -1,5 +1,5 @@
-//! Fuzz bodies: any input may give an error, none may panic, and what is accepted holds
-//! what the readers promise. A fuzz target calls these; a short run of each is a test.
+//! Fuzz bodies. Any input may cause an error, no input may panic, and accepted input must satisfy
+//! the readers' guarantees. The fuzz targets call these functions, and the tests run each briefly.
 
 use bytes::Bytes;
 
@@ -10,13 +10,13 @@ use crate::{
     StreamKind, TransactionalProduceOpen, decode, encode, put_quorum_message,
 };
 
-/// A bound on frames that lets the fuzzer reach both sides of it.
+/// A frame limit small enough for the fuzzer to exceed.
 const MAX_FRAME_LEN: usize = 4096;
 
-/// Any bytes as a whole message of each type.
+/// Decodes arbitrary bytes as each message type.
 ///
 /// # Panics
-/// If a message that was accepted does not survive being sent again.
+/// If an accepted message does not survive a round trip.
 pub fn messages(data: &[u8]) {
     message::<Request>(data);
     message::<Response>(data);
@@ -38,10 +38,10 @@ fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
     }
 }
 
-/// Any bytes as a stream that opens with a message, in pieces of any size.
+/// Reads arbitrary bytes as a stream's preface and message, in chunks of any size.
 ///
 /// # Panics
-/// If a reader fed in pieces differs from one fed at once.
+/// If the result depends on the chunk size.
 pub fn opening(data: &[u8]) {
     let whole = read_opening(data, data.len().max(1));
     let piece = data.first().map_or(1, |&byte| usize::from(byte % 32) + 1);
@@ -70,10 +70,10 @@ fn read_opening(data: &[u8], piece: usize) -> Option<Request> {
     None
 }
 
-/// Any bytes as the frames of a stream, in pieces of any size.
+/// Reads arbitrary bytes as a stream of frames, in chunks of any size.
 ///
 /// # Panics
-/// If a frame's chunks are not exactly the frame, or do not add up to what was fed.
+/// If a frame's chunks do not cover exactly that frame, or bytes are unaccounted for.
 pub fn frames(data: &[u8]) {
     let Some((&first, data)) = data.split_first() else {
         return;
@@ -97,10 +97,10 @@ pub fn frames(data: &[u8]) {
     assert_eq!(taken + reader.pending_bytes(), data.len());
 }
 
-/// Any bytes as acknowledgements, in pieces of any size.
+/// Reads arbitrary bytes as acknowledgements, in chunks of any size.
 ///
 /// # Panics
-/// If an acknowledgement does not survive being sent again.
+/// If an acknowledgement does not survive a round trip.
 pub fn acks(data: &[u8]) {
     let Some((&first, data)) = data.split_first() else {
         return;
@@ -117,11 +117,11 @@ pub fn acks(data: &[u8]) {
     assert_eq!(count * ACK_LEN + reader.pending_bytes(), data.len());
 }
 
-/// Any bytes as the records of a replica stream, with runs of frames where they say so, in
-/// pieces of any size.
+/// Reads arbitrary bytes as the records of a replica stream and their runs of frames, in chunks of
+/// any size.
 ///
 /// # Panics
-/// If a record does not survive being sent again, or what was taken does not add up.
+/// If a record does not survive a round trip, or bytes are unaccounted for.
 pub fn records(data: &[u8]) {
     let Some((&first, data)) = data.split_first() else {
         return;
@@ -166,12 +166,12 @@ where
     assert_eq!(taken + reader.pending_bytes(), data.len());
 }
 
-/// Any bytes as the messages of a quorum stream, in pieces of any size; and any text as the name
-/// in a broker's certificate.
+/// Reads arbitrary bytes as quorum messages, in chunks of any size, and parses them as a broker's
+/// certificate name.
 ///
 /// # Panics
-/// If a message does not survive being sent again, what was taken does not add up, or a name has
-/// two spellings.
+/// If a message does not survive a round trip, bytes are unaccounted for, or a name has two
+/// spellings.
 pub fn quorum(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data)
         && let Ok(name) = text.parse::<crate::PeerName>()
@@ -196,6 +196,6 @@ pub fn quorum(data: &[u8]) {
         }
     }
     assert_eq!(again, data[..again.len()]);
-    // A length without all of its message is taken off already.
+    // The length prefix of an incomplete message has already been consumed.
     assert!(again.len() + reader.pending_bytes() <= data.len());
 }

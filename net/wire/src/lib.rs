@@ -1,27 +1,26 @@
-//! The native protocol, `millrace/1`, as bytes: what a stream opens with, the control
-//! requests and responses, and the acknowledgements of a produce stream.
+//! The wire format of the native protocol, `millrace/1`: stream openings, control requests and
+//! responses, and produce acknowledgements.
 //!
-//! Every stream opens with a [`Preface`] and one rkyv message, which the receiver checks
-//! (`bytecheck`) before touching it. This crate is pure.
+//! Every stream opens with a [`Preface`] and one rkyv message, which the receiver validates
+//! (`bytecheck`) before use. This crate is pure.
 //!
 //! | kind | client sends | broker sends |
 //! | --- | --- | --- |
 //! | [`StreamKind::Control`] | preface, [`Request`], end | preface, [`Response`], end |
-//! | [`StreamKind::Produce`] | preface, [`ProduceOpen`], then frames | preface, [`ProduceOpened`], then [`Ack`]s, one a frame, in order |
+//! | [`StreamKind::Produce`] | preface, [`ProduceOpen`], then frames | preface, [`ProduceOpened`], then [`Ack`]s, one per frame, in order |
 //! | [`StreamKind::Consume`] | preface, [`ConsumeOpen`] | preface, [`ConsumeOpened`], then frames |
 //! | [`StreamKind::Replicate`] | preface, [`ReplicaOpen`], then [`FollowerRecord`]s | preface, [`ReplicaOpened`], then [`LeaderRecord`]s with frames |
-//! | [`StreamKind::Quorum`] | preface, [`QuorumOpen`], then messages of the quorum, each behind its length | nothing |
+//! | [`StreamKind::Quorum`] | preface, [`QuorumOpen`], then length-prefixed quorum messages | nothing |
 //! | [`StreamKind::ConsumeReplica`] | preface, [`ConsumeOpen`] at an offset | preface, [`ConsumeOpened`], then frames |
-//! | [`StreamKind::ProduceInTransaction`] | preface, [`TransactionalProduceOpen`], then frames | as to [`StreamKind::Produce`] |
-//! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | as on the kinds without the word | the same, and frames of open and aborted transactions too |
+//! | [`StreamKind::ProduceInTransaction`] | preface, [`TransactionalProduceOpen`], then frames | same as [`StreamKind::Produce`] |
+//! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | same as `Consume` and `ConsumeReplica` | the same, including frames of open and aborted transactions |
 //!
-//! `Replicate` and `Quorum` are between brokers of a cluster, which prove by certificate who they are
-//! ([`PeerName`]); others are refused.
+//! `Replicate` and `Quorum` streams are accepted only from brokers of the cluster, authenticated by
+//! certificate ([`PeerName`]).
 //!
-//! A broker that refuses a produce or consume stream answers a preface of
-//! [`StreamKind::Control`] and [`Response::Error`], and ends the stream. One that ends it
-//! later resets it with the error's number as the QUIC application error code (as `u16`,
-//! see [`reset_code`]).
+//! To reject a produce or consume stream, the broker sends a [`StreamKind::Control`] preface and
+//! [`Response::Error`], then ends the stream. To fail a stream later, it resets the stream with the
+//! error number as the QUIC application error code (as `u16`, see [`reset_code`]).
 
 #[allow(
     missing_docs,
@@ -90,32 +89,32 @@ pub use transactions::*;
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"millrace/1";
 
-/// The version of the messages. A broker refuses any other with `UNSUPPORTED_VERSION`.
+/// The message format version. A broker rejects any other with `UNSUPPORTED_VERSION`.
 pub const VERSION: u16 = 2;
 
-/// The longest control message, in either direction: 4 MiB, room for a metadata response
-/// of some ten thousand partitions.
+/// Maximum length of a control message in either direction. 4 MiB holds a metadata response with
+/// some ten thousand partitions.
 pub const MAX_MESSAGE_LEN: usize = 4 << 20;
 
-/// The longest UDP payload that either side takes, and the longest packet that either looks for on
-/// the path. QUIC's default, 1,472 bytes, wastes networks that carry jumbo frames, and loopback:
-/// most of the price of a packet does not depend on its length.
+/// Maximum UDP payload that either side accepts or probes for. QUIC's default of 1,472 bytes
+/// underuses jumbo frames and loopback, because most of a packet's cost is independent of its
+/// length.
 ///
-/// Not longer, for a train of packets goes to the kernel in one piece: [`MAX_TRAIN_PACKETS`] of them
-/// are just below 64 KiB with the longest headers of Ethernet, IPv6 and UDP. One byte too many, and
-/// the kernel cuts each train into packets itself, in software, and delivers them one by one.
+/// The upper limit comes from segmentation offload: a batch of [`MAX_TRAIN_PACKETS`] packets plus
+/// the longest Ethernet, IPv6 and UDP headers must stay below 64 KiB. Above that, the kernel splits
+/// each batch in software and delivers the packets individually.
 pub const MAX_DATAGRAM_LEN: u16 = 6544;
 
-/// Datagrams that the kernel hands over as one at most, if all are of the greatest length. quinn makes its buffers for so many of these;
-/// shorter ones may be more, but are no longer together.
+/// Maximum number of full-size datagrams that the kernel coalesces into one receive. quinn sizes
+/// its buffers from this. A batch of shorter datagrams may have more, but never more bytes.
 pub const MAX_RECEIVED_TRAIN: usize = (u16::MAX as usize).div_ceil(MAX_DATAGRAM_LEN as usize);
 
-/// Bytes that either side sends on a new connection before anything is acknowledged. RFC 9002's 14,720 are meant for the open
-/// internet: a first batch that is longer waits for the pace that goes with them, some 25 ms. Brokers are near, and a first batch
-/// should go out in one round trip.
+/// The initial congestion window in bytes. RFC 9002's 14,720 is meant for the open internet and
+/// delays a longer first batch by about 25 ms of pacing. Brokers are close, and the first batch
+/// should take one round trip.
 pub const INITIAL_CONGESTION_WINDOW: u64 = 256 << 10;
 
-/// Packets that quinn hands to the kernel at once, at most.
+/// Maximum number of packets that quinn passes to the kernel at once.
 const MAX_TRAIN_PACKETS: usize = 10;
 
 /// Headers of Ethernet, IPv6 and UDP.
@@ -126,16 +125,16 @@ const _: () = assert!(
     "a train of the longest packets fits into what the kernel passes on in one piece"
 );
 
-/// Port of the native protocol when none is named.
+/// The default port of the native protocol.
 pub const DEFAULT_PORT: u16 = 9644;
 
-/// The QUIC application error code that stands for `code`.
+/// Converts an error code to a QUIC application error code.
 #[must_use]
 pub fn reset_code(code: millrace_model::ErrorCode) -> u32 {
     u32::from((code as i16).cast_unsigned())
 }
 
-/// The error that a QUIC application error code stands for.
+/// Converts a QUIC application error code to an error code.
 #[must_use]
 pub fn reset_error(code: u64) -> millrace_model::ErrorCode {
     u16::try_from(code).map_or(millrace_model::ErrorCode::UnknownServerError, |code| {

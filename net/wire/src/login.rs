@@ -1,30 +1,31 @@
-//! How a client says who it is: SCRAM (RFC 5802), bound to the connection by a key that both ends export from TLS (RFC 9266).
+//! Client authentication: SCRAM (RFC 5802) with TLS exporter channel binding (RFC 9266).
 //!
 //! | client | broker |
 //! | --- | --- |
-//! | [`LoginMessage`] with `p=tls-exporter,,n=user,r=nonce` | [`LoginAnswer`] with `r=nonces,s=salt,i=rounds`, for the mechanism that it names |
+//! | [`LoginMessage`] with `p=tls-exporter,,n=user,r=nonce` | [`LoginAnswer`] with `r=nonces,s=salt,i=rounds` and the chosen mechanism |
 //! | [`LoginMessage`] with `c=header and key,r=nonces,p=proof` | [`LoginAnswer`] with `v=signature` |
 //!
-//! A client that has credentials sends these before all else. A broker of an earlier version answers `INVALID_REQUEST`.
+//! A client with credentials sends these before any other request. Older brokers respond with
+//! `INVALID_REQUEST`.
 
 use std::fmt;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// What TLS calls the key by which a login is bound to its connection. There is no context.
+/// The TLS exporter label for channel binding. The context is empty.
 pub const LOGIN_KEY_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 
-/// Bytes of that key.
+/// Length of the channel binding key.
 pub const LOGIN_KEY_LEN: usize = 32;
 
-/// How the first message begins, and what stands before the key in the last.
+/// The GS2 header. It starts the first message and precedes the key in the final one.
 pub const LOGIN_HEADER: &str = "p=tls-exporter,,";
 
-/// A message of the client's side.
+/// A SCRAM message from the client.
 #[derive(Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct LoginMessage(pub Vec<u8>);
 
-/// A message of the broker's side.
+/// A SCRAM message from the broker.
 #[derive(Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct LoginAnswer {
     /// The mechanism, by its number in Kafka's protocol: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.

@@ -1,15 +1,14 @@
-//! The opening of a stream: a preface and one message, from chunks of any size.
+//! Reads a stream's preface and opening message from chunks of any size.
 
 use bytes::Bytes;
 
 use crate::{ChunkQueue, DecodeError, Message, PREFACE_LEN, Preface};
 
-/// Reads the preface and the message that open a stream. Feed it chunks, ask for the
-/// preface, then, knowing the kind, for the message; what follows the message is in
-/// [`MessageReader::into_rest`].
+/// Reads the preface and message that open a stream. Push chunks, read the preface to learn the
+/// stream kind, then read the message. [`MessageReader::into_rest`] returns the bytes after it.
 ///
-/// It buffers what it is fed: who feeds it stops at the message's end, and
-/// [`crate::MAX_MESSAGE_LEN`] bounds that.
+/// The reader buffers everything pushed, so the caller must stop at the end of the message, which
+/// is bounded by [`crate::MAX_MESSAGE_LEN`].
 #[derive(Debug, Default)]
 pub struct MessageReader {
     chunks: ChunkQueue,
@@ -17,15 +16,15 @@ pub struct MessageReader {
 }
 
 impl MessageReader {
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
     }
 
-    /// The preface, or `None` until more bytes come. May be asked again.
+    /// Returns the preface, or `None` if more bytes are needed. May be called repeatedly.
     ///
     /// # Errors
-    /// [`DecodeError::Preface`] as soon as its 16 bytes are there and do not hold.
+    /// [`DecodeError::Preface`] as soon as its 16 bytes have arrived and are invalid.
     pub fn preface(&mut self) -> Result<Option<Preface>, DecodeError> {
         if self.preface.is_none() {
             let mut bytes = [0; PREFACE_LEN];
@@ -36,8 +35,8 @@ impl MessageReader {
         Ok(self.preface)
     }
 
-    /// The message after the preface, or `None` until more bytes come. Ask once more only
-    /// after `None`.
+    /// Returns the message after the preface, or `None` if more bytes are needed. Call it again
+    /// only after `None`.
     ///
     /// # Errors
     /// See [`DecodeError`].
@@ -55,13 +54,13 @@ impl MessageReader {
         M::from_archive(&bytes).map(Some)
     }
 
-    /// Bytes that arrived after what was read so far.
+    /// Returns the unread bytes.
     #[must_use]
     pub fn into_rest(self) -> ChunkQueue {
         self.chunks
     }
 
-    /// How the stream ended too early, for a stream that is at its end.
+    /// Returns the error for a stream that ended before the message was complete.
     #[must_use]
     pub fn cut_short(&self) -> DecodeError {
         let message_len = self.preface.map(|preface| preface.message_len as usize);

@@ -1,21 +1,21 @@
-//! What the messages of the native protocol are made of. Their archived layout is pinned by golden bytes in
-//! `tests/golden.rs`; a change of layout is a new [`crate::VERSION`].
+//! The data types of the native protocol's messages. Golden bytes in `tests/golden.rs` pin their
+//! archived layout; changing it requires a new [`crate::VERSION`].
 
 use millrace_model::{
     BrokerId, LeaderEpoch, LogId, Offset, PartitionId, ShardId, Timestamp, TopicId,
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// An error as it travels.
+/// An error in a response.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct WireError {
-    /// Number of a [`millrace_model::ErrorCode`].
+    /// The [`millrace_model::ErrorCode`] number.
     pub code: i16,
-    /// What happened, for a person.
+    /// A human-readable message.
     pub message: String,
 }
 
-/// Where to start reading.
+/// A position to start reading from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum OffsetSpec {
     /// The log start offset.
@@ -28,45 +28,45 @@ pub enum OffsetSpec {
     Timestamp(Timestamp),
 }
 
-/// A broker, its cluster, and the topics.
+/// Metadata about the responding broker, its cluster and the topics.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Metadata {
-    /// Identity of the cluster, the same for ever.
+    /// The cluster id, which never changes.
     pub cluster_id: String,
     /// The broker's version.
     pub version: String,
-    /// The broker that answers.
+    /// The responding broker.
     pub broker: BrokerId,
-    /// Its shards, at least 1: see [`LogId::shard`].
+    /// The broker's shard count, at least 1. See [`LogId::shard`].
     pub shards: u8,
     /// The shard that serves this connection.
     pub connected_shard: ShardId,
-    /// The brokers of the cluster, this one among them.
+    /// The cluster's brokers, including this one.
     pub brokers: Vec<BrokerInfo>,
-    /// Topics by name. Unknown ones that were asked for are missing.
+    /// The topics, sorted by name. Requested topics that do not exist are omitted.
     pub topics: Vec<Topic>,
 }
 
 /// A broker of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct BrokerInfo {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
-    /// Host and port of its native protocol. `None` where it has said none: then it is where the
-    /// client has reached it.
+    /// The advertised host and native protocol port. If `None`, the client uses the address at
+    /// which it reached the broker.
     pub address: Option<(String, u16)>,
-    /// Its shards, at least 1: see [`LogId::shard`].
+    /// The shard count, at least 1. See [`LogId::shard`].
     pub shards: u8,
-    /// Its rack.
+    /// The rack.
     pub rack: Option<String>,
-    /// Whether it serves: it is there, and not fenced.
+    /// Whether the broker is running and not fenced.
     pub serves: bool,
 }
 
-/// Who leads a partition.
+/// A partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct PartitionLeader {
-    /// The broker, if anybody leads.
+    /// The leader; `None` if the partition has none.
     pub broker: Option<BrokerId>,
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -75,18 +75,18 @@ pub struct PartitionLeader {
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// Who leads each partition.
+    /// The leader of each partition.
     pub leaders: Vec<PartitionLeader>,
     /// Largest record batch in bytes, `max.message.bytes`.
     pub max_message_bytes: u32,
 }
 
 impl Topic {
-    /// Number of partitions.
+    /// Returns the number of partitions.
     #[must_use]
     pub fn partitions(&self) -> u32 {
         u32::try_from(self.leaders.len()).unwrap_or(u32::MAX)
@@ -96,29 +96,29 @@ impl Topic {
 /// A setting of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct TopicConfig {
-    /// Kafka's name.
+    /// The setting's name in Kafka.
     pub name: String,
-    /// The value in force.
+    /// The effective value.
     pub value: String,
-    /// Whether the topic sets it, or the broker's default is in force.
+    /// Whether the value is the broker's default instead of a topic override.
     pub is_default: bool,
 }
 
-/// What a topic is made of.
+/// A topic's settings and partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct TopicDescription {
-    /// All its settings.
+    /// All settings.
     pub configs: Vec<TopicConfig>,
-    /// Its partitions, in order.
+    /// The partitions, in order.
     pub partitions: Vec<PartitionReplicas>,
 }
 
-/// Who holds a partition.
+/// A partition's leader and replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct PartitionReplicas {
-    /// Who leads.
+    /// The leader.
     pub leader: PartitionLeader,
-    /// Every replica, the preferred leader first.
+    /// All replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
     /// The in-sync set.
     pub in_sync: Vec<BrokerId>,
@@ -129,19 +129,19 @@ pub struct PartitionReplicas {
 pub struct PartitionState {
     /// The partition.
     pub partition: PartitionId,
-    /// The shard that owns it.
+    /// The shard that owns the partition.
     pub shard: ShardId,
     /// First offset that can be read.
     pub log_start: Offset,
-    /// End of what consumers may read.
+    /// The high watermark, up to which consumers may read.
     pub high_watermark: Offset,
     /// End of the log.
     pub log_end: Offset,
     /// Leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Segments.
+    /// The number of segments.
     pub segments: u32,
-    /// Bytes of log on the device.
+    /// The log's size on disk, in bytes.
     pub bytes: u64,
 }
 
@@ -150,32 +150,32 @@ pub struct PartitionState {
 pub struct ProduceOpen {
     /// The partition.
     pub log: LogId,
-    /// When to acknowledge.
+    /// The acknowledgement level.
     pub acks: Acks,
 }
 
-/// Opens a produce stream whose frames belong to transactions of one producer. The leader of the partition has the coordinator
-/// admit the first frame of each.
+/// Opens a produce stream for one producer's transactions. The partition's leader verifies the
+/// first frame of each transaction with the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct TransactionalProduceOpen {
-    /// What any produce stream says.
+    /// The fields common to all produce streams.
     pub open: ProduceOpen,
     /// The transactional id.
     pub transactional_id: String,
 }
 
-/// When a batch is acknowledged.
+/// The point at which a batch is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Acks {
     /// Never. An error resets the stream.
     None,
-    /// After the leader has it durably (or in memory, with `write.caching`).
+    /// When the leader has stored the batch durably (or in memory, with `write.caching`).
     Leader,
-    /// After all in-sync replicas have it so.
+    /// When all in-sync replicas have stored the batch in the same way.
     All,
 }
 
-/// A produce stream is open.
+/// The response to opening a produce stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ProduceOpened {
     /// Largest record batch in bytes, `max.message.bytes`.
@@ -184,16 +184,16 @@ pub struct ProduceOpened {
     pub on_owning_shard: bool,
 }
 
-/// The fate of one frame of a produce stream, in the order of the frames.
+/// The result of one frame on a produce stream. Acknowledgements are in frame order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Ack {
-    /// Offset of the batch's first record; for a duplicate the original one.
+    /// The offset of the batch's first record; for a duplicate, the original offset.
     pub base_offset: Offset,
-    /// The broker's clock at append, or [`Timestamp::NONE`].
+    /// The broker's log append time, or [`Timestamp::NONE`].
     pub append_timestamp: Timestamp,
     /// Log start offset.
     pub log_start: Offset,
-    /// Number of a [`millrace_model::ErrorCode`]; 0 for success.
+    /// The [`millrace_model::ErrorCode`] number; 0 for success.
     pub code: i16,
     /// Zero.
     pub reserved: [u8; 6],
@@ -208,19 +208,18 @@ const _: () = assert!(size_of::<ArchivedAck>() == ACK_LEN);
 pub struct ConsumeOpen {
     /// The partition.
     pub log: LogId,
-    /// Where to start. The first frame may hold earlier records, which the client skips.
+    /// The start position. The first frame may contain earlier records, which the client skips.
     pub from: OffsetSpec,
 }
 
-/// A consume stream is open.
+/// The response to opening a consume stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ConsumeOpened {
-    /// The first offset that the client wants, resolved.
+    /// The resolved start offset.
     pub start: Offset,
     /// Log start offset.
     pub log_start: Offset,
-    /// High watermark when the stream was opened: a consumer that wants to stop at the end
-    /// stops there.
+    /// The high watermark when the stream was opened. A consumer that reads to the end stops here.
     pub high_watermark: Offset,
     /// Whether this connection is on the shard that owns the partition.
     pub on_owning_shard: bool,

@@ -1,4 +1,4 @@
-//! The name by which brokers of a cluster know each other, as it stands in their certificates.
+//! The name that identifies a broker in its certificate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,14 +8,14 @@ use millrace_model::{BrokerId, ClusterId};
 const PREFIX: &str = "broker-";
 const SUFFIX: &str = ".millrace";
 
-/// A broker of a cluster: `broker-<id>.<cluster id>.millrace`, in lower case, as a DNS name among the
-/// subject's alternative names of its certificate. It resolves to nothing: addresses are told apart
-/// from identities, so that a broker may move.
+/// A broker's identity: `broker-<id>.<cluster id>.millrace`, in lower case, stored as a DNS name
+/// among its certificate's subject alternative names. The name is never resolved; identity is
+/// separate from address so that a broker can move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PeerName {
     /// The broker.
     pub broker: BrokerId,
-    /// Its cluster.
+    /// The cluster.
     pub cluster: ClusterId,
 }
 
@@ -25,7 +25,7 @@ impl fmt::Display for PeerName {
     }
 }
 
-/// The text is not the name of a broker.
+/// The error for text that is not a broker name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a broker's name is broker-<number>.<32 hexadecimal digits>.millrace")]
 pub struct PeerNameError;
@@ -44,7 +44,7 @@ impl FromStr for PeerName {
             broker: broker.parse().map_err(|_| PeerNameError)?,
             cluster: cluster.parse().map_err(|_| PeerNameError)?,
         };
-        // One spelling for each broker: no sign, no zero in front, no capitals.
+        // Accept only the canonical spelling: no sign, leading zeros or upper case.
         match name.to_string() == text {
             true => Ok(name),
             false => Err(PeerNameError),

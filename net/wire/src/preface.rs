@@ -5,33 +5,33 @@ pub const PREFACE_LEN: usize = 16;
 
 const MAGIC: [u8; 4] = *b"MRQ1";
 
-/// What a stream is for.
+/// The purpose of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum StreamKind {
     /// One request, one response.
     Control = 1,
-    /// Frames to one partition, acknowledgements back.
+    /// Frames for one partition, answered by acknowledgements.
     Produce = 2,
     /// Frames of one partition, pushed as they become readable.
     Consume = 3,
-    /// Frames of many partitions to a broker that follows, its progress back.
+    /// Frames of many partitions to a follower, answered by its progress.
     Replicate = 4,
     /// Messages of the metadata quorum, one way.
     Quorum = 5,
-    /// As [`Self::Consume`], from a broker whose replica is in sync, whether it leads or not.
+    /// Like [`Self::Consume`], from any in-sync replica.
     ConsumeReplica = 6,
-    /// As [`Self::Produce`], of a producer whose batches belong to transactions.
+    /// Like [`Self::Produce`], for a transactional producer.
     ProduceInTransaction = 7,
-    /// As [`Self::Consume`], with the records of transactions that are open or aborted.
+    /// Like [`Self::Consume`], including the records of open and aborted transactions.
     ConsumeUncommitted = 8,
-    /// As [`Self::ConsumeReplica`], with the same.
+    /// Like [`Self::ConsumeReplica`], including the records of open and aborted transactions.
     ConsumeReplicaUncommitted = 9,
 }
 
-/// Opens each stream in each direction. Byte map, little-endian:
+/// The header that opens each stream in each direction. The layout is little-endian:
 ///
-/// | at | bytes | what |
+/// | offset | bytes | field |
 /// | --- | --- | --- |
 /// | 0 | 4 | `MRQ1` |
 /// | 4 | 2 | version, [`crate::VERSION`] |
@@ -40,22 +40,22 @@ pub enum StreamKind {
 /// | 12 | 4 | zero |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Preface {
-    /// What the stream is for.
+    /// The purpose of the stream.
     pub kind: StreamKind,
-    /// Bytes of the message that follows, at most [`crate::MAX_MESSAGE_LEN`].
+    /// Length of the message that follows, at most [`crate::MAX_MESSAGE_LEN`].
     pub message_len: u32,
 }
 
-/// Why the first 16 bytes of a stream are refused.
+/// The reason a stream's first 16 bytes are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefaceError {
-    /// Not this protocol.
+    /// The magic bytes are wrong.
     #[error("a stream of the native protocol starts with MRQ1")]
     Magic,
-    /// Another version of it.
+    /// The protocol version is not supported.
     #[error("version {0} is not served, only {only}", only = crate::VERSION)]
     Version(u16),
-    /// No such kind of stream.
+    /// The stream kind is unknown.
     #[error("no stream is of kind {0}")]
     Kind(u16),
     /// The message is too long.
@@ -67,7 +67,7 @@ pub enum PrefaceError {
 }
 
 impl Preface {
-    /// The preface as bytes.
+    /// Encodes the preface.
     #[must_use]
     pub fn to_bytes(self) -> [u8; PREFACE_LEN] {
         let mut bytes = [0; PREFACE_LEN];
@@ -78,10 +78,10 @@ impl Preface {
         bytes
     }
 
-    /// The preface that these bytes are.
+    /// Decodes a preface.
     ///
     /// # Errors
-    /// The first field that does not hold, in the order of the byte map.
+    /// The error for the first invalid field, in layout order.
     pub fn from_bytes(bytes: &[u8; PREFACE_LEN]) -> Result<Self, PrefaceError> {
         let u16_at = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
         let message_len = u32::from_le_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);

@@ -1,8 +1,8 @@
-//! Quorum streams: how the nodes of the metadata quorum talk.
+//! Quorum streams, which carry the messages of the metadata quorum.
 //!
-//! A broker opens one to each other that it talks to and keeps it. It sends [`QuorumOpen`], then
-//! messages, each behind its length; nothing comes back, for an answer goes the other way on the
-//! stream of the other broker. A message may get lost with its stream; the quorum expects that.
+//! A broker keeps one stream open to each peer that it talks to. It sends [`QuorumOpen`], then
+//! length-prefixed messages. The stream is one-way: responses travel on the peer's own stream.
+//! Messages may be lost when a stream breaks, which the quorum tolerates.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_model::{BrokerId, ClusterId};
@@ -12,25 +12,25 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::codec::{from_archive, to_archive};
 use crate::{ChunkQueue, DecodeError, EncodeError, MAX_MESSAGE_LEN};
 
-/// Bytes of [`QuorumOpen::founding`].
+/// Length of [`QuorumOpen::founding`].
 pub const FOUNDING_LEN: usize = 32;
 
-/// Opens a quorum stream. The connection must have proved the same by certificate.
+/// Opens a quorum stream. The connection's certificate must match the cluster and broker.
 ///
-/// In bytes the founding stands in front of an archive of the rest. An archive is read from its end, so
-/// versions that know no founding pass over it, and they send the archive alone.
+/// On the wire, `founding` precedes an archive of the other fields. An archive is read from its
+/// end, so older versions skip `founding`; they send only the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumOpen {
-    /// The cluster that the sender belongs to. Another one is refused.
+    /// The sender's cluster. A different cluster is rejected.
     pub cluster: ClusterId,
     /// The sender.
     pub broker: BrokerId,
-    /// What the sender knows of the founding of its cluster, in bytes of the quorum's own. It holds for all
-    /// messages of the stream. `None` from a version that knows of none.
+    /// The sender's view of its cluster's founding, in the quorum's own encoding. It applies to all
+    /// messages on the stream. `None` from older versions.
     pub founding: Option<[u8; FOUNDING_LEN]>,
 }
 
-/// What every version reads.
+/// The fields that every version reads.
 #[derive(Archive, Serialize, Deserialize)]
 struct Sender {
     cluster: ClusterId,
@@ -65,13 +65,13 @@ impl QuorumOpen {
     }
 }
 
-/// Bytes of the length in front of a message, little-endian.
+/// Size of a message's little-endian length prefix.
 const LEN_BYTES: usize = 4;
 
-/// Writes a message behind what `out` holds. What it says is the quorum's business.
+/// Appends a length-prefixed message to `out`. The content is opaque to this crate.
 ///
 /// # Panics
-/// If it is longer than [`MAX_MESSAGE_LEN`]; the quorum's own limit is below that.
+/// If the message exceeds [`MAX_MESSAGE_LEN`]. The quorum's own limit is lower.
 pub fn put_quorum_message(out: &mut BytesMut, message: &[u8]) {
     assert!(
         message.len() <= MAX_MESSAGE_LEN,
@@ -83,8 +83,8 @@ pub fn put_quorum_message(out: &mut BytesMut, message: &[u8]) {
     out.put_slice(message);
 }
 
-/// Reads the messages of a quorum stream from chunks of any size. It buffers what it is fed: who
-/// feeds it takes the messages out before it feeds more.
+/// Reads the messages of a quorum stream from chunks of any size. The reader buffers everything
+/// pushed, so the caller must take the messages before pushing more.
 #[derive(Debug, Default)]
 pub struct QuorumReader {
     chunks: ChunkQueue,
@@ -93,7 +93,7 @@ pub struct QuorumReader {
 }
 
 impl QuorumReader {
-    /// A reader that starts with what another one left over.
+    /// Creates a reader that starts with another reader's leftover bytes.
     #[must_use]
     pub fn new(chunks: ChunkQueue) -> Self {
         Self {
@@ -102,16 +102,16 @@ impl QuorumReader {
         }
     }
 
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
     }
 
-    /// The next message, or `None` until more bytes come.
+    /// Returns the next message, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`DecodeError::MessageLength`] as soon as the length is there and over [`MAX_MESSAGE_LEN`].
-    /// Nothing after it can be read.
+    /// [`DecodeError::MessageLength`] as soon as a length over [`MAX_MESSAGE_LEN`] has arrived. The
+    /// rest of the stream is then unreadable.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(len) = self.message_len()? else {
             return Ok(None);
@@ -126,13 +126,13 @@ impl QuorumReader {
         }))
     }
 
-    /// Whether a message has begun and is not whole.
+    /// Returns whether a partial message is buffered.
     #[must_use]
     pub fn is_within_message(&self) -> bool {
         self.next_len.is_some() || !self.chunks.is_empty()
     }
 
-    /// Bytes that arrived and were not taken.
+    /// Returns the number of buffered bytes.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.chunks.len()
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(QuorumOpen::from_bytes(&bytes).unwrap(), open);
         let Sender { cluster, broker } = from_archive(&bytes).unwrap();
         assert_eq!((cluster, broker), (open.cluster, open.broker));
-        // As the first release sends it: the cluster, and the broker in four bytes.
+        // The first release's format: the cluster id, then the broker id in four bytes.
         let mut earlier = vec![7; 16];
         earlier.extend_from_slice(&[3, 0, 0, 0]);
         let founding = None;

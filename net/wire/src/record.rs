@@ -1,5 +1,5 @@
-//! Records of a fixed length, one after another without a preface, and what comes between
-//! them: the two directions of a replica stream.
+//! The encoding of both directions of a replica stream: consecutive fixed-length records without a
+//! preface, and the frames between them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,19 +7,19 @@ use crate::codec::{from_archive, to_archive};
 use crate::replica::{ArchivedFollowerRecord, ArchivedLeaderRecord};
 use crate::{ChunkQueue, DecodeError, FollowerRecord, LeaderRecord, MAX_RUN_LEN};
 
-/// A message of a fixed length.
+/// A fixed-length message.
 pub trait Record: Sized + sealed::Sealed {
-    /// Its length in bytes.
+    /// The encoded length in bytes.
     const LEN: usize;
 
-    /// Writes it behind what `out` holds.
+    /// Appends the encoded record to `out`.
     fn put(&self, out: &mut BytesMut);
 
-    /// The record that these bytes are.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// [`DecodeError::Archive`] when they are none, [`DecodeError::RunLength`] when it
-    /// announces more frames than may come at once.
+    /// [`DecodeError::Archive`] if the bytes are invalid, [`DecodeError::RunLength`] if the record
+    /// announces a run of frames over the limit.
     fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError>;
 }
 
@@ -60,29 +60,30 @@ records! {
     };
 }
 
-/// Reads one direction of a replica stream: records, and after a record that says so, frames.
-/// It buffers what it is fed: who feeds it stops when what it waits for is there.
+/// Reads one direction of a replica stream: records, each optionally followed by the frames it
+/// announces. The reader buffers everything pushed, so the caller must stop pushing once the next
+/// item is complete.
 #[derive(Debug, Default)]
 pub struct RecordReader {
     chunks: ChunkQueue,
 }
 
 impl RecordReader {
-    /// A reader that starts with what another one left over.
+    /// Creates a reader that starts with another reader's leftover bytes.
     #[must_use]
     pub fn new(chunks: ChunkQueue) -> Self {
         Self { chunks }
     }
 
-    /// Adds what the stream delivered.
+    /// Appends a chunk received from the stream.
     pub fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
     }
 
-    /// The next record, or `None` until more bytes come.
+    /// Returns the next record, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// See [`Record::from_bytes`]. Nothing after it can be read.
+    /// See [`Record::from_bytes`]. The rest of the stream is then unreadable.
     pub fn next_record<R: Record>(&mut self) -> Result<Option<R>, DecodeError> {
         if self.chunks.len() < R::LEN {
             return Ok(None);
@@ -93,14 +94,14 @@ impl RecordReader {
         R::from_bytes(&bytes).map(Some)
     }
 
-    /// The frames of [`crate::LeaderSaid::run_len`] bytes that follow a record, as slices of
-    /// the chunks that cover exactly them, or `None` until more bytes come. A
-    /// [`crate::FrameReader`] of the partition takes them apart.
+    /// Takes the [`crate::LeaderSaid::run_len`] bytes of frames that follow a record, as slices
+    /// that cover exactly those bytes. Returns `None` if more bytes are needed. Use the partition's
+    /// [`crate::FrameReader`] to split them into frames.
     pub fn take_run(&mut self, len: usize) -> Option<Vec<Bytes>> {
         self.chunks.take(len)
     }
 
-    /// Bytes that arrived and were not taken.
+    /// Returns the number of buffered bytes.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.chunks.len()

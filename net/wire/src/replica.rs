@@ -1,155 +1,154 @@
-//! Replica streams: how a broker pulls the logs of partitions that another leads.
+//! Replica streams, over which a follower replicates the partitions that another broker leads.
 //!
-//! One stream joins a shard of the follower's broker to a shard of the leader's, for all
-//! partitions that concern the two. It opens with [`ReplicaOpen`], which subscribes to the first
-//! of them, and is answered by [`ReplicaOpened`]. After that each side sends *records* of a fixed
-//! length, without a preface: the follower [`FollowerRecord`]s, the leader [`LeaderRecord`]s.
-//! After a leader's record that says [`LeaderSaid::Frames`] the frames themselves follow, as
-//! they are on its disk.
+//! One stream connects a follower shard to a leader shard and carries all partitions that they have
+//! in common. It opens with [`ReplicaOpen`], which holds the initial subscriptions, and the leader
+//! responds with [`ReplicaOpened`]. Both sides then send fixed-length *records* without a preface:
+//! [`FollowerRecord`]s and [`LeaderRecord`]s. A [`LeaderSaid::Frames`] record is followed by the
+//! frames, in their on-disk format.
 //!
-//! A record is a rkyv archive, checked like any message before it is touched. Its session
-//! counts the follower's subscriptions to that partition in its broker's uptime, so that an
-//! answer is recognised as one to an earlier subscription.
+//! Each record is an rkyv archive and is validated before use. Its session number counts the
+//! follower's subscriptions to that partition within its broker epoch, so that responses to an
+//! earlier subscription can be recognized.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, Offset, ShardId,
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The longest run of frames behind one record: that of the longest frame, for a run holds
-/// whole frames.
+/// Maximum length of the run of frames after one record. It equals the maximum frame length because
+/// a run contains only whole frames.
 pub const MAX_RUN_LEN: usize = MAX_FRAME_LEN;
 
 /// Opens a replica stream.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ReplicaOpen {
-    /// The cluster that the follower belongs to. Another one is refused.
+    /// The follower's cluster. A different cluster is rejected.
     pub cluster: ClusterId,
     /// The follower's broker.
     pub broker: BrokerId,
-    /// Its present uptime.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The shard that follows.
+    /// The follower's shard.
     pub shard: ShardId,
-    /// The first subscriptions. More may come as [`FollowerSaid::Subscribe`].
+    /// The initial subscriptions. More may follow as [`FollowerSaid::Subscribe`].
     pub partitions: Vec<Subscription>,
 }
 
-/// A replica stream is open.
+/// The response to opening a replica stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ReplicaOpened {
     /// The leader's broker.
     pub broker: BrokerId,
-    /// Its present uptime.
+    /// The leader's broker epoch.
     pub broker_epoch: BrokerEpoch,
     /// The shard that serves the stream.
     pub shard: ShardId,
 }
 
-/// A partition that a follower wants, and where its own log of it stands.
+/// A follower's subscription to a partition, with its log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Subscription {
     /// The partition.
     pub log: LogId,
-    /// Number of this subscription.
+    /// The session number of this subscription.
     pub session: u64,
-    /// The leader epoch that the follower is in.
+    /// The follower's current leader epoch.
     pub epoch: LeaderEpoch,
-    /// Where its log stands.
+    /// The position of the follower's log.
     pub position: ReplicaPosition,
 }
 
-/// Where a follower's log stands.
+/// The position of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ReplicaPosition {
-    /// Its end, all of it durable.
+    /// The log end offset. Everything below it is durable.
     pub end: Offset,
-    /// Its start.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Leader epoch of the record before the end; `None` for an empty log.
+    /// The leader epoch of the last record; `None` for an empty log.
     pub last_epoch: Option<LeaderEpoch>,
 }
 
-/// What a follower says of one partition.
+/// A follower's message about one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct FollowerRecord {
     /// The partition.
     pub log: LogId,
-    /// Number of the subscription.
+    /// The session number of the subscription.
     pub session: u64,
-    /// The leader epoch that the follower is in.
+    /// The follower's current leader epoch.
     pub epoch: LeaderEpoch,
-    /// What it says.
+    /// The message.
     pub said: FollowerSaid,
 }
 
-/// See [`FollowerRecord`].
+/// The content of a [`FollowerRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum FollowerSaid {
-    /// A new subscription from here on.
+    /// Starts a new subscription at this position.
     Subscribe(ReplicaPosition),
-    /// Everything below is durable.
+    /// Reports that everything below this offset is durable.
     Progress(Offset),
-    /// No more of this partition.
+    /// Ends the subscription.
     Unsubscribe,
 }
 
-/// What a leader says of one partition.
+/// A leader's message about one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct LeaderRecord {
     /// The partition.
     pub log: LogId,
-    /// Number of the subscription that it answers.
+    /// The session number of the subscription that this responds to.
     pub session: u64,
-    /// What it says.
+    /// The message.
     pub said: LeaderSaid,
 }
 
-/// See [`LeaderRecord`].
+/// The content of a [`LeaderRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum LeaderSaid {
-    /// Whole frames follow this record, each after the one before.
+    /// Consecutive whole frames follow this record.
     Frames {
-        /// Their bytes, at most [`MAX_RUN_LEN`].
+        /// Their total length, at most [`MAX_RUN_LEN`].
         len: u32,
-        /// Where the leader stands.
+        /// The leader's offsets.
         mark: ReplicaMark,
     },
-    /// Where the leader stands, without frames.
+    /// The leader's offsets, without frames.
     Watermark(ReplicaMark),
-    /// The logs differ: the largest epoch in the leader's that is not above the follower's
-    /// last, and where it ends.
+    /// The logs diverge. Carries the largest epoch in the leader's log that does not exceed the
+    /// follower's last epoch, and its end offset.
     Diverging {
         /// The epoch.
         epoch: LeaderEpoch,
-        /// Its end.
+        /// The epoch's end offset.
         end: Offset,
     },
-    /// The follower's end is not in the leader's log, which starts here.
+    /// The follower's end offset is outside the leader's log, which starts at this offset.
     OutOfRange(Offset),
-    /// The subscription is refused or ended, with the number of an [`ErrorCode`].
+    /// The subscription was rejected or ended, with this [`ErrorCode`] number.
     Refused(i16),
 }
 
-/// Where a leader stands.
+/// The offsets of a leader's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct ReplicaMark {
-    /// Everything below is committed.
+    /// The high watermark. Everything below it is committed.
     pub high_watermark: Offset,
-    /// Start of the leader's log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// End of what the leader has durably.
+    /// The end of the leader's durable log.
     pub end: Offset,
 }
 
 impl LeaderSaid {
-    /// The refusal of a subscription.
+    /// Creates the rejection of a subscription.
     #[must_use]
     pub fn refused(code: ErrorCode) -> Self {
         Self::Refused(code as i16)
     }
 
-    /// Bytes of frames that follow.
+    /// Returns the length of the frames that follow this record.
     #[must_use]
     pub fn run_len(&self) -> usize {
         match self {

@@ -1,8 +1,8 @@
-//! Transactions in control messages: what producers ask of the coordinator, what administrators do, and what brokers say to each
-//! other.
+//! Control messages for transactions: producer requests to the coordinator, admin requests, and
+//! requests between brokers.
 //!
-//! They travel behind one variant of [`crate::Request`] and of [`crate::Response`]. Any broker takes them and passes them on to the
-//! coordinator.
+//! They are carried in one variant each of [`crate::Request`] and [`crate::Response`]. Any broker
+//! accepts them and forwards them to the coordinator.
 
 use millrace_model::{
     BrokerId, CoordinatorEpoch, LeaderEpoch, LogId, ProducerEpoch, ProducerId, ShardId, Timestamp,
@@ -20,116 +20,119 @@ pub struct ProducerIdentity {
     pub epoch: ProducerEpoch,
 }
 
-/// A request for a broker that the sender cannot reach.
+/// A request to forward to a broker that the sender cannot reach.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Relayed {
-    /// The broker that is to answer.
+    /// The target broker.
     pub broker: BrokerId,
-    /// Its shard.
+    /// The target shard.
     pub shard: ShardId,
     /// The request.
     pub request: TransactionRequest,
 }
 
-/// Asks for something of a transaction.
+/// A transaction request.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum TransactionRequest {
-    /// A producer begins under a transactional id. Whoever had it can write no more, and its open transaction is aborted:
-    /// [`TransactionResponse::Producer`].
+    /// Initializes a producer for a transactional id, fencing the previous producer and aborting
+    /// its open transaction: [`TransactionResponse::Producer`].
     Begin {
         /// The transactional id.
         id: String,
-        /// Milliseconds that a transaction may be open.
+        /// The transaction timeout in milliseconds.
         timeout_ms: u32,
-        /// Who the producer was until now.
+        /// The producer's previous id and epoch, if any.
         producer: Option<ProducerIdentity>,
     },
-    /// The producer ends its transaction: [`TransactionResponse::Producer`], of the next one.
+    /// Commits or aborts the transaction: [`TransactionResponse::Producer`], with the id and epoch
+    /// for the next transaction.
     End {
         /// The transactional id.
         id: String,
-        /// Who writes.
+        /// The producer id and epoch.
         producer: ProducerIdentity,
-        /// Whether readers shall see it.
+        /// True to commit, false to abort.
         commit: bool,
     },
-    /// Transactions by id, as many as one message holds: [`TransactionResponse::Listed`].
+    /// Lists one page of transactions, sorted by id: [`TransactionResponse::Listed`].
     List {
-        /// Only those whose ids come after this; empty for the first.
+        /// The last id of the previous page; empty for the first page.
         after: String,
     },
-    /// One transaction: [`TransactionResponse::Described`].
+    /// Describes one transaction: [`TransactionResponse::Described`].
     Describe {
         /// The transactional id.
         id: String,
     },
-    /// The leader of a partition, or the coordinator of a group, asks whether a producer may write there in its transaction:
-    /// [`TransactionResponse::Joined`]. Only between brokers.
+    /// Sent by a partition leader or group coordinator to check that a producer may write to the
+    /// partition in its transaction: [`TransactionResponse::Joined`]. Only between brokers.
     Join {
         /// The transactional id.
         id: String,
-        /// Who writes.
+        /// The producer id and epoch.
         producer: ProducerIdentity,
-        /// Where.
+        /// The partition.
         partition: TopicPartitions,
-        /// Whether the partition joins the transaction now, or should have before.
+        /// True to add the partition to the transaction, false to verify that it was already added.
         joins: bool,
     },
-    /// Ends transactions in partitions that the broker leads: [`TransactionResponse::Marked`]. Only between brokers.
+    /// Writes transaction markers to partitions that the broker leads:
+    /// [`TransactionResponse::Marked`]. Only between brokers.
     WriteMarkers(Vec<MarkerToWrite>),
-    /// The leader of a partition asks who might lead it by now whether somebody does: [`TransactionResponse::LeaderEpoch`]. Only
-    /// between brokers.
+    /// Sent by a partition's leader to a possible successor, to check whether there is a newer
+    /// leader: [`TransactionResponse::LeaderEpoch`]. Only between brokers.
     LeaderEpoch {
         /// The partition.
         log: LogId,
     },
 }
 
-/// The end of a transaction, for some of its partitions.
+/// A transaction marker for some of the transaction's partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct MarkerToWrite {
-    /// Whose transaction, and the producer's epoch from here on.
+    /// The producer id, and the producer's epoch from this marker on.
     pub producer: ProducerIdentity,
-    /// Whether it is committed.
+    /// True for a commit marker, false for an abort marker.
     pub commit: bool,
-    /// Whether the epoch is above that of its records.
+    /// Whether the epoch is higher than that of the transaction's records.
     pub begins_epoch: bool,
-    /// The coordinator that says so.
+    /// The epoch of the coordinator that sends the marker.
     pub coordinator_epoch: CoordinatorEpoch,
-    /// Where.
+    /// The partitions to write the marker to.
     pub partitions: Vec<TopicPartitions>,
 }
 
-/// Answers a [`TransactionRequest`].
+/// The response to a [`TransactionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum TransactionResponse {
-    /// Who may write next.
+    /// The producer id and epoch for the next transaction.
     Producer(ProducerIdentity),
-    /// Transactions, by id; there may be more.
+    /// One page of transactions, sorted by id.
     Listed(Vec<TransactionInfo>),
     /// One transaction.
     Described(TransactionInfo),
     /// The producer may write to the partition.
     Joined,
-    /// What became of the markers: a code for each partition of each, in their order.
+    /// An error code for each partition of each marker, in request order.
     Marked(Vec<Vec<i16>>),
-    /// The latest leader epoch of which the broker has heard.
+    /// The latest leader epoch known to the broker.
     LeaderEpoch(LeaderEpoch),
 }
 
-/// A transaction as people see it.
+/// The description of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct TransactionInfo {
     /// The transactional id.
     pub id: String,
-    /// Kafka's name of where it stands, for example `Ongoing`.
+    /// The state, by Kafka's name, for example `Ongoing`.
     pub state: String,
-    /// Who writes.
+    /// The producer id and epoch.
     pub producer: ProducerIdentity,
-    /// Milliseconds that it may be open.
+    /// The transaction timeout in milliseconds.
     pub timeout_ms: u32,
-    /// When its first partition joined, or [`Timestamp::NONE`].
+    /// The time the first partition was added, or [`Timestamp::NONE`].
     pub started: Timestamp,
-    /// Its partitions; once its end is decided, those that lack their marker.
+    /// The transaction's partitions. Once it is committing or aborting, only those that still lack
+    /// a marker.
     pub partitions: Vec<TopicPartitions>,
 }

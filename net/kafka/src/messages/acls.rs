@@ -2,11 +2,11 @@
 
 use crate::table::{empty, messages};
 
-/// A resource pattern that means the name itself.
+/// The pattern type that matches the exact resource name.
 const LITERAL: i8 = 3;
 
 messages! {
-    /// Request of DescribeAcls.
+    /// The DescribeAcls request.
     DescribeAclsRequest {
         resource_type_filter: i8,
         resource_name_filter: Option<String> = empty(),
@@ -17,7 +17,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// Response of DescribeAcls.
+    /// The DescribeAcls response.
     DescribeAclsResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -41,7 +41,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// Request of CreateAcls.
+    /// The CreateAcls request.
     CreateAclsRequest {
         creations: Vec<AclCreation>,
     }
@@ -57,7 +57,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// Response of CreateAcls.
+    /// The CreateAcls response.
     CreateAclsResponse {
         throttle_time_ms: i32,
         results: Vec<AclCreationResult>,
@@ -69,7 +69,7 @@ messages! {
         error_message: Option<String> = empty(),
     }
 
-    /// Request of DeleteAcls.
+    /// The DeleteAcls request.
     DeleteAclsRequest {
         filters: Vec<DeleteAclsFilter>,
     }
@@ -85,7 +85,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// Response of DeleteAcls.
+    /// The DeleteAcls response.
     DeleteAclsResponse {
         throttle_time_ms: i32,
         filter_results: Vec<DeleteAclsFilterResult>,

@@ -1,4 +1,4 @@
-//! What a client asks about the cluster: Metadata, ApiVersions, DescribeLogDirs, DescribeCluster and
+//! Cluster information: Metadata, ApiVersions, DescribeLogDirs, DescribeCluster and
 //! DescribeTopicPartitions.
 
 use millrace_model::TopicId;
@@ -6,7 +6,7 @@ use millrace_model::TopicId;
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of Metadata.
+    /// The Metadata request.
     MetadataRequest {
         topics: Option<Vec<MetadataRequestTopic>> [_, null 1..] = empty(),
         allow_auto_topic_creation: bool [4..] = true,
@@ -20,7 +20,7 @@ messages! {
         name: Option<String> [_, null 10..] = empty(),
     }
 
-    /// Response of Metadata.
+    /// The Metadata response.
     MetadataResponse {
         throttle_time_ms: i32 [3.., else omitted],
         brokers: Vec<MetadataResponseBroker>,
@@ -60,13 +60,13 @@ messages! {
         offline_replicas: Vec<i32> [5.., else omitted],
     }
 
-    /// Request of ApiVersions.
+    /// The ApiVersions request.
     ApiVersionsRequest {
         client_software_name: String [3.., else omitted],
         client_software_version: String [3.., else omitted],
     }
 
-    /// Response of ApiVersions.
+    /// The ApiVersions response.
     ApiVersionsResponse {
         error_code: i16,
         api_keys: Vec<ApiVersion>,
@@ -98,7 +98,7 @@ messages! {
         min_version_level: i16,
     }
 
-    /// Request of DescribeLogDirs.
+    /// The DescribeLogDirs request.
     DescribeLogDirsRequest {
         topics: Option<Vec<DescribableLogDirTopic>> = empty(),
     }
@@ -109,7 +109,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Response of DescribeLogDirs.
+    /// The DescribeLogDirs response.
     DescribeLogDirsResponse {
         throttle_time_ms: i32,
         error_code: i16 [3.., else omitted],
@@ -139,14 +139,14 @@ messages! {
         is_future_key: bool,
     }
 
-    /// Request of DescribeCluster.
+    /// The DescribeCluster request.
     DescribeClusterRequest {
         include_cluster_authorized_operations: bool,
         endpoint_type: i8 [1..] = 1,
         include_fenced_brokers: bool [2..],
     }
 
-    /// Response of DescribeCluster.
+    /// The DescribeCluster response.
     DescribeClusterResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -167,7 +167,7 @@ messages! {
         is_fenced: bool [2..],
     }
 
-    /// Request of DescribeTopicPartitions.
+    /// The DescribeTopicPartitions request.
     DescribeTopicPartitionsRequest {
         topics: Vec<DescribeTopicPartitionsTopicRequest>,
         response_partition_limit: i32 = 2000,
@@ -185,7 +185,7 @@ messages! {
         partition_index: i32,
     }
 
-    /// Response of DescribeTopicPartitions.
+    /// The DescribeTopicPartitions response.
     DescribeTopicPartitionsResponse {
         throttle_time_ms: i32,
         topics: Vec<DescribeTopicPartitionsResponseTopic>,

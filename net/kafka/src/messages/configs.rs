@@ -3,7 +3,7 @@
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of DescribeConfigs.
+    /// The DescribeConfigs request.
     DescribeConfigsRequest {
         resources: Vec<DescribeConfigsResource>,
         include_synonyms: bool,
@@ -17,7 +17,7 @@ messages! {
         configuration_keys: Option<Vec<String>> = empty(),
     }
 
-    /// Response of DescribeConfigs.
+    /// The DescribeConfigs response.
     DescribeConfigsResponse {
         throttle_time_ms: i32,
         results: Vec<DescribeConfigsResult>,
@@ -51,7 +51,7 @@ messages! {
         source: i8,
     }
 
-    /// Request of AlterConfigs.
+    /// The AlterConfigs request.
     AlterConfigsRequest {
         resources: Vec<AlterConfigsResource>,
         validate_only: bool,
@@ -70,7 +70,7 @@ messages! {
         value: Option<String> = empty(),
     }
 
-    /// Response of AlterConfigs.
+    /// The AlterConfigs response.
     AlterConfigsResponse {
         throttle_time_ms: i32,
         responses: Vec<AlterConfigsResourceResponse>,
@@ -84,7 +84,7 @@ messages! {
         resource_name: String,
     }
 
-    /// Request of IncrementalAlterConfigs.
+    /// The IncrementalAlterConfigs request.
     IncrementalAlterConfigsRequest {
         resources: Vec<IncrementalAlterConfigsResource>,
         validate_only: bool,
@@ -104,7 +104,7 @@ messages! {
         value: Option<String> = empty(),
     }
 
-    /// Response of IncrementalAlterConfigs.
+    /// The IncrementalAlterConfigs response.
     IncrementalAlterConfigsResponse {
         throttle_time_ms: i32,
         responses: Vec<IncrementalAlterConfigsResourceResponse>,
@@ -118,12 +118,12 @@ messages! {
         resource_name: String,
     }
 
-    /// Request of ListConfigResources.
+    /// The ListConfigResources request.
     ListConfigResourcesRequest {
         resource_types: Vec<i8> [1..],
     }
 
-    /// Response of ListConfigResources.
+    /// The ListConfigResources response.
     ListConfigResourcesResponse {
         throttle_time_ms: i32,
         error_code: i16,

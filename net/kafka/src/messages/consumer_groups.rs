@@ -1,11 +1,11 @@
-//! Groups whose coordinator does the assignment: ConsumerGroupHeartbeat and ConsumerGroupDescribe.
+//! Groups with server-side assignment: ConsumerGroupHeartbeat and ConsumerGroupDescribe.
 
 use millrace_model::TopicId;
 
 use crate::table::messages;
 
 messages! {
-    /// Request of ConsumerGroupHeartbeat.
+    /// The ConsumerGroupHeartbeat request.
     ConsumerGroupHeartbeatRequest {
         group_id: String,
         member_id: String,
@@ -25,7 +25,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Response of ConsumerGroupHeartbeat.
+    /// The ConsumerGroupHeartbeat response.
     ConsumerGroupHeartbeatResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -47,13 +47,13 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Request of ConsumerGroupDescribe.
+    /// The ConsumerGroupDescribe request.
     ConsumerGroupDescribeRequest {
         group_ids: Vec<String>,
         include_authorized_operations: bool,
     }
 
-    /// Response of ConsumerGroupDescribe.
+    /// The ConsumerGroupDescribe response.
     ConsumerGroupDescribeResponse {
         throttle_time_ms: i32,
         groups: Vec<ConsumerGroupDescribedGroup>,

@@ -1,4 +1,4 @@
-//! Groups whose members do the assignment: FindCoordinator, JoinGroup, Heartbeat, LeaveGroup,
+//! Classic groups, with client-side assignment: FindCoordinator, JoinGroup, Heartbeat, LeaveGroup,
 //! SyncGroup, DescribeGroups, ListGroups and DeleteGroups.
 
 use bytes::Bytes;
@@ -6,14 +6,14 @@ use bytes::Bytes;
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of FindCoordinator.
+    /// The FindCoordinator request.
     FindCoordinatorRequest {
         key: String [0..=3],
         key_type: i8 [1..],
         coordinator_keys: Vec<String> [4..],
     }
 
-    /// Response of FindCoordinator.
+    /// The FindCoordinator response.
     FindCoordinatorResponse {
         throttle_time_ms: i32 [1.., else omitted],
         error_code: i16 [0..=3],
@@ -34,7 +34,7 @@ messages! {
         error_message: Option<String> = empty(),
     }
 
-    /// Request of JoinGroup.
+    /// The JoinGroup request.
     JoinGroupRequest {
         group_id: String,
         session_timeout_ms: i32,
@@ -52,7 +52,7 @@ messages! {
         metadata: Bytes,
     }
 
-    /// Response of JoinGroup.
+    /// The JoinGroup response.
     JoinGroupResponse {
         throttle_time_ms: i32 [2.., else omitted],
         error_code: i16,
@@ -72,7 +72,7 @@ messages! {
         metadata: Bytes,
     }
 
-    /// Request of Heartbeat.
+    /// The Heartbeat request.
     HeartbeatRequest {
         group_id: String,
         generation_id: i32,
@@ -80,13 +80,13 @@ messages! {
         group_instance_id: Option<String> [3..],
     }
 
-    /// Response of Heartbeat.
+    /// The Heartbeat response.
     HeartbeatResponse {
         throttle_time_ms: i32 [1.., else omitted],
         error_code: i16,
     }
 
-    /// Request of LeaveGroup.
+    /// The LeaveGroup request.
     LeaveGroupRequest {
         group_id: String,
         member_id: String [0..=2],
@@ -100,7 +100,7 @@ messages! {
         reason: Option<String> [5.., else omitted],
     }
 
-    /// Response of LeaveGroup.
+    /// The LeaveGroup response.
     LeaveGroupResponse {
         throttle_time_ms: i32 [1.., else omitted],
         error_code: i16,
@@ -114,7 +114,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of SyncGroup.
+    /// The SyncGroup request.
     SyncGroupRequest {
         group_id: String,
         generation_id: i32,
@@ -131,7 +131,7 @@ messages! {
         assignment: Bytes,
     }
 
-    /// Response of SyncGroup.
+    /// The SyncGroup response.
     SyncGroupResponse {
         throttle_time_ms: i32 [1.., else omitted],
         error_code: i16,
@@ -140,13 +140,13 @@ messages! {
         assignment: Bytes,
     }
 
-    /// Request of DescribeGroups.
+    /// The DescribeGroups request.
     DescribeGroupsRequest {
         groups: Vec<String>,
         include_authorized_operations: bool [3..],
     }
 
-    /// Response of DescribeGroups.
+    /// The DescribeGroups response.
     DescribeGroupsResponse {
         throttle_time_ms: i32 [1.., else omitted],
         groups: Vec<DescribedGroup>,
@@ -174,13 +174,13 @@ messages! {
         member_assignment: Bytes,
     }
 
-    /// Request of ListGroups.
+    /// The ListGroups request.
     ListGroupsRequest {
         states_filter: Vec<String> [4..],
         types_filter: Vec<String> [5..],
     }
 
-    /// Response of ListGroups.
+    /// The ListGroups response.
     ListGroupsResponse {
         throttle_time_ms: i32 [1.., else omitted],
         error_code: i16,
@@ -195,12 +195,12 @@ messages! {
         group_type: String [5.., else omitted],
     }
 
-    /// Request of DeleteGroups.
+    /// The DeleteGroups request.
     DeleteGroupsRequest {
         groups_names: Vec<String>,
     }
 
-    /// Response of DeleteGroups.
+    /// The DeleteGroups response.
     DeleteGroupsResponse {
         throttle_time_ms: i32,
         results: Vec<DeletableGroupResult>,

@@ -1,5 +1,5 @@
-//! What producers and consumers say about the log of a partition: Produce, Fetch, ListOffsets,
-//! InitProducerId, OffsetForLeaderEpoch and DescribeProducers.
+//! Partition log access: Produce, Fetch, ListOffsets, InitProducerId, OffsetForLeaderEpoch and
+//! DescribeProducers.
 
 use bytes::Bytes;
 use millrace_model::TopicId;
@@ -8,7 +8,7 @@ use crate::record_set::RecordSet;
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of Produce.
+    /// The Produce request.
     ProduceRequest {
         transactional_id: Option<String>,
         acks: i16,
@@ -29,7 +29,7 @@ messages! {
         records: Option<Bytes> = empty(),
     }
 
-    /// Response of Produce.
+    /// The Produce response.
     ProduceResponse {
         responses: Vec<TopicProduceResponse>,
         throttle_time_ms: i32,
@@ -75,7 +75,7 @@ messages! {
         rack: Option<String>,
     }
 
-    /// Request of Fetch.
+    /// The Fetch request.
     FetchRequest {
         cluster_id: Option<String> [12.., tag 0, else omitted],
         replica_id: i32 [4..=14] = -1,
@@ -123,7 +123,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Response of Fetch.
+    /// The Fetch response.
     FetchResponse {
         throttle_time_ms: i32,
         error_code: i16 [7.., else omitted],
@@ -186,7 +186,7 @@ messages! {
         rack: Option<String>,
     }
 
-    /// Request of ListOffsets.
+    /// The ListOffsets request.
     ListOffsetsRequest {
         replica_id: i32,
         isolation_level: i8 [2..],
@@ -207,7 +207,7 @@ messages! {
         timestamp: i64,
     }
 
-    /// Response of ListOffsets.
+    /// The ListOffsets response.
     ListOffsetsResponse {
         throttle_time_ms: i32 [2.., else omitted],
         topics: Vec<ListOffsetsTopicResponse>,
@@ -228,7 +228,7 @@ messages! {
         leader_epoch: i32 [4..] = -1,
     }
 
-    /// Request of InitProducerId.
+    /// The InitProducerId request.
     InitProducerIdRequest {
         transactional_id: Option<String> = empty(),
         transaction_timeout_ms: i32,
@@ -236,7 +236,7 @@ messages! {
         producer_epoch: i16 [3..] = -1,
     }
 
-    /// Response of InitProducerId.
+    /// The InitProducerId response.
     InitProducerIdResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -244,7 +244,7 @@ messages! {
         producer_epoch: i16,
     }
 
-    /// Request of OffsetForLeaderEpoch.
+    /// The OffsetForLeaderEpoch request.
     OffsetForLeaderEpochRequest {
         replica_id: i32 [3.., else omitted] = -2,
         topics: Vec<OffsetForLeaderTopic>,
@@ -263,7 +263,7 @@ messages! {
         leader_epoch: i32,
     }
 
-    /// Response of OffsetForLeaderEpoch.
+    /// The OffsetForLeaderEpoch response.
     OffsetForLeaderEpochResponse {
         throttle_time_ms: i32,
         topics: Vec<OffsetForLeaderTopicResult>,
@@ -283,7 +283,7 @@ messages! {
         end_offset: i64 = -1,
     }
 
-    /// Request of DescribeProducers.
+    /// The DescribeProducers request.
     DescribeProducersRequest {
         topics: Vec<DescribeProducersTopicRequest>,
     }
@@ -294,7 +294,7 @@ messages! {
         partition_indexes: Vec<i32>,
     }
 
-    /// Response of DescribeProducers.
+    /// The DescribeProducers response.
     DescribeProducersResponse {
         throttle_time_ms: i32,
         topics: Vec<DescribeProducersTopicResponse>,

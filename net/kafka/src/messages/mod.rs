@@ -1,5 +1,5 @@
-//! The messages, one table for each group of APIs; structures have the names of Kafka's schemas,
-//! after the name of their API where two APIs use one name for different things.
+//! The message tables, one per group of APIs. Structures are named as in Kafka's schemas, prefixed
+//! with the API name where two APIs use the same name for different things.
 
 mod acls;
 mod cluster;

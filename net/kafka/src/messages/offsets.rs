@@ -1,9 +1,9 @@
-//! The offsets that groups commit: OffsetCommit, OffsetFetch and OffsetDelete.
+//! Committed group offsets: OffsetCommit, OffsetFetch and OffsetDelete.
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of OffsetCommit.
+    /// The OffsetCommit request.
     OffsetCommitRequest {
         group_id: String,
         generation_id_or_member_epoch: i32 = -1,
@@ -27,7 +27,7 @@ messages! {
         committed_metadata: Option<String> = empty(),
     }
 
-    /// Response of OffsetCommit.
+    /// The OffsetCommit response.
     OffsetCommitResponse {
         throttle_time_ms: i32 [3.., else omitted],
         topics: Vec<OffsetCommitResponseTopic>,
@@ -45,7 +45,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of OffsetFetch.
+    /// The OffsetFetch request.
     OffsetFetchRequest {
         group_id: String [1..=7],
         topics: Option<Vec<OffsetFetchRequestTopic>> [1..=7, null 2..=7] = empty(),
@@ -73,7 +73,7 @@ messages! {
         partition_indexes: Vec<i32>,
     }
 
-    /// Response of OffsetFetch.
+    /// The OffsetFetch response.
     OffsetFetchResponse {
         throttle_time_ms: i32 [3.., else omitted],
         topics: Vec<OffsetFetchResponseTopic> [1..=7],
@@ -118,7 +118,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of OffsetDelete.
+    /// The OffsetDelete request.
     OffsetDeleteRequest {
         group_id: String,
         topics: Vec<OffsetDeleteRequestTopic>,
@@ -135,7 +135,7 @@ messages! {
         partition_index: i32,
     }
 
-    /// Response of OffsetDelete.
+    /// The OffsetDelete response.
     OffsetDeleteResponse {
         error_code: i16,
         throttle_time_ms: i32,

@@ -1,12 +1,12 @@
-//! The brokers and their metadata quorum, as an administrator sees and changes them: DescribeQuorum,
-//! UpdateFeatures and UnregisterBroker.
+//! Administration of brokers and the metadata quorum: DescribeQuorum, UpdateFeatures and
+//! UnregisterBroker.
 
 use millrace_model::TopicId;
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of DescribeQuorum.
+    /// The DescribeQuorum request.
     DescribeQuorumRequest {
         topics: Vec<DescribeQuorumTopic>,
     }
@@ -22,7 +22,7 @@ messages! {
         partition_index: i32,
     }
 
-    /// Response of DescribeQuorum.
+    /// The DescribeQuorum response.
     DescribeQuorumResponse {
         error_code: i16,
         error_message: Option<String> [2.., else omitted] = empty(),
@@ -70,7 +70,7 @@ messages! {
         port: u16,
     }
 
-    /// Request of UpdateFeatures.
+    /// The UpdateFeatures request.
     UpdateFeaturesRequest {
         timeout_ms: i32 = 60000,
         feature_updates: Vec<FeatureUpdateKey>,
@@ -85,7 +85,7 @@ messages! {
         upgrade_type: i8 [1..] = 1,
     }
 
-    /// Response of UpdateFeatures.
+    /// The UpdateFeatures response.
     UpdateFeaturesResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -100,12 +100,12 @@ messages! {
         error_message: Option<String> = empty(),
     }
 
-    /// Request of UnregisterBroker.
+    /// The UnregisterBroker request.
     UnregisterBrokerRequest {
         broker_id: i32,
     }
 
-    /// Response of UnregisterBroker.
+    /// The UnregisterBroker response.
     UnregisterBrokerResponse {
         throttle_time_ms: i32,
         error_code: i16,

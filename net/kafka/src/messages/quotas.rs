@@ -1,9 +1,9 @@
-//! Quotas of clients: DescribeClientQuotas and AlterClientQuotas.
+//! Client quotas: DescribeClientQuotas and AlterClientQuotas.
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of DescribeClientQuotas.
+    /// The DescribeClientQuotas request.
     DescribeClientQuotasRequest {
         components: Vec<QuotaComponent>,
         strict: bool,
@@ -16,7 +16,7 @@ messages! {
         _match: Option<String> = empty(),
     }
 
-    /// Response of DescribeClientQuotas.
+    /// The DescribeClientQuotas response.
     DescribeClientQuotasResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -30,7 +30,7 @@ messages! {
         values: Vec<QuotaValue>,
     }
 
-    /// Whom a quota is for: part of the messages of both APIs.
+    /// The entity that a quota applies to. Used by both APIs.
     QuotaEntity {
         entity_type: String,
         entity_name: Option<String> = empty(),
@@ -42,7 +42,7 @@ messages! {
         value: f64,
     }
 
-    /// Request of AlterClientQuotas.
+    /// The AlterClientQuotas request.
     AlterClientQuotasRequest {
         entries: Vec<AlterQuotaEntry>,
         validate_only: bool,
@@ -61,7 +61,7 @@ messages! {
         remove: bool,
     }
 
-    /// Response of AlterClientQuotas.
+    /// The AlterClientQuotas response.
     AlterClientQuotasResponse {
         throttle_time_ms: i32,
         entries: Vec<AlterQuotaResult>,

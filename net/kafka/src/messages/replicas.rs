@@ -1,10 +1,10 @@
-//! Who leads partitions and who holds them, as an administrator changes it: ElectLeaders,
-//! AlterPartitionReassignments and ListPartitionReassignments.
+//! Leader election and partition reassignment: ElectLeaders, AlterPartitionReassignments and
+//! ListPartitionReassignments.
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of ElectLeaders.
+    /// The ElectLeaders request.
     ElectLeadersRequest {
         election_type: i8 [1..],
         topic_partitions: Option<Vec<ElectLeadersTopicPartitions>> = empty(),
@@ -17,7 +17,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Response of ElectLeaders.
+    /// The ElectLeaders response.
     ElectLeadersResponse {
         throttle_time_ms: i32,
         error_code: i16 [1.., else omitted],
@@ -37,7 +37,7 @@ messages! {
         error_message: Option<String> = empty(),
     }
 
-    /// Request of AlterPartitionReassignments.
+    /// The AlterPartitionReassignments request.
     AlterPartitionReassignmentsRequest {
         timeout_ms: i32 = 60000,
         allow_replication_factor_change: bool [1..] = true,
@@ -56,7 +56,7 @@ messages! {
         replicas: Option<Vec<i32>>,
     }
 
-    /// Response of AlterPartitionReassignments.
+    /// The AlterPartitionReassignments response.
     AlterPartitionReassignmentsResponse {
         throttle_time_ms: i32,
         allow_replication_factor_change: bool [1.., else omitted] = true,
@@ -78,7 +78,7 @@ messages! {
         error_message: Option<String> = empty(),
     }
 
-    /// Request of ListPartitionReassignments.
+    /// The ListPartitionReassignments request.
     ListPartitionReassignmentsRequest {
         timeout_ms: i32 = 60000,
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
@@ -90,7 +90,7 @@ messages! {
         partition_indexes: Vec<i32>,
     }
 
-    /// Response of ListPartitionReassignments.
+    /// The ListPartitionReassignments response.
     ListPartitionReassignmentsResponse {
         throttle_time_ms: i32,
         error_code: i16,

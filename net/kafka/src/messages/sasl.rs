@@ -1,26 +1,26 @@
-//! Authentication by SASL: SaslHandshake and SaslAuthenticate.
+//! SASL authentication: SaslHandshake and SaslAuthenticate.
 
 use crate::SecretBytes;
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of SaslHandshake.
+    /// The SaslHandshake request.
     SaslHandshakeRequest {
         mechanism: String,
     }
 
-    /// Response of SaslHandshake.
+    /// The SaslHandshake response.
     SaslHandshakeResponse {
         error_code: i16,
         mechanisms: Vec<String>,
     }
 
-    /// Request of SaslAuthenticate.
+    /// The SaslAuthenticate request.
     SaslAuthenticateRequest {
         auth_bytes: SecretBytes,
     }
 
-    /// Response of SaslAuthenticate.
+    /// The SaslAuthenticate response.
     SaslAuthenticateResponse {
         error_code: i16,
         error_message: Option<String> = empty(),

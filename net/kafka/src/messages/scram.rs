@@ -1,4 +1,4 @@
-//! Passwords of users: DescribeUserScramCredentials and AlterUserScramCredentials.
+//! SCRAM credentials: DescribeUserScramCredentials and AlterUserScramCredentials.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use crate::SecretBytes;
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of DescribeUserScramCredentials.
+    /// The DescribeUserScramCredentials request.
     DescribeUserScramCredentialsRequest {
         users: Option<Vec<ScramUserName>> = empty(),
     }
@@ -16,7 +16,7 @@ messages! {
         name: String,
     }
 
-    /// Response of DescribeUserScramCredentials.
+    /// The DescribeUserScramCredentials response.
     DescribeUserScramCredentialsResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -38,7 +38,7 @@ messages! {
         iterations: i32,
     }
 
-    /// Request of AlterUserScramCredentials.
+    /// The AlterUserScramCredentials request.
     AlterUserScramCredentialsRequest {
         deletions: Vec<ScramCredentialDeletion>,
         upsertions: Vec<ScramCredentialUpsertion>,
@@ -59,7 +59,7 @@ messages! {
         salted_password: SecretBytes,
     }
 
-    /// Response of AlterUserScramCredentials.
+    /// The AlterUserScramCredentials response.
     AlterUserScramCredentialsResponse {
         throttle_time_ms: i32,
         results: Vec<AlterUserScramCredentialsResult>,

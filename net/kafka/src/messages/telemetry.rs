@@ -1,4 +1,4 @@
-//! What clients tell of their own work: GetTelemetrySubscriptions and PushTelemetry (KIP-714).
+//! Client telemetry: GetTelemetrySubscriptions and PushTelemetry (KIP-714).
 
 use std::fmt;
 
@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::table::messages;
 
-/// Names one client for as long as it lives. The first answer gives it to a client that has none, which says zeros.
+/// Identifies a client for its lifetime. A new client sends zeros and receives its id in the first
+/// response.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientInstanceId(pub [u8; 16]);
 
@@ -23,12 +24,12 @@ impl fmt::Debug for ClientInstanceId {
 }
 
 messages! {
-    /// Request of GetTelemetrySubscriptions.
+    /// The GetTelemetrySubscriptions request.
     GetTelemetrySubscriptionsRequest {
         client_instance_id: ClientInstanceId,
     }
 
-    /// Response of GetTelemetrySubscriptions.
+    /// The GetTelemetrySubscriptions response.
     GetTelemetrySubscriptionsResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -41,7 +42,7 @@ messages! {
         requested_metrics: Vec<String>,
     }
 
-    /// Request of PushTelemetry.
+    /// The PushTelemetry request.
     PushTelemetryRequest {
         client_instance_id: ClientInstanceId,
         subscription_id: i32,
@@ -50,7 +51,7 @@ messages! {
         metrics: Bytes,
     }
 
-    /// Response of PushTelemetry.
+    /// The PushTelemetry response.
     PushTelemetryResponse {
         throttle_time_ms: i32,
         error_code: i16,

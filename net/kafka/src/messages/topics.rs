@@ -1,12 +1,11 @@
-//! Topics as an administrator makes them: CreateTopics, DeleteTopics, DeleteRecords and
-//! CreatePartitions.
+//! Topic administration: CreateTopics, DeleteTopics, DeleteRecords and CreatePartitions.
 
 use millrace_model::TopicId;
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of CreateTopics.
+    /// The CreateTopics request.
     CreateTopicsRequest {
         topics: Vec<CreatableTopic>,
         timeout_ms: i32 = 60000,
@@ -34,7 +33,7 @@ messages! {
         value: Option<String> = empty(),
     }
 
-    /// Response of CreateTopics.
+    /// The CreateTopics response.
     CreateTopicsResponse {
         throttle_time_ms: i32,
         topics: Vec<CreatableTopicResult>,
@@ -61,7 +60,7 @@ messages! {
         is_sensitive: bool,
     }
 
-    /// Request of DeleteTopics.
+    /// The DeleteTopics request.
     DeleteTopicsRequest {
         topics: Vec<DeleteTopicState> [6..],
         topic_names: Vec<String> [1..=5, else omitted],
@@ -74,7 +73,7 @@ messages! {
         topic_id: TopicId,
     }
 
-    /// Response of DeleteTopics.
+    /// The DeleteTopics response.
     DeleteTopicsResponse {
         throttle_time_ms: i32,
         responses: Vec<DeletableTopicResult>,
@@ -88,7 +87,7 @@ messages! {
         error_message: Option<String> [5.., else omitted],
     }
 
-    /// Request of DeleteRecords.
+    /// The DeleteRecords request.
     DeleteRecordsRequest {
         topics: Vec<DeleteRecordsTopic>,
         timeout_ms: i32,
@@ -106,7 +105,7 @@ messages! {
         offset: i64,
     }
 
-    /// Response of DeleteRecords.
+    /// The DeleteRecords response.
     DeleteRecordsResponse {
         throttle_time_ms: i32,
         topics: Vec<DeleteRecordsTopicResult>,
@@ -125,7 +124,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of CreatePartitions.
+    /// The CreatePartitions request.
     CreatePartitionsRequest {
         topics: Vec<CreatePartitionsTopic>,
         timeout_ms: i32,
@@ -144,7 +143,7 @@ messages! {
         broker_ids: Vec<i32>,
     }
 
-    /// Response of CreatePartitions.
+    /// The CreatePartitions response.
     CreatePartitionsResponse {
         throttle_time_ms: i32,
         results: Vec<CreatePartitionsTopicResult>,

@@ -1,10 +1,11 @@
-//! Transactions: what producers say to their coordinator and to that of a group, the markers that end a transaction, and
-//! what administrators ask. (InitProducerId and DescribeProducers are in `log`.)
+//! Transactions: producer requests to the transaction and group coordinators, transaction markers,
+//! and admin requests. InitProducerId and DescribeProducers are in `log`.
 
 use crate::table::{empty, messages};
 
 messages! {
-    /// Request of AddPartitionsToTxn, as clients send it: for one transaction. Later versions are for brokers.
+    /// The AddPartitionsToTxn request that clients send, for one transaction. Later versions are
+    /// for brokers.
     AddPartitionsToTxnRequest {
         transactional_id: String,
         producer_id: i64,
@@ -18,7 +19,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Response of AddPartitionsToTxn.
+    /// The AddPartitionsToTxn response.
     AddPartitionsToTxnResponse {
         throttle_time_ms: i32,
         results_by_topic: Vec<AddPartitionsToTxnTopicResult>,
@@ -36,7 +37,7 @@ messages! {
         partition_error_code: i16,
     }
 
-    /// Request of AddOffsetsToTxn.
+    /// The AddOffsetsToTxn request.
     AddOffsetsToTxnRequest {
         transactional_id: String,
         producer_id: i64,
@@ -44,13 +45,13 @@ messages! {
         group_id: String,
     }
 
-    /// Response of AddOffsetsToTxn.
+    /// The AddOffsetsToTxn response.
     AddOffsetsToTxnResponse {
         throttle_time_ms: i32,
         error_code: i16,
     }
 
-    /// Request of EndTxn.
+    /// The EndTxn request.
     EndTxnRequest {
         transactional_id: String,
         producer_id: i64,
@@ -58,7 +59,7 @@ messages! {
         committed: bool,
     }
 
-    /// Response of EndTxn.
+    /// The EndTxn response.
     EndTxnResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -66,7 +67,7 @@ messages! {
         producer_epoch: i16 [5.., else omitted] = -1,
     }
 
-    /// Request of WriteTxnMarkers.
+    /// The WriteTxnMarkers request.
     WriteTxnMarkersRequest {
         markers: Vec<WritableTxnMarker>,
     }
@@ -87,7 +88,7 @@ messages! {
         partition_indexes: Vec<i32>,
     }
 
-    /// Response of WriteTxnMarkers.
+    /// The WriteTxnMarkers response.
     WriteTxnMarkersResponse {
         markers: Vec<WritableTxnMarkerResult>,
     }
@@ -110,7 +111,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of TxnOffsetCommit.
+    /// The TxnOffsetCommit request.
     TxnOffsetCommitRequest {
         transactional_id: String,
         group_id: String,
@@ -136,7 +137,7 @@ messages! {
         committed_metadata: Option<String> = empty(),
     }
 
-    /// Response of TxnOffsetCommit.
+    /// The TxnOffsetCommit response.
     TxnOffsetCommitResponse {
         throttle_time_ms: i32,
         topics: Vec<TxnOffsetCommitResponseTopic>,
@@ -154,7 +155,7 @@ messages! {
         error_code: i16,
     }
 
-    /// Request of ListTransactions.
+    /// The ListTransactions request.
     ListTransactionsRequest {
         state_filters: Vec<String>,
         producer_id_filters: Vec<i64>,
@@ -162,7 +163,7 @@ messages! {
         transactional_id_pattern: Option<String> [2..],
     }
 
-    /// Response of ListTransactions.
+    /// The ListTransactions response.
     ListTransactionsResponse {
         throttle_time_ms: i32,
         error_code: i16,
@@ -177,12 +178,12 @@ messages! {
         transaction_state: String,
     }
 
-    /// Request of DescribeTransactions.
+    /// The DescribeTransactions request.
     DescribeTransactionsRequest {
         transactional_ids: Vec<String>,
     }
 
-    /// Response of DescribeTransactions.
+    /// The DescribeTransactions response.
     DescribeTransactionsResponse {
         throttle_time_ms: i32,
         transaction_states: Vec<DescribedTransaction>,
