@@ -1,6 +1,7 @@
-//! `millctl acl`: who may do what.
+//! `millctl acl`: manages access rules.
 //!
-//! Rules are written as they are read: `alice read topic:orders`. A star at the end of a name stands for all that begin so.
+//! A rule is written like a sentence: `alice read topic:orders`. A trailing `*` makes a name a
+//! prefix.
 
 use std::fmt;
 
@@ -13,98 +14,99 @@ use super::connect::failure;
 use super::exit::Failure;
 use super::output::{Output, table};
 
-/// Every name, host or user.
+/// The wildcard for names, hosts and users.
 const ALL: &str = "*";
 
-/// The kind of principal that users are.
+/// The principal prefix for users.
 const USER: &str = "User:";
 
-/// The number of patterns that apply to a name, in filters.
+/// The filter pattern type that matches all rules applying to a name.
 const MATCH: i8 = 2;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {
-    /// Allow a user something, or forbid it. It counts from the next request on.
+    /// Add allow or deny rules for a user. They take effect with the next request.
     Add(Rules),
     /// List the rules.
     #[command(alias = "ls")]
     List {
-        /// Only those for this user.
+        /// Show only this user's rules.
         #[arg(long)]
         user: Option<String>,
-        /// Only those that apply to this resource, as topic:orders.
+        /// Show only the rules that apply to this resource, such as topic:orders.
         #[arg(long, value_parser = parse_resource)]
         resource: Option<Resource>,
     },
-    /// Remove rules, written as they were added.
+    /// Remove rules. Specify them as they were added.
     #[command(alias = "rm")]
     Remove {
         #[command(flatten)]
         rules: RemovedRules,
     },
-    /// Say which rule decides whether a user may do something, and which command would change it.
+    /// Explain why a user is allowed or denied an operation, and show the command to change that.
     Explain {
         /// The user.
         user: String,
-        /// What, as read or write.
+        /// The operation, such as read or write.
         #[arg(value_parser = parse_operation)]
         operation: Operation,
-        /// With what, as topic:orders, group:readers, transactional-id:billing or cluster.
+        /// The resource, such as topic:orders, group:readers, transactional-id:billing or cluster.
         #[arg(value_parser = parse_resource)]
         resource: Resource,
-        /// From this address. Without it, from yours.
+        /// The client address to check. Defaults to your own.
         #[arg(long, value_name = "ADDRESS")]
         host: Option<String>,
     },
 }
 
-/// Rules for a user: each operation with each resource.
+/// Rules for a user, one for each combination of operation and resource.
 #[derive(Debug, Args)]
 pub(super) struct Rules {
-    /// The user; * for everybody.
+    /// The user, or * for all users.
     user: String,
-    /// What, with commas between: read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action,
-    /// idempotent-write, or all.
+    /// Comma-separated operations: read, write, create, delete, alter, describe, describe-configs,
+    /// alter-configs, cluster-action, idempotent-write, or all.
     #[arg(value_parser = parse_operations)]
     operations: Operations,
-    /// With what: topic:orders, topic:pay* for all that begin so, topic:* for all, group:readers, transactional-id:billing, cluster.
+    /// The resources: topic:orders, topic:pay* for a prefix, topic:* for all topics, group:readers,
+    /// transactional-id:billing, or cluster.
     #[arg(required = true, value_parser = parse_resource)]
     resources: Vec<Resource>,
-    /// Forbid it, whatever else allows it.
+    /// Deny the operations. Deny rules override allow rules.
     #[arg(long)]
     deny: bool,
-    /// Only from this address, or a range as 10.0.0.0/8.
+    /// Apply the rules only to this client address or range, such as 10.0.0.0/8.
     #[arg(long, default_value = ALL)]
     host: String,
 }
 
-/// Rules that go.
+/// The rules to remove.
 #[derive(Debug, Args)]
 pub(super) struct RemovedRules {
     /// The user.
     user: String,
-    /// What, with commas between.
+    /// Comma-separated operations.
     #[arg(required_unless_present = "all", value_parser = parse_operations)]
     operations: Option<Operations>,
-    /// With what.
+    /// The resources.
     #[arg(required_unless_present = "all", value_parser = parse_resource)]
     resources: Vec<Resource>,
-    /// Rules that forbid it.
+    /// Remove deny rules instead of allow rules.
     #[arg(long, conflicts_with = "all")]
     deny: bool,
-    /// Rules for this address or range.
+    /// Remove the rules for this address or range.
     #[arg(long, default_value = ALL)]
     host: String,
-    /// All rules for the user.
+    /// Remove all rules for the user.
     #[arg(long, conflicts_with = "operations")]
     all: bool,
 }
 
-/// One argument, with commas between.
+/// A comma-separated list of operations in one argument.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Operations(Vec<Operation>);
 
-/// Something that rules are about, or all whose names begin so.
+/// A resource name or prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Resource {
     kind: ResourceType,
@@ -218,7 +220,7 @@ fn reason(explained: &Explained) -> String {
     }
 }
 
-/// The commands that would turn the verdict.
+/// Returns the commands that would reverse the decision.
 fn commands(explained: &Explained) -> Vec<String> {
     let removal = |rule: &AccessRule| format!("millctl acl remove {}", Written(rule));
     let addition = |rule: &AccessRule| format!("millctl acl add {}", Written(rule));
@@ -337,7 +339,7 @@ impl Resource {
         })
     }
 
-    /// Finds the rules that apply to it.
+    /// Returns a filter for the rules that apply to this resource.
     fn applying(self) -> RuleFilter {
         let pattern = match self.pattern {
             PatternType::Literal => MATCH,
@@ -362,7 +364,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// A rule as the arguments that make it.
+/// Formats a rule as the arguments that create it.
 struct Written<'a>(&'a AccessRule);
 
 impl fmt::Display for Written<'_> {
@@ -386,7 +388,7 @@ impl fmt::Display for Written<'_> {
     }
 }
 
-/// An argument as a shell takes it. What would change a terminal is escaped.
+/// Quotes an argument for a shell and escapes control characters.
 pub(super) fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/=,@".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -400,7 +402,7 @@ pub(super) fn word(text: &str) -> String {
     format!("'{}'", escaped.collect::<String>())
 }
 
-/// A user as rules name him.
+/// Converts a user name to a principal.
 fn principal(user: &str) -> String {
     match user.starts_with(USER) {
         true => user.to_owned(),
@@ -412,7 +414,7 @@ fn user_of(principal: &str) -> &str {
     principal.strip_prefix(USER).unwrap_or(principal)
 }
 
-/// `DescribeConfigs` is `describe-configs` here.
+/// Converts an operation's name to kebab case, such as `describe-configs`.
 fn spelled(operation: Operation) -> String {
     let mut spelled = String::new();
     for c in operation.name().chars() {
@@ -482,7 +484,7 @@ mod tests {
 
     use super::*;
 
-    /// A command line of rules alone.
+    /// A command line that has only the rule arguments.
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]

@@ -1,4 +1,5 @@
-//! `millctl certs`: the certificates by which the brokers of a cluster know each other.
+//! `millctl certs`: creates the certificates that a cluster's brokers use to authenticate each
+//! other.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,32 +16,32 @@ use crate::cluster::local::parse_cluster_id;
 
 #[derive(Debug, Args)]
 pub(super) struct Certs {
-    /// Directory of the certificates; made if it is not there.
+    /// Directory for the certificates. Created if it does not exist.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
-    /// The cluster, 32 hexadecimal digits: that of a broker which grows into one, by `millctl cluster describe`. Drawn when
-    /// the directory is made without it.
+    /// The cluster id, as 32 hexadecimal digits. Generated for a new directory if omitted.
+    ///
+    /// To grow a single broker into a cluster, use the id shown by `millctl cluster describe`.
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
     cluster_id: Option<ClusterId>,
-    /// Brokers to make certificates for, by node.id: 1,2,3.
+    /// The node.id of each broker to create a certificate for, such as 1,2,3.
     #[arg(long, value_name = "IDS", value_delimiter = ',', required = true)]
     nodes: Vec<u32>,
-    /// A name or address of the brokers' hosts, or of one broker's: 2=broker-2.example.com. Repeatable.
+    /// A host name or address for all brokers, or for one as in 2=broker-2.example.com. Repeatable.
     ///
-    /// Brokers know each other by number, whatever their hosts are called; these names are for clients
-    /// that compare them.
+    /// Brokers identify each other by id. These names are for clients that verify host names.
     #[arg(long = "host", value_name = "[NODE=]HOST")]
     hosts: Vec<Host>,
-    /// How many days the certificates hold.
+    /// Validity period of the certificates, in days.
     #[arg(long, value_name = "DAYS", default_value_t = 730)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
-    /// Make new certificates for the keys that are there. Without it, nothing is overwritten.
+    /// Issue new certificates for the existing keys. Without this flag, nothing is overwritten.
     #[arg(long)]
     renew: bool,
 }
 
-/// A name of a host, of one broker or of all.
+/// A host name for one broker or for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Host {
     node: Option<u32>,
@@ -73,7 +74,7 @@ struct Made {
     cluster_id: String,
     authority: Files,
     brokers: Vec<Broker>,
-    /// `controller.quorum.voters` of these brokers.
+    /// The value of `controller.quorum.voters` for these brokers.
     voters: String,
 }
 
@@ -89,7 +90,7 @@ struct Broker {
     name: String,
     certificate: PathBuf,
     key: PathBuf,
-    /// The last day, as in `2028-11-24`.
+    /// The last day of validity, such as `2028-11-24`.
     until: String,
 }
 
@@ -113,7 +114,7 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
     let authority =
         Authority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
     if !certs.renew {
-        // Before anything is made: either all of them, or none.
+        // Check first, so that either all certificates are created or none.
         let brokers = nodes.iter().map(|node| BrokerId(*node));
         authority
             .expect_none(brokers)
@@ -147,15 +148,15 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
     output.result(&made, |made| text(made, joins))
 }
 
-/// Whom the brokers of these certificates name as the voters of their quorum. Whoever names a broker that is still to come
-/// founds a cluster with it, beside one that may be there.
+/// The brokers that the new brokers should list as quorum voters. Listing a broker that has not
+/// joined yet would create a second cluster alongside any existing one.
 #[derive(Clone, Copy)]
 enum Joins {
-    /// Nobody: all of them found a cluster.
+    /// There is no cluster to join; all of the new brokers create one together.
     Nobody,
-    /// The first of them, which has a cluster already, or founds it alone.
+    /// The first broker, which already has a cluster or creates it alone.
     First,
-    /// Any broker that has a certificate of this authority.
+    /// Any existing broker with a certificate from this CA.
     Known,
 }
 

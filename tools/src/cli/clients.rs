@@ -1,4 +1,4 @@
-//! `millctl clients`: what clients say of their own work.
+//! `millctl clients`: shows client telemetry.
 
 use clap::Args;
 use millrace_client::Client;
@@ -7,13 +7,14 @@ use super::connect::failure;
 use super::exit::Failure;
 use super::output::Output;
 
-/// Show where records wait at clients, beside how long the broker takes.
+/// Show where records wait in clients, next to the broker's latency.
 ///
-/// Kafka's clients tell it while there is a subscription, which `kafka-client-metrics.sh --alter --generate-name --metrics '*' --interval
-/// 10000` makes, and connected after it was made. Each broker knows those that tell it: name another one with --broker.
+/// Kafka clients report these metrics if they connect after a subscription was created, for example
+/// with `kafka-client-metrics.sh --alter --generate-name --metrics '*' --interval 10000`. Each
+/// broker knows only the clients that report to it; use --broker to query another one.
 #[derive(Debug, Args)]
 pub(super) struct Clients {
-    /// How many, the slowest first.
+    /// Maximum number of clients to show, slowest first.
     #[arg(long, default_value_t = 100)]
     limit: usize,
 }

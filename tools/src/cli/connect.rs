@@ -1,5 +1,4 @@
-//! How `millctl` reaches a broker and knows that it is the right one, and what a failure of
-//! the client means to a script.
+//! Connects `millctl` to a broker, verifies its certificate, and maps client errors to exit codes.
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpStream};
@@ -16,37 +15,39 @@ use super::time::parse_seconds;
 use super::trust::Pins;
 use crate::hex::{from_hex, to_hex};
 
-/// Overrides the file of brokers that were trusted on first use.
+/// Environment variable that overrides the path of the known brokers file.
 const KNOWN_BROKERS_VARIABLE: &str = "MILLRACE_KNOWN_BROKERS";
 
-/// Names the broker where no option does.
+/// Environment variable with the broker address, used if no option sets it.
 const BROKER_VARIABLE: &str = "MILLRACE_BROKER";
 
-/// Names the certificates to trust where no option does.
+/// Environment variable with the file of trusted certificates, used if no option sets it.
 const CA_VARIABLE: &str = "MILLRACE_CA";
 
-/// How long it is tried whether something else listens where no broker answers.
+/// Timeout for checking whether an unresponsive address accepts TCP connections.
 const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Ports that are taken for that of the native protocol, and what they are.
+/// Ports that are often mistaken for the native protocol's, with their descriptions.
 const OTHER_PORTS: [(u16, &str); 2] = [(9092, "Kafka's port"), (9645, "the port of metrics")];
 
-/// Which broker, and how to know it.
+/// Options for connecting to a broker and verifying it.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Connection")]
 pub struct BrokerOptions {
-    /// The broker, as host:port; without a port, 9644. Of a cluster several, with commas between: the
-    /// first that answers is asked, and tells of the others.
+    /// The broker, as host:port. The default port is 9644.
+    ///
+    /// For a cluster, give a comma-separated list. The first broker that responds is used to
+    /// discover the others.
     #[arg(long, global = true, value_name = "ADDR[,..]", env = BROKER_VARIABLE)]
     #[arg(default_value = "127.0.0.1:9644")]
     broker: String,
 
-    /// Trust only the certificates in this PEM file, and those that an authority in it has signed.
+    /// Trust only the certificates in this PEM file and those signed by a CA in it.
     ///
-    /// MILLRACE_CA names the file, too. Without either and without --fingerprint the certificate that a broker
-    /// shows first is remembered in ~/.config/millrace/known_brokers, or the file that MILLRACE_KNOWN_BROKERS names,
-    /// and another one is refused later; `millctl trust forget` forgets it. A broker of yours on this machine
-    /// may have another.
+    /// The file can also be set with MILLRACE_CA. If neither is set and --fingerprint is not given,
+    /// a broker's first certificate is pinned in ~/.config/millrace/known_brokers (or the file in
+    /// MILLRACE_KNOWN_BROKERS), and a different one is rejected later. `millctl trust forget`
+    /// removes the pin. A broker that you run on this machine may change its certificate.
     #[arg(
         long,
         global = true,
@@ -55,28 +56,29 @@ pub struct BrokerOptions {
     )]
     ca: Option<PathBuf>,
 
-    /// Trust only the certificate with this SHA-256, 64 hexadecimal digits.
+    /// Trust only the certificate with this SHA-256 fingerprint (64 hexadecimal digits).
     #[arg(long, global = true, value_name = "HEX", value_parser = parse_fingerprint)]
     fingerprint: Option<Fingerprint>,
 
-    /// Log in as the user in this file, which has name:password and which only you can read.
+    /// Log in with the name:password in this file, which must be readable only by you.
     ///
-    /// MILLRACE_CREDENTIALS names the file, too; without it MILLRACE_USER and MILLRACE_PASSWORD count.
+    /// The file can also be set with MILLRACE_CREDENTIALS. Otherwise MILLRACE_USER and
+    /// MILLRACE_PASSWORD are used.
     #[arg(long, global = true, value_name = "FILE")]
     credentials: Option<PathBuf>,
 
-    /// Give up on a request after so long, in seconds or with a unit, as in 30 or 5m.
-    // Whole seconds, for commands have an option of this name and type, which takes its place.
+    /// Request timeout, in seconds or with a unit, such as 30 or 5m.
+    // Whole seconds, because subcommands override this with an option of the same name and type.
     #[arg(long, global = true, value_name = "SECONDS", default_value = "30")]
     #[arg(value_parser = parse_timeout)]
     timeout: u64,
 
-    /// Who has named the broker.
+    /// The source of the broker address.
     #[arg(skip)]
     source: Source,
 }
 
-/// Who has named the broker.
+/// The source of the broker address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Source {
     #[default]
@@ -85,12 +87,12 @@ enum Source {
     Option,
 }
 
-/// SHA-256 of a certificate. A type of its own, for `clap` takes an array for a list.
+/// A certificate's SHA-256 fingerprint. It is a newtype because `clap` treats an array as a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint([u8; 32]);
 
 impl BrokerOptions {
-    /// Takes in where the values come from, which errors name.
+    /// Records where the broker address came from, for error messages.
     pub(super) fn learn_sources(&mut self, matches: &ArgMatches) {
         self.source = match matches.value_source("broker") {
             Some(ValueSource::EnvVariable) => Source::Environment,
@@ -99,10 +101,10 @@ impl BrokerOptions {
         };
     }
 
-    /// Connects to the first broker that answers.
+    /// Connects to the first broker that responds.
     ///
     /// # Errors
-    /// When none of them can be named, reached or trusted: what says most about it.
+    /// The most informative error if no broker can be resolved, reached or trusted.
     pub async fn connect(&self) -> Result<Client, Failure> {
         if self.source == Source::Environment && self.broker.trim().is_empty() {
             return Err(Failure::usage(format!(
@@ -121,7 +123,7 @@ impl BrokerOptions {
         Ok(client)
     }
 
-    /// Who the user is, if that is said.
+    /// Returns the user's credentials, if any are configured.
     fn credentials(&self) -> Result<Option<Credentials>, Failure> {
         let found = match &self.credentials {
             Some(file) => Credentials::from_file(file).map(Some),
@@ -130,12 +132,12 @@ impl BrokerOptions {
         found.map_err(|error| failure(&error))
     }
 
-    /// The brokers as they were named.
+    /// Returns the broker list as given.
     pub(super) fn named(&self) -> &str {
         &self.broker
     }
 
-    /// The options that make another `millctl` trust the same brokers, and wait as long.
+    /// Returns the arguments that give another `millctl` the same trust, credentials and timeout.
     pub(super) fn arguments(&self) -> Vec<OsString> {
         let timeout = self.timeout.to_string();
         let mut arguments: Vec<OsString> = vec!["--timeout".into(), timeout.into()];
@@ -151,7 +153,7 @@ impl BrokerOptions {
         arguments
     }
 
-    /// The certificates that are pinned now.
+    /// Returns the currently pinned certificates.
     pub(super) fn pins(&self) -> Pins {
         match self.trust() {
             Ok(Trust::FirstUse(file)) => Pins::of(Some(file)),
@@ -170,7 +172,7 @@ impl BrokerOptions {
         }
     }
 
-    /// Why no connection came about, and what to do: most often the address is not the one that was meant.
+    /// Explains a connection failure and suggests a fix. The usual cause is a wrong address.
     fn not_connected(&self, error: &ClientError) -> Failure {
         let ClientError::Connect { broker, .. } = error else {
             return failure(error);
@@ -208,13 +210,13 @@ impl BrokerOptions {
     }
 }
 
-/// A variable of the environment that names a file, if it says anything.
+/// Returns the path in an environment variable, unless it is unset or empty.
 fn variable(name: &str) -> Option<PathBuf> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.into())
 }
 
-/// The file of certificates that were trusted on first use.
+/// Returns the path of the file of certificates trusted on first use.
 pub(super) fn known_brokers_file() -> Result<PathBuf, Failure> {
     let in_folder = |name, below: &str| variable(name).map(|folder| folder.join(below));
     variable(KNOWN_BROKERS_VARIABLE)
@@ -228,7 +230,7 @@ pub(super) fn known_brokers_file() -> Result<PathBuf, Failure> {
         })
 }
 
-/// Less than a second is a second.
+/// Parses a timeout, rounding up to whole seconds.
 fn parse_timeout(text: &str) -> Result<u64, String> {
     parse_seconds(text).map(|time| time.as_secs() + u64::from(time.subsec_nanos() > 0))
 }
@@ -241,7 +243,7 @@ fn parse_fingerprint(text: &str) -> Result<Fingerprint, String> {
         .ok_or_else(|| "a fingerprint is 64 hexadecimal digits".into())
 }
 
-/// What an error of the client means to a script, and what to do next.
+/// Converts a client error to an exit code and a message with a hint.
 #[must_use]
 pub(super) fn failure(error: &ClientError) -> Failure {
     let (exit, hint) = match error {
@@ -278,7 +280,7 @@ pub(super) fn failure(error: &ClientError) -> Failure {
     Failure::new(exit, format!("{error}{hint}"))
 }
 
-/// Whether somebody is refused who has not logged in.
+/// Returns whether an anonymous client was denied access.
 fn is_strangers(code: ErrorCode, message: &str) -> bool {
     is_about_rights(code) && message.starts_with("User:ANONYMOUS ")
 }
@@ -307,7 +309,7 @@ fn refusal(code: ErrorCode) -> (Exit, &'static str) {
             Exit::NotFound,
             "; `millctl offsets TOPIC` shows the offsets that exist",
         ),
-        // What is wrong with its disk was said.
+        // The message already describes the disk problem.
         ErrorCode::KafkaStorageError => (Exit::Refused, ""),
         ErrorCode::GroupIdNotFound => {
             (Exit::NotFound, "; `millctl group list` shows what there is")
@@ -321,7 +323,7 @@ fn refusal(code: ErrorCode) -> (Exit, &'static str) {
     }
 }
 
-/// That a topic does not exist.
+/// Returns the failure for a topic that does not exist.
 #[must_use]
 pub(super) fn unknown_topic(name: &str) -> Failure {
     Failure::not_found(format!(

@@ -1,4 +1,4 @@
-//! `millctl connections`: who is connected to the broker, and what they do.
+//! `millctl connections`: lists the broker's connections and their activity.
 
 use clap::Args;
 use millrace_client::Client;
@@ -7,15 +7,16 @@ use super::connect::failure;
 use super::exit::Failure;
 use super::output::Output;
 
-/// List the connections of the broker that is asked, Kafka's and native ones, the busiest first.
+/// List the broker's Kafka and native connections, busiest first.
 ///
-/// It watches them for a second. Each broker knows its own: name another one with --broker.
+/// Activity is sampled for one second. Each broker knows only its own connections; use --broker to
+/// query another one.
 #[derive(Debug, Args)]
 pub(super) struct Connections {
-    /// Only those that this shard serves.
+    /// Show only the connections of this shard.
     #[arg(long)]
     shard: Option<u8>,
-    /// How many.
+    /// Maximum number of connections to show.
     #[arg(long, default_value_t = 1000)]
     limit: usize,
 }

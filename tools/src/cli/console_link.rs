@@ -1,4 +1,4 @@
-//! `millctl console-link`: where a browser finds what a command is about.
+//! `millctl console-link`: prints the URL of a page in the web console.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,12 +12,13 @@ use super::output::{Output, note};
 
 #[derive(Debug, Args)]
 pub(super) struct ConsoleLink {
-    /// What to show: topic:orders, group:billing or record:orders/3@17, which is offset 17 of partition 3. The first page unless given.
+    /// The page to link to: topic:orders, group:billing, or record:orders/3@17 for offset 17 of
+    /// partition 3. Defaults to the start page.
     #[arg(value_name = "WHAT", value_parser = parse_page)]
     page: Option<Page>,
 }
 
-/// The path of a page below the console's.
+/// A page's path relative to the console's root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Page(String);
 
@@ -40,7 +41,7 @@ fn record(place: &str) -> Option<String> {
     Some(format!("topics/{topic}?from={place}&at={place}"))
 }
 
-/// A part of an address: all but letters, digits and what never means anything there is written as `%20`.
+/// Percent-encodes all bytes except the unreserved URL characters.
 fn escaped(text: &str) -> String {
     let escaped = text.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {

@@ -1,5 +1,5 @@
-//! `millctl consume`: the records of a topic on standard output, byte for byte, alone or as a member of
-//! a group.
+//! `millctl consume`: writes a topic's records unmodified to standard output, standalone or as a
+//! group member.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -26,71 +26,74 @@ use super::time::parse_milliseconds;
 use super::topic;
 use crate::hex::to_hex;
 
-/// Bytes gathered before they are written: a pipe takes 64 KiB at once, a file more.
+/// Size of the output buffer. A pipe accepts 64 KiB at once, and a file more.
 const WRITE_LEN: usize = 256 << 10;
 
-/// An offset that does not exist and is as high as this is a time of this century, in milliseconds.
+/// The year 2000 in Unix milliseconds. A nonexistent offset this large is probably meant as a
+/// timestamp.
 const OLDEST_TIME: Offset = Offset(946_684_800_000);
 
 #[derive(Debug, Args)]
 pub(super) struct Consume {
     /// The topic.
     topic: String,
-    /// Where to start: earliest, latest, an offset, or a time such as '2 hours ago' or 2026-11-22T13:29:15Z.
+    /// Where to start: earliest, latest, an offset, or a time such as '2 hours ago' or
+    /// 2026-11-22T13:29:15Z.
     ///
-    /// A time may have an @ before it, and one in milliseconds since 1970 needs it, as in @1795354155000.
+    /// A time may be prefixed with @. A time in Unix milliseconds requires the prefix, as in
+    /// @1795354155000.
     #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = parse_from)]
     from: OffsetSpec,
-    /// What Kafka's console consumer needs, and is the default here.
+    /// Accepted for compatibility with Kafka's console consumer. This is the default.
     #[arg(long, hide = true, conflicts_with = "from")]
     from_beginning: bool,
     /// Stop after this many records.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Go on with what comes, instead of stopping at what was the end at the start.
+    /// Keep waiting for new records instead of stopping at the current end.
     #[arg(long, short)]
     follow: bool,
-    /// Only this partition. Records of several partitions come in no order among them.
+    /// Read only this partition. Records of different partitions are not ordered.
     #[arg(long)]
     partition: Option<u32>,
-    /// Read from replicas in this rack while they are in sync, instead of from the leaders.
+    /// Read from in-sync replicas in this rack instead of the leaders, where possible.
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
-    /// read_committed, or read_uncommitted for the records of open and aborted transactions too.
+    /// read_committed, or read_uncommitted to include records of open and aborted transactions.
     #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = parse_isolation_level)]
     #[allow(clippy::doc_markdown, reason = "it is the text of --help")]
     isolation_level: IsolationLevel,
-    /// Read as a member of this group, which shares the partitions among its members.
+    /// Read as a member of this consumer group, sharing the partitions with other members.
     ///
-    /// Begins where the group has left off, and at --from (earliest or latest) where it has committed
-    /// nothing. What was printed is committed, in an interval and at the end.
+    /// Reading starts at the group's committed offsets, or at --from (earliest or latest) if there
+    /// are none. Printed records are committed periodically and on exit.
     #[arg(long, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
-    /// Be this static member of the group, whose partitions wait for it while it restarts.
+    /// Join as a static member with this instance id, which keeps its partitions across a restart.
     #[arg(long, value_name = "ID", requires = "group")]
     instance: Option<String>,
-    /// Time between two commits, in milliseconds or with a unit.
+    /// Interval between commits, in milliseconds or with a unit.
     #[arg(long, value_name = "MS", requires = "group", default_value = "5000")]
     #[arg(value_parser = parse_interval)]
     commit_interval: Duration,
-    /// Print each record so, and nothing else, for example '%o %k=%v\n'.
+    /// Print each record in exactly this format, for example '%o %k=%v\n'.
     #[arg(long, value_parser = Template::parse, conflicts_with = "json")]
     #[arg(long_help = format_help())]
     format: Option<Template>,
 }
 
-/// How a record becomes bytes.
+/// The output format of a record.
 enum Form {
     Template(Template),
     Json,
 }
 
-/// When to stop, besides `--count`.
+/// The stop condition, apart from `--count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Until {
-    /// At what was the end of each partition when reading began.
+    /// Stop at the end offsets that the partitions had when reading began.
     End,
-    /// Never.
+    /// Run until interrupted.
     Interrupted,
 }
 
@@ -98,12 +101,12 @@ struct Printing<'a> {
     form: Form,
     topic: &'a str,
     buffer: Vec<u8>,
-    /// Standard output without the line buffer that the standard library puts before it.
+    /// Standard output without the standard library's line buffering.
     stdout: File,
 }
 
-/// A record as one line of JSON. Bytes that are no UTF-8 are given as hexadecimal digits
-/// under another name.
+/// A record as one line of JSON. Bytes that are not UTF-8 are written as hexadecimal in a `_hex`
+/// field.
 #[derive(Serialize)]
 struct JsonRecord<'a> {
     topic: &'a str,
@@ -173,7 +176,7 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
     let count = consume.count.unwrap_or(u64::MAX);
     let outcome = print_records(&mut source, &mut printing, until, count).await;
     let outcome = outcome.map_err(|failure| topic::named(&topic, failure));
-    // What came before an error is printed before it is told.
+    // Print the buffered records before reporting an error.
     printing.write()?;
     if let Source::Member(member) = source {
         let left = member.close().await;
@@ -245,7 +248,7 @@ async fn print_records(
     while left > 0 && !interrupt.is_pressed() {
         let max = usize::try_from(left).unwrap_or(usize::MAX);
         if matches!(source, Source::Member(_)) {
-            // Asking for more says that these are processed.
+            // Write first, because requesting more records marks these as processed.
             printing.write()?;
         }
         records.clear();
@@ -253,7 +256,7 @@ async fn print_records(
         let come = if let Some(ready) = ready {
             ready
         } else {
-            // Nothing more is here: a reader need not wait for what has come.
+            // No more records are ready, so flush the output before waiting.
             printing.write()?;
             tokio::select! {
                 come = source.next(until, max, &mut records) => come,
@@ -262,7 +265,7 @@ async fn print_records(
         };
         match come {
             Ok(()) => {}
-            // What stands behind them follows.
+            // Reading continues after the lost records.
             Err(error @ ClientError::Lost { .. }) => {
                 printing.write()?;
                 note(&format!("warning: {error}"));
@@ -285,14 +288,14 @@ async fn print_records(
     }
 }
 
-/// Where records come from.
+/// The source of records.
 enum Source {
     Alone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
 impl Source {
-    /// Adds the next records, at most `max`; none at the end.
+    /// Appends at most `max` records, or none at the end.
     async fn next(
         &mut self,
         until: Until,
@@ -316,9 +319,9 @@ impl Source {
     }
 }
 
-/// What the future has to give at once.
+/// Polls a future once and returns its output if it is ready.
 fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
-    // Without the runtime's budget, which now and then says "not now" of what is there.
+    // Bypass tokio's cooperative budget, which can make a ready future return `Pending`.
     let future = pin!(tokio::task::unconstrained(future));
     match future.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(ready) => Some(ready),

@@ -1,23 +1,24 @@
-//! Text as people and editors save it, as UTF-8: without a byte order mark, and no longer in UTF-16.
+//! Converts input text to UTF-8, removing any byte order mark and decoding UTF-16.
 //!
-//! What the text marks is believed. UTF-16 without a mark is a guess, which could damage bytes that are meant as they
-//! are, so it stops there and names the option. Anything else passes byte for byte, whatever code page it is in.
+//! A byte order mark is trusted. Input that looks like UTF-16 but has no mark causes an error that
+//! names the option, because a wrong guess would corrupt binary data. All other input passes
+//! through unchanged, whatever its code page.
 
 use std::fmt;
 use std::io::{self, Read};
 
 use clap::ValueEnum;
 
-/// How lines are stored where they come from.
+/// The encoding of the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Encoding {
-    /// What a byte order mark says, else bytes as they are.
+    /// Follow the byte order mark if there is one; otherwise pass bytes through.
     #[default]
     Auto,
-    /// UTF-8, or anything else that keeps ASCII as it is.
+    /// UTF-8, or any other ASCII-compatible encoding.
     #[value(name = "utf-8", alias = "utf8")]
     Utf8,
-    /// UTF-16, the lower byte first: what Windows calls Unicode.
+    /// UTF-16, little-endian, which Windows calls Unicode.
     #[value(
         name = "utf-16le",
         alias = "utf-16",
@@ -25,10 +26,11 @@ pub enum Encoding {
         alias = "utf16"
     )]
     Utf16Le,
-    /// UTF-16, the higher byte first.
+    /// UTF-16, big-endian.
     #[value(name = "utf-16be", alias = "utf16be")]
     Utf16Be,
-    /// What Windows calls ANSI in Western Europe and America; ISO 8859-1, too. `iconv` makes UTF-8 of all others.
+    /// Windows ANSI for Western Europe and the Americas, and ISO 8859-1. Convert other encodings
+    /// with `iconv`.
     #[value(
         name = "windows-1252",
         alias = "cp1252",
@@ -38,30 +40,30 @@ pub enum Encoding {
     Windows1252,
 }
 
-/// The characters of Windows-1252 from 0x80 to 0x9f; the others are those of Unicode. Five bytes have none, and stand for
-/// the control characters that they are in ISO 8859-1.
+/// The Windows-1252 characters from 0x80 to 0x9f; all other bytes match Unicode. The five
+/// unassigned bytes map to their ISO 8859-1 control characters.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}',
     '\u{90}', '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
 ];
 
-/// Why text cannot be read as such.
+/// An error from decoding text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodingError {
-    /// It seems to be UTF-16, and no mark says so.
+    /// The input looks like UTF-16 but has no byte order mark.
     Unmarked(Order),
-    /// UTF-32, which nobody else would write.
+    /// The input is UTF-32, which is not supported.
     Utf32,
-    /// Half of a character of UTF-16.
+    /// The input has an incomplete UTF-16 character.
     Half,
 }
 
-/// Which byte of a unit of UTF-16 comes first.
+/// The byte order of UTF-16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// The lower one.
+    /// Little-endian.
     Little,
-    /// The higher one.
+    /// Big-endian.
     Big,
 }
 
@@ -89,25 +91,26 @@ impl fmt::Display for EncodingError {
 
 impl std::error::Error for EncodingError {}
 
-/// Bytes that decide what a text is, at most.
+/// Maximum number of bytes used to detect the encoding.
 const SAMPLE_LEN: usize = 4096;
 
-/// Bytes asked for in one read while they are looked at or converted.
+/// Bytes per read during detection and conversion.
 const READ_LEN: usize = 64 << 10;
 
-/// Text from `source` as UTF-8. An [`EncodingError`] is the inner error of what a read gives, after all text before it.
+/// Reads `source` as UTF-8. An [`EncodingError`] is returned as the inner error of a read, after
+/// all text before it.
 #[derive(Debug)]
 pub struct TextReader<R> {
     source: R,
     form: Form,
-    /// Bytes that were read and not handed out: raw ones, or converted ones for UTF-16.
+    /// Buffered bytes that have not been returned yet, already converted if needed.
     ahead: Vec<u8>,
     handed_out: usize,
 }
 
 #[derive(Debug)]
 enum Form {
-    /// Not known until the first bytes are there.
+    /// Not detected yet.
     Unknown(Encoding),
     Bytes,
     Utf16(Units),
@@ -116,7 +119,7 @@ enum Form {
 }
 
 impl<R: Read> TextReader<R> {
-    /// Text in this encoding.
+    /// Creates a reader for text in this encoding.
     pub fn new(source: R, encoding: Encoding) -> Self {
         Self {
             source,
@@ -126,7 +129,7 @@ impl<R: Read> TextReader<R> {
         }
     }
 
-    /// Reads until the first bytes say what the text is.
+    /// Reads until the encoding can be detected.
     fn begin(&mut self, encoding: Encoding) -> io::Result<()> {
         let mut raw = Vec::new();
         loop {
@@ -206,7 +209,7 @@ fn read_some(source: &mut impl Read, into: &mut Vec<u8>) -> io::Result<usize> {
     read
 }
 
-/// What the text is, and the bytes of its mark; `None` while that takes more bytes.
+/// Returns the encoding and the length of its byte order mark, or `None` if more bytes are needed.
 fn recognise(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(Form, usize)> {
     const UTF_8: &[u8] = b"\xef\xbb\xbf";
     const LITTLE: &[u8] = b"\xff\xfe";
@@ -229,7 +232,7 @@ fn recognise(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(Form, us
         Encoding::Auto if is(BIG) => utf16(Order::Big, BIG.len()),
         Encoding::Auto => Some(
             match unmarked_order(&bytes[..bytes.len().min(SAMPLE_LEN)]) {
-                // Nothing is handed out of what may be misread.
+                // Return none of the bytes, because they might be misinterpreted.
                 Some(order) => (Form::Failed(EncodingError::Unmarked(order)), bytes.len()),
                 None => (Form::Bytes, 0),
             },
@@ -247,8 +250,10 @@ fn from_windows_1252(raw: &[u8], text: &mut Vec<u8>) {
     }
 }
 
-/// Whether bytes are text in UTF-16 beyond reasonable doubt. Letters of Latin scripts have a zero beside each; other
-/// scripts show by a line's end between units that all are characters, few of which are pairs of ASCII.
+/// Returns the byte order if the bytes are almost certainly UTF-16 text.
+///
+/// In Latin scripts, nearly every unit has a zero byte. Other scripts are recognized by a newline
+/// among units that are all valid characters and mostly not pairs of ASCII bytes.
 fn unmarked_order(bytes: &[u8]) -> Option<Order> {
     let count = bytes.len() / 2;
     if count < 2 {
@@ -261,7 +266,7 @@ fn unmarked_order(bytes: &[u8]) -> Option<Order> {
                 .map(|pair| order.unit([pair[0], pair[1]]))
         };
         let mut characters = char::decode_utf16(units());
-        // The sample may end within a pair of surrogates.
+        // The sample may end inside a surrogate pair.
         let is_text = characters.by_ref().take(count - 1).all(|character| {
             character.is_ok_and(|c| !c.is_control() || matches!(c, '\t' | '\r' | '\n'))
         });
@@ -283,13 +288,13 @@ impl Order {
     }
 }
 
-/// Units of UTF-16 that come in pieces.
+/// An incremental UTF-16 decoder.
 #[derive(Debug)]
 struct Units {
     order: Order,
-    /// The first byte of a unit.
+    /// The first byte of an incomplete unit.
     half: Option<u8>,
-    /// The first unit of a pair.
+    /// The high surrogate of an incomplete pair.
     high: Option<u16>,
 }
 
@@ -306,7 +311,7 @@ impl Units {
         self.half.is_none() && self.high.is_none()
     }
 
-    /// Adds the characters to `text`, up to the first that is none.
+    /// Appends the decoded characters to `text`, stopping at the first invalid one.
     fn convert(&mut self, raw: &[u8], text: &mut Vec<u8>) -> Result<(), EncodingError> {
         let mut bytes = self.half.take().into_iter().chain(raw.iter().copied());
         while let Some(first) = bytes.next() {
@@ -337,7 +342,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
 
-    /// Gives one byte a read, as the slowest pipe would.
+    /// Returns one byte per read, like the slowest possible pipe.
     struct Slow<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {

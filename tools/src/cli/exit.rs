@@ -1,13 +1,13 @@
-//! What a script learns from `millctl`'s exit code, and how an error reads.
+//! The exit codes and error messages of `millctl`.
 
 use std::fmt;
 use std::io;
 
-/// The exit codes of `millctl`. The numbers are a promise to scripts: see [`Exit::TABLE`].
+/// The exit codes of `millctl`. The numbers are stable for scripts; see [`Exit::TABLE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Everything was done.
+    /// Success.
     Done = 0,
     /// An error that no other code describes.
     Other = 1,
@@ -15,7 +15,7 @@ pub enum Exit {
     Usage = 2,
     /// No such topic, partition, directory, offset or group.
     NotFound = 3,
-    /// The broker could not be reached, did not answer in time, or is not the trusted one.
+    /// The broker was unreachable, timed out or is not trusted.
     Connection = 4,
     /// The broker refused the request.
     Refused = 5,
@@ -23,7 +23,7 @@ pub enum Exit {
     Damage = 6,
     /// Interrupted with Ctrl-C or SIGTERM.
     Interrupted = 130,
-    /// The reader of standard output went away.
+    /// The reader of standard output closed the pipe.
     Pipe = 141,
 }
 
@@ -48,17 +48,17 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// Why a command did not succeed: the exit code, and a sentence that says what to do next.
+/// A command's failure: an exit code and a message that suggests what to do next.
 #[derive(Debug)]
 pub struct Failure {
-    /// What the process exits with.
+    /// The process's exit code.
     pub exit: Exit,
-    /// What happened, in a sentence or two; empty when nothing need be said.
+    /// The error message; empty if none should be printed.
     pub message: String,
 }
 
 impl Failure {
-    /// A failure with this exit code and sentence.
+    /// Creates a failure with this exit code and message.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
             exit,
@@ -66,23 +66,23 @@ impl Failure {
         }
     }
 
-    /// A mistake on the command line that only the command itself can notice.
+    /// Creates a usage error that argument parsing cannot detect.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// Something that was asked for and does not exist.
+    /// Creates a failure for something that does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(Exit::NotFound, message)
     }
 
-    /// Ctrl-C, which needs no words.
+    /// Creates the silent failure for Ctrl-C.
     #[must_use]
     pub fn interrupted() -> Self {
         Self::new(Exit::Interrupted, "")
     }
 
-    /// Standard output could not be written. A reader that went away needs no words.
+    /// Creates a failure for an error writing to standard output. A broken pipe is silent.
     #[must_use]
     pub fn from_stdout(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {

@@ -1,4 +1,4 @@
-//! `millctl hist` and `millctl slow`: where the time of batches goes in the broker.
+//! `millctl hist` and `millctl slow`: the latency of batches in the broker, by stage.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,25 +10,26 @@ use super::connect::failure;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 
-/// Show how long batches spend in each stage of their way through the broker.
+/// Show latency histograms for each stage of a batch in the broker.
 #[derive(Debug, Args)]
 pub(super) struct Hist {
-    /// Only this stage: receive, queue, append, device, replicate, ack or deliver.
+    /// Show only this stage: receive, queue, append, device, replicate, ack or deliver.
     #[arg(long)]
     stage: Option<String>,
-    /// Only this shard.
+    /// Show only this shard.
     #[arg(long)]
     shard: Option<u8>,
-    /// Only this topic. It is recorded from the first question about it until ten minutes after the last.
+    /// Show only this topic. Recording starts with the first query for it and stops ten minutes
+    /// after the last.
     #[arg(long, conflicts_with = "window")]
     topic: Option<String>,
-    /// Since when: start, 1m, 5m or 10m.
+    /// The time window: start (since the broker started), 1m, 5m or 10m.
     #[arg(long)]
     window: Option<String>,
-    /// Also each shard by itself.
+    /// Also show each shard separately.
     #[arg(long)]
     per_shard: bool,
-    /// How it is written. `hgrm` is of one stage.
+    /// The output format. `hgrm` covers a single stage.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
     /// Write to this file.
@@ -36,31 +37,31 @@ pub(super) struct Hist {
     output: Option<PathBuf>,
 }
 
-/// Show the slowest batches of the last ten minutes, each with all its stages.
+/// Show the slowest batches of the last ten minutes, with the time in each stage.
 #[derive(Debug, Args)]
 pub(super) struct Slow {
-    /// Only of connections of this shard.
+    /// Show only batches from this shard's connections.
     #[arg(long)]
     shard: Option<u8>,
-    /// How many.
+    /// Maximum number of batches to show.
     #[arg(long, default_value_t = 50)]
     limit: usize,
 }
 
-/// How histograms are written.
+/// The output format for histograms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// A table.
     Text,
-    /// The values that occurred, and how often.
+    /// The recorded values and their counts, as JSON.
     Json,
-    /// What HdrHistogram's plotters read.
+    /// The format of HdrHistogram's plotting tools.
     Hgrm,
     /// A page with charts.
     Html,
 }
 
-/// A path with a query, made pair by pair.
+/// A builder for a path with a query string.
 struct Path {
     text: String,
     is_first: bool,

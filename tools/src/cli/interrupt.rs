@@ -1,4 +1,5 @@
-//! Ctrl-C, or a kind kill: the first asks a command to end in good order, the second ends it at once.
+//! Handles Ctrl-C and SIGTERM. The first signal requests a graceful exit, and the second exits
+//! immediately.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +10,11 @@ use tokio::sync::Notify;
 
 use super::exit::Exit;
 
-/// How long good order may take. A command that hangs in a write to a pipe that nobody reads
-/// never gets there.
+/// Timeout for a graceful exit. A command that is blocked on a full pipe would never finish.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Whether Ctrl-C was pressed, or SIGTERM came: a member of a group that is stopped by a service manager gives
-/// its partitions up as well.
+/// Tracks whether Ctrl-C or SIGTERM was received. SIGTERM is included so that a group member
+/// stopped by a service manager also releases its partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interrupt {
     pressed: Arc<AtomicBool>,
@@ -22,11 +22,11 @@ pub(super) struct Interrupt {
 }
 
 impl Interrupt {
-    /// Takes both signals over from the system, for the rest of the process.
+    /// Installs handlers for both signals, for the rest of the process's lifetime.
     pub(super) fn listen() -> Self {
         let interrupt = Self::default();
         let ours = interrupt.clone();
-        // Where they cannot be taken over, the system's way stays.
+        // If the handlers cannot be installed, the default behavior remains.
         let Ok(mut signals) = Signals::listen() else {
             return interrupt;
         };
@@ -40,12 +40,12 @@ impl Interrupt {
         interrupt
     }
 
-    /// Whether it was pressed.
+    /// Returns whether a signal was received.
     pub(super) fn is_pressed(&self) -> bool {
         self.pressed.load(Ordering::Relaxed)
     }
 
-    /// Waits until it is pressed; at once when it was. For one waiter.
+    /// Waits until a signal has been received. Supports only one waiter.
     pub(super) async fn pressed(&self) {
         while !self.is_pressed() {
             self.wake.notified().await;
@@ -53,7 +53,7 @@ impl Interrupt {
     }
 }
 
-/// A closed terminal is not among them: what was started with `nohup` goes on.
+/// The handled signals. SIGHUP is excluded so that `nohup` keeps working.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -1,9 +1,9 @@
-//! Standard input as records: one a line, byte for byte, read in large blocks.
+//! Splits standard input into records, one per line, reading in large blocks.
 //!
-//! A thread of its own reads, because a read of a terminal or pipe blocks; whole lines travel
-//! in shared blocks, so that a line costs a slice and not an allocation. The newline is not
-//! part of a record; a last line without one is a record like any other. A carriage return before it is left to whoever
-//! knows whether the line is text ([`text_of`]), and so is the encoding ([`super::encoding`]).
+//! A dedicated thread does the reading, because reads from a terminal or pipe block. Lines are
+//! passed in shared blocks, so each costs a slice instead of an allocation. The newline is not part
+//! of the record, and a final line without one is still a record. The caller handles carriage
+//! returns ([`text_of`]) and the encoding ([`super::encoding`]).
 
 use std::io::{self, Read};
 
@@ -11,48 +11,48 @@ use bytes::{Bytes, BytesMut};
 
 use super::encoding::EncodingError;
 
-/// Bytes asked for in one read: large enough that the system calls do not show, and what a
-/// pipe gives at most at once is 64 KiB.
+/// Bytes per read: enough to make the system call overhead negligible. A pipe returns at most 64
+/// KiB at once.
 const READ_LEN: usize = 128 << 10;
 
-/// Bytes allocated at once. Several reads share an allocation, and so do the lines in it.
+/// Bytes per allocation. Several reads, and their lines, share one allocation.
 const ALLOCATION_LEN: usize = 1 << 20;
 
-/// Blocks that may wait between the reading thread and the producer.
+/// Maximum number of blocks queued between the reader thread and the producer.
 const BLOCKS_IN_FLIGHT: usize = 8;
 
 const _: () = assert!(READ_LEN < ALLOCATION_LEN);
 
-/// Why reading stopped before the end.
+/// An error that stopped reading.
 #[derive(Debug)]
 pub enum LineError {
-    /// The system's reason.
+    /// An I/O error.
     Read(io::Error),
-    /// This is no text in the encoding that it should have.
+    /// The input is not valid in the expected encoding.
     Encoding {
-        /// The number of its line, counted from 1.
+        /// The line number, starting at 1.
         line: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         error: EncodingError,
     },
-    /// A line is longer than a record may be.
+    /// A line exceeds the maximum record size.
     TooLong {
-        /// Its number, counted from 1.
+        /// The line number, starting at 1.
         line: u64,
     },
 }
 
-/// Whole lines, at least one, each but perhaps the last with its newline.
+/// One or more whole lines. Only the last may lack its newline.
 #[derive(Debug)]
 pub struct Block {
-    /// The number of the first line, counted from 1.
+    /// The number of the first line, starting at 1.
     pub first_line: u64,
     /// The lines.
     pub bytes: Bytes,
 }
 
 impl Block {
-    /// The lines with their numbers, without their newlines.
+    /// Returns the numbered lines without their newlines.
     pub fn lines(&self) -> impl Iterator<Item = (u64, Bytes)> + '_ {
         let ends = memchr::memchr_iter(b'\n', &self.bytes);
         let unterminated = self.bytes.last() != Some(&b'\n');
@@ -68,21 +68,21 @@ impl Block {
     }
 }
 
-/// Cuts a stream of bytes into [`Block`]s.
+/// Splits a byte stream into [`Block`]s.
 #[derive(Debug)]
 pub struct LineBlocks<R> {
     source: R,
-    /// What was read after the last newline.
+    /// The bytes read after the last newline.
     rest: BytesMut,
     next_line: u64,
     max_line_len: usize,
     at_end: bool,
-    /// A line that is too long, to be told after the lines before it.
+    /// The number of an overlong line, reported after the lines before it.
     too_long: Option<u64>,
 }
 
 impl<R: Read> LineBlocks<R> {
-    /// Blocks of `source`, whose lines may be up to `max_line_len` bytes.
+    /// Creates a splitter for `source` that accepts lines of up to `max_line_len` bytes.
     pub fn new(source: R, max_line_len: usize) -> Self {
         Self {
             source,
@@ -94,11 +94,11 @@ impl<R: Read> LineBlocks<R> {
         }
     }
 
-    /// The next lines, as soon as a read brought at least one; `None` at the end.
+    /// Returns the next block as soon as at least one line is complete, or `None` at end of input.
     ///
     /// # Errors
-    /// A failed read, or a line that is too long. The lines before come first; nothing more
-    /// comes after.
+    /// A read fails or a line is too long. The preceding lines are returned first, and nothing
+    /// follows the error.
     pub fn next_block(&mut self) -> Result<Option<Block>, LineError> {
         if let Some(line) = self.too_long.take() {
             return Err(LineError::TooLong { line });
@@ -165,7 +165,7 @@ impl<R: Read> LineBlocks<R> {
         read
     }
 
-    /// The lines before the first that is too long, or that error when it is the first.
+    /// Returns the lines before the first overlong one, or the error if that is the first line.
     fn block(&mut self, whole: BytesMut) -> Result<Block, LineError> {
         let mut block = Block {
             first_line: self.next_line,
@@ -192,7 +192,7 @@ impl<R: Read> LineBlocks<R> {
     }
 }
 
-/// A line of text without the carriage return that editors on Windows, and some protocols, put before its end.
+/// Strips a trailing carriage return, as written by Windows editors and some protocols.
 #[must_use]
 pub fn text_of(line: Bytes) -> Bytes {
     match line.last() {
@@ -201,11 +201,11 @@ pub fn text_of(line: Bytes) -> Bytes {
     }
 }
 
-/// Reads `source` on a thread of its own. The receiver ends after the last block, or after an
-/// error; dropping it ends the thread at its next block.
+/// Reads `source` on a dedicated thread. The channel closes after the last block or an error.
+/// Dropping the receiver stops the thread at its next block.
 ///
 /// # Errors
-/// When the system has no thread to give.
+/// The thread cannot be spawned.
 pub fn read_in_background(
     source: impl Read + Send + 'static,
     max_line_len: usize,
@@ -229,7 +229,7 @@ pub fn read_in_background(
 mod tests {
     use super::*;
 
-    /// Gives out its pieces one a read.
+    /// Returns one piece per read.
     struct Pieces(Vec<&'static [u8]>);
 
     impl Read for Pieces {
@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    /// The lines, and the number of the one that is too long.
+    /// The lines, and the number of the overlong line if there is one.
     type Cut = (Vec<(u64, Bytes)>, Option<u64>);
 
     fn lines(pieces: Vec<&'static [u8]>, max: usize) -> Cut {

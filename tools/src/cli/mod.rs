@@ -1,9 +1,8 @@
-//! `millctl`, the command line of Millrace.
+//! `millctl`, the Millrace command-line tool.
 //!
-//! One file a command. Each command is a `clap` argument type and a function that carries it
-//! out; what they share is how a broker is reached ([`connect`]), how results are printed
-//! ([`output`]) and what the exit code says ([`exit`]). Results go to standard output, all
-//! else to standard error.
+//! Each command has its own file, with a `clap` argument type and a function that runs it. The
+//! commands share the connection logic ([`connect`]), output formatting ([`output`]) and exit codes
+//! ([`exit`]). Results go to standard output and everything else to standard error.
 
 mod acl;
 mod certs;
@@ -48,14 +47,14 @@ pub use connect::BrokerOptions;
 use exit::{Exit, Failure};
 use output::Output;
 
-/// Produce to, consume from and look after a Millrace broker.
+/// Produce, consume and administer a Millrace broker or cluster.
 #[derive(Debug, Parser)]
 #[command(name = "millctl", version, after_help = Exit::TABLE)]
 pub struct Millctl {
     #[command(flatten)]
     broker: BrokerOptions,
 
-    /// Print results, and errors, as JSON.
+    /// Print results and errors as JSON.
     #[arg(long, global = true, help_heading = "Output")]
     json: bool,
 
@@ -71,23 +70,23 @@ enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand, alias = "groups")]
     Group(group::GroupCommand),
-    /// List, describe and abort transactions; say whom readers of committed records wait for.
+    /// List, describe and abort transactions, and find those that block consumers.
     #[command(subcommand, alias = "transaction")]
     Transactions(transactions::TransactionsCommand),
-    /// Describe a cluster, say how it is, move replicas, empty brokers; start one on this machine.
+    /// Inspect a cluster, move replicas, drain brokers, or start a local cluster.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Make, list and delete users, and give them passwords.
+    /// Create, list and delete users, and set their passwords.
     #[command(subcommand, alias = "users")]
     User(user::UserCommand),
-    /// Say who may do what: add, list, remove and explain access rules.
+    /// Add, list, remove and explain access rules.
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
-    /// Make the certificates by which the brokers of a cluster know each other.
+    /// Create the certificates that a cluster's brokers use to authenticate each other.
     ///
-    /// An authority is made with the first of them, and kept for those of brokers that come later.
+    /// The first run also creates a CA, which is reused for brokers added later.
     Certs(certs::Certs),
-    /// Send the lines of standard input, one record a line.
+    /// Produce one record for each line of standard input.
     Produce(produce::Produce),
     /// Print the records of a topic.
     Consume(consume::Consume),
@@ -95,24 +94,24 @@ enum Command {
     Offsets(offsets::Offsets),
     /// Print the broker's counters and histograms as Prometheus text.
     Metrics,
-    /// Show how long batches spend in each stage of their way through the broker.
+    /// Show latency histograms for each stage of a batch in the broker.
     Hist(hist::Hist),
-    /// Show the slowest batches of the last ten minutes, each with all its stages.
+    /// Show the slowest batches of the last ten minutes, with the time in each stage.
     Slow(hist::Slow),
-    /// List who is connected to the broker, and what they do.
+    /// List the broker's connections and their activity.
     Connections(connections::Connections),
-    /// Show what clients say of their own work: where their records wait.
+    /// Show client telemetry: where records wait in clients.
     Clients(clients::Clients),
-    /// Show what each core of the broker does, again and again. `q` ends it.
+    /// Show live activity for each core of the broker. Press `q` to quit.
     Top(top::Top),
-    /// Print the address of the broker's console, or of what it shows of a topic, a group or a record.
+    /// Print the URL of the web console, or of its page for a topic, group or record.
     ConsoleLink(console_link::ConsoleLink),
-    /// Show which brokers' certificates are trusted because they were the first, and forget them.
+    /// List or forget broker certificates that were trusted on first use.
     #[command(subcommand)]
     Trust(trust::TrustCommand),
-    /// Pack what a support engineer asks for into one archive: settings, state, figures, the log. No record is in it.
+    /// Collect settings, state, metrics and the log into a support archive. It contains no records.
     Support(support::Support),
-    /// Look into the log files of a stopped broker.
+    /// Dump, verify or repair the log files of a stopped broker.
     #[command(subcommand)]
     Log(offline::LogCommand),
     /// Print a completion script for a shell.
@@ -122,10 +121,10 @@ enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages into a directory, for those who make packages.
+    /// Write the manual pages to a directory, for packagers.
     #[command(hide = true)]
     Man {
-        /// Where to write them.
+        /// The output directory.
         directory: PathBuf,
     },
 }
@@ -145,7 +144,8 @@ pub fn main() -> Exit {
     }
 }
 
-/// Reads a command line, and where it cannot be read, the same with its options behind the command.
+/// Parses a command line. If an argument is unknown, retries with the options moved after the
+/// subcommand.
 fn parse(arguments: &[OsString]) -> Result<Millctl, clap::Error> {
     let mut command = Millctl::command();
     let read = |arguments: &[OsString]| {
@@ -184,7 +184,7 @@ fn run(millctl: Millctl) -> Result<(), Failure> {
                 .build()
                 .map_err(|error| Failure::new(Exit::Other, format!("cannot start: {error}")))?;
             let outcome = runtime.block_on(run_online(online, &millctl.broker, &output));
-            // A read of standard input may block for ever; nothing is lost by leaving it.
+            // A read of standard input may block forever, and abandoning it loses nothing.
             runtime.shutdown_background();
             outcome
         }
@@ -196,7 +196,7 @@ async fn run_online(
     broker: &BrokerOptions,
     output: &Output,
 ) -> Result<(), Failure> {
-    // It goes on when the broker goes away.
+    // `top` manages its own connection so that it survives broker outages.
     if let Command::Top(top) = &command {
         return top::run(top, broker, output).await;
     }
@@ -301,8 +301,8 @@ mod tests {
         assert!(error.to_string().contains("'--partition'"), "{error}");
     }
 
-    /// An argument of a command that has the name of a global option takes its place, and is found out
-    /// only when it is read.
+    /// A subcommand argument with the same name as a global option shadows it, which shows only
+    /// during parsing.
     #[test]
     fn commands_about_a_broker_stand_beside_the_option_of_that_name() {
         for command in [
@@ -318,7 +318,8 @@ mod tests {
         }
     }
 
-    /// The words of a command as a shell reads it: quotes hold together, a backslash outside of them keeps the next letter.
+    /// Splits a command into words like a shell: single quotes group, and a backslash outside them
+    /// escapes the next character.
     fn words(line: &str) -> Vec<OsString> {
         let (mut words, mut word, mut letters) = (Vec::new(), None::<String>, line.chars());
         while let Some(letter) = letters.next() {
@@ -375,7 +376,7 @@ mod tests {
             ];
             for command in commands {
                 let command = command.expect("all of it fits into a line");
-                // What stands before the pipe is the shell's.
+                // Skip the part of the pipeline before `millctl`.
                 let of_millctl = command.rsplit_once(" | millctl ").map(|(_, rest)| rest);
                 let line = of_millctl.or_else(|| command.strip_prefix("millctl "));
                 let line = line.expect("it is a command of millctl");

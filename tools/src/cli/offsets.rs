@@ -1,5 +1,4 @@
-//! `millctl offsets`: where each partition of a topic begins and ends, who owns it, and how
-//! large it is.
+//! `millctl offsets`: shows the offsets, owning shard and size of each partition of a topic.
 
 use clap::Args;
 use millrace_client::Client;
@@ -15,7 +14,7 @@ use super::topic;
 pub(super) struct Offsets {
     /// The topic.
     topic: String,
-    /// Only this partition.
+    /// Show only this partition.
     #[arg(long)]
     partition: Option<u32>,
 }

@@ -1,13 +1,14 @@
-//! Options that stand before the command that they belong to, as in `millctl --partitions 3 topic create orders`.
+//! Accepts options that precede their subcommand, as in
+//! `millctl --partitions 3 topic create orders`.
 //!
-//! Only a command line that cannot be read as it stands is tried in another order, and it must be right in that one: no
-//! option changes its meaning.
+//! A command line is reordered only if it fails to parse as written, and the reordered one must be
+//! valid, so no option changes its meaning.
 
 use std::ffi::OsString;
 
 use clap::Command;
 
-/// The arguments with every option behind the whole command, if one stands before a part of it.
+/// Moves options that precede a subcommand to the end. Returns `None` if there are none.
 pub(super) fn options_last(command: &Command, arguments: &[OsString]) -> Option<Vec<OsString>> {
     let (program, arguments) = arguments.split_first()?;
     let (mut command, mut ordered, mut options) = (command, vec![program.clone()], Vec::new());

@@ -1,4 +1,4 @@
-//! Results on standard output: tables for people, JSON for programs.
+//! Prints results to standard output, as tables or JSON.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -6,29 +6,29 @@ use serde::Serialize;
 
 use super::exit::Failure;
 
-/// Standard output in the form that was asked for.
+/// Standard output with the requested format.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     json: bool,
 }
 
 impl Output {
-    /// JSON or text.
+    /// Creates an output that prints JSON or text.
     #[must_use]
     pub fn new(json: bool) -> Self {
         Self { json }
     }
 
-    /// Whether JSON was asked for.
+    /// Returns whether JSON was requested.
     #[must_use]
     pub fn is_json(&self) -> bool {
         self.json
     }
 
-    /// Prints a result: as one line of JSON, or the text that `text` makes of it.
+    /// Prints a result as one line of JSON, or as formatted by `text`.
     ///
     /// # Errors
-    /// When standard output cannot be written.
+    /// Standard output cannot be written.
     pub fn result<T: Serialize>(
         &self,
         result: &T,
@@ -45,10 +45,10 @@ impl Output {
         self.bytes(line.as_bytes())
     }
 
-    /// Writes these bytes as they are.
+    /// Writes these bytes unchanged.
     ///
     /// # Errors
-    /// When standard output cannot be written.
+    /// Standard output cannot be written.
     pub fn bytes(&self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
         stdout
@@ -58,16 +58,16 @@ impl Output {
     }
 }
 
-/// One line of JSON.
+/// Serializes a value as one line of JSON.
 ///
 /// # Panics
-/// Never for the types of this crate, whose maps have text as keys.
+/// If serialization fails. It cannot for this crate's types, whose maps have string keys.
 pub fn json<T: Serialize>(value: &T) -> String {
     serde_json::to_string(value).expect("results have text as keys and no failing part")
 }
 
-/// A table: columns as wide as their widest cell, the first row being the heading. Numbers
-/// stand to the right, and dashes for numbers that there are none of.
+/// Formats a table whose first row is the heading. Each column is as wide as its widest cell.
+/// Columns of numbers are right-aligned, and may have dashes for missing values.
 #[must_use]
 pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
@@ -99,7 +99,8 @@ pub fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Several tables, one below the other, where one would be wider than `width` letters. Each begins with the first column.
+/// Formats a table, splitting it into stacked tables if it is wider than `width` characters. Each
+/// part repeats the first column.
 pub fn tables_within(rows: &[Vec<String>], width: usize) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let part = |from: usize, to: usize| -> Vec<Vec<String>> {
@@ -125,7 +126,7 @@ fn is_number(cell: &str) -> bool {
             .all(|b| b.is_ascii_digit() || b == b'-' || b == b'.')
 }
 
-/// Prints why a command failed to standard error.
+/// Prints a command's failure to standard error.
 pub fn print_failure(failure: &Failure, as_json: bool) {
     #[derive(Serialize)]
     struct Error<'a> {
@@ -149,7 +150,7 @@ pub fn print_failure(failure: &Failure, as_json: bool) {
     note(&line);
 }
 
-/// Prints a line to standard error. One that is closed is nobody's problem.
+/// Prints a line to standard error, ignoring write errors.
 pub fn note(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }

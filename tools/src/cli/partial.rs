@@ -1,14 +1,14 @@
-//! Lists have only what their reader may see. Who may be missing something is told so, on standard error.
+//! Warns on standard error when a listing may be incomplete because of the user's permissions.
 
 use millrace_client::{Client, ClientError};
 
 use super::connect::is_about_rights;
 use super::output::note;
 
-/// What only those may ask for who may see all that there is.
+/// A request that succeeds only for a user who may see everything.
 const FOR_ALL_SEERS: &str = "/troubles?format=json&limit=1";
 
-/// Says that a list may not be whole, if that is so.
+/// Prints a note if the listing may be incomplete.
 pub(super) async fn hint(client: &Client, is_empty: bool) {
     if client.is_logged_in() {
         if is_empty {

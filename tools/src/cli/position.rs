@@ -1,11 +1,11 @@
-//! Where in a topic to start, as a person types it.
+//! Parses the start position of `millctl consume`.
 
 use millrace_client::OffsetSpec;
 
 use super::time::parse_timestamp;
 
-/// `earliest`, `latest`, an offset, or a time with or without `@`. A number alone is an offset, and one of milliseconds
-/// needs the `@`.
+/// Parses `earliest`, `latest`, an offset, or a time with an optional `@` prefix. A bare number is
+/// an offset, so a time in milliseconds needs the `@`.
 pub(super) fn parse_from(text: &str) -> Result<OffsetSpec, String> {
     match text {
         "earliest" | "beginning" => return Ok(OffsetSpec::Earliest),

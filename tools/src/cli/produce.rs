@@ -1,11 +1,11 @@
-//! `millctl produce`: the lines of standard input as records.
+//! `millctl produce`: sends the lines of standard input as records.
 //!
-//! Lines come in blocks from a thread of their own ([`super::lines`]) and go to the producer
-//! one after the other, which batches them; their deliveries are awaited in order, so that
-//! the first record that was refused is named by its line.
+//! A reader thread ([`super::lines`]) supplies blocks of lines, which are passed to the producer in
+//! order. Deliveries are also awaited in order, so the first rejected record is reported with its
+//! line number.
 //!
-//! Lines are text unless `--binary` says otherwise: neither a byte order mark, nor UTF-16, nor the carriage return of a
-//! line's end reaches the topic.
+//! Unless `--binary` is given, lines are treated as text: the byte order mark and trailing carriage
+//! returns are removed, and UTF-16 is converted.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _};
@@ -31,55 +31,55 @@ use super::text::{Form, TextLines, at_line};
 use super::time::{parse_milliseconds, parse_seconds};
 use super::topic;
 
-/// Deliveries that may be outstanding. The producer's own buffer is bounded in bytes; this
-/// bounds what short lines cost beside their bytes.
+/// Maximum number of outstanding deliveries. The producer's buffer is limited in bytes; this limits
+/// the per-record overhead of short lines.
 const MAX_DELIVERIES: usize = 256 << 10;
 
-/// For how long something goes wrong before it is worth a line: several times what a cluster takes to elect.
+/// Time that errors must persist before a warning is printed: several times a leader election.
 const TROUBLE_WARNING_DELAY: Duration = Duration::from_secs(3);
 
-/// Without trouble for so long, the next one is another.
+/// An error after this long without errors starts a new episode.
 const EPISODE_GAP: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Produce {
     /// The topic.
     topic: String,
-    /// Split each line into key and value at the first of these.
+    /// Split each line into key and value at the first occurrence of this text.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
-    /// A header for every record. Repeatable, in order.
+    /// Add this header to every record. Repeatable; the order is kept.
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// Send all records to this partition, instead of by key, or by turns without one.
+    /// Send all records to this partition. By default, records are partitioned by key, or spread
+    /// across partitions if they have none.
     #[arg(long)]
     partition: Option<u32>,
     /// Compress batches: none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value_t = Compression::None)]
     compression: Compression,
-    /// When a record counts as sent: 0 at once, 1 when the leader has it, all when all
-    /// in-sync replicas have it.
+    /// Acknowledgements to wait for: 0 for none, 1 for the leader, or all for all in-sync replicas.
     #[arg(long, default_value = "all", value_parser = parse_acks, allow_negative_numbers = true)]
     acks: Acks,
-    /// Send a batch when it has this many bytes, as in 65536 or 64KiB.
+    /// Send a batch when it reaches this size, such as 65536 or 64KiB.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     batch_bytes: Option<usize>,
     /// Wait this long for a batch to fill, in milliseconds or with a unit.
     #[arg(long, value_name = "MS", value_parser = parse_milliseconds)]
     linger: Option<Duration>,
-    /// Give up on a record that is not stored after so long, in seconds or with a unit.
+    /// Fail a record that is not stored within this time, in seconds or with a unit.
     #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = parse_seconds)]
     delivery_timeout: Duration,
-    /// How the text is stored. It is sent as UTF-8.
+    /// The encoding of the input. Text is sent as UTF-8.
     #[arg(long, value_enum, default_value_t, help_heading = "Text")]
     encoding: Encoding,
-    /// Keep the carriage return that ends lines of text from Windows.
+    /// Keep the carriage return of Windows line endings.
     #[arg(long, help_heading = "Text")]
     keep_cr: bool,
-    /// Send lines byte for byte: all that stands between two newlines, whatever it is.
+    /// Send the bytes between newlines unchanged.
     #[arg(long, conflicts_with_all = ["encoding", "keep_cr"], help_heading = "Text")]
     binary: bool,
-    /// Do without the sequence numbers by which the broker drops what was sent twice.
+    /// Disable idempotence, so that retries may cause duplicates.
     #[arg(long)]
     no_idempotence: bool,
 }
@@ -98,14 +98,14 @@ struct Sending<'a> {
     text: TextLines,
     headers: Vec<RecordHeader>,
     deliveries: VecDeque<Sent>,
-    /// Of keys and values that were sent.
+    /// Total bytes of the keys and values sent.
     bytes: u64,
     acknowledged: u64,
     acknowledged_bytes: u64,
     progress: ProgressBar,
 }
 
-/// A record on its way.
+/// A record in flight.
 struct Sent {
     line: u64,
     bytes: u64,
@@ -183,8 +183,8 @@ impl<'a> Sending<'a> {
         }
     }
 
-    /// Sends every line and awaits every delivery; after an error or Ctrl-C, those of the
-    /// lines before.
+    /// Sends all lines and awaits all deliveries. After an error or Ctrl-C, it still awaits the
+    /// lines already sent.
     async fn send_all(&mut self, max_line_len: usize) -> Result<(), Failure> {
         let sent = self.send_lines(max_line_len).await;
         self.producer.flush().await;
@@ -249,7 +249,7 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// The record of a line, if it has one.
+    /// Converts a line to a record, or returns `None` if the line is skipped.
     fn record(&mut self, line: u64, bytes: Bytes) -> Result<Option<ProducerRecord>, Failure> {
         let Some((key, value)) = self.text.read(line, bytes)? else {
             return Ok(None);
@@ -269,7 +269,7 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    /// The failure with what was done all the same, so that a person knows where to go on.
+    /// Adds the number of delivered records to a failure, so that the user knows where to resume.
     fn with_count(&self, failure: Failure, report: &Report) -> Failure {
         if failure.message.is_empty() {
             note(&report.text());
@@ -313,7 +313,7 @@ impl Report {
     }
 }
 
-/// Bytes in the largest unit of which there is one.
+/// Formats a byte count in the largest unit that fits.
 fn size(bytes: f64) -> String {
     let units = [("GB", 1e9), ("MB", 1e6), ("KB", 1e3)];
     let unit = units.iter().find(|(_, unit)| bytes >= *unit);
@@ -323,10 +323,10 @@ fn size(bytes: f64) -> String {
     }
 }
 
-/// A line, and the bytes of its record if that is stored.
+/// A line number, with its record's size if it was stored.
 type Delivered = (u64, Result<u64, Failure>);
 
-/// Takes the first delivery off the queue when it is there; never ready on an empty queue.
+/// Awaits and removes the first delivery. Never resolves if the queue is empty.
 async fn next_delivered(deliveries: &mut VecDeque<Sent>) -> Delivered {
     let Some(sent) = deliveries.front_mut() else {
         return std::future::pending().await;
@@ -338,8 +338,9 @@ async fn next_delivered(deliveries: &mut VecDeque<Sent>) -> Delivered {
     (line, outcome.map(|_| bytes))
 }
 
-/// Says why nothing moves: the records themselves are given up only after the delivery timeout. A full disk is told at
-/// once; what else goes wrong is mostly mended before a person would read of it, as when another broker takes over.
+/// Warns about errors that are being retried, because records fail only after the delivery timeout.
+/// A storage error is reported immediately. Other errors are reported after a delay because most,
+/// such as a leader change, resolve quickly.
 async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: Duration) {
     let mut episode = Episode::default();
     loop {
@@ -352,7 +353,7 @@ async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: D
     }
 }
 
-/// Troubles that follow each other closely: attempts that fail come at least every second.
+/// A series of errors in close succession. Failing attempts repeat at least once a second.
 #[derive(Debug, Default)]
 struct Episode {
     since: Option<Instant>,
@@ -395,7 +396,8 @@ fn line_failure(error: &LineError, max_line_len: usize) -> Failure {
     }
 }
 
-/// Progress on standard error when that is a terminal: of how much, when it can be known.
+/// Creates a progress indicator if standard error is a terminal. It shows the total if the input is
+/// a file.
 fn progress() -> ProgressBar {
     if !io::stderr().is_terminal() {
         return ProgressBar::hidden();

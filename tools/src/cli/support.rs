@@ -1,11 +1,12 @@
-//! `millctl support`: what a support engineer asks for, in one archive.
+//! `millctl support`: collects diagnostics into one archive.
 //!
-//! Everything is what some command shows already: the parts are those commands, run one after the other as a person
-//! would, so one that fails or hangs costs itself only, and is named. A broker on this machine that the same user runs
-//! tells more ([`process`]): the settings in force with their sources, what the machine lacks, and its log.
+//! Each part is the output of an existing command. The commands run one at a time as separate
+//! processes, so one that fails or hangs affects only its own part, which is listed as missing. For
+//! a local broker run by the same user, the archive also has ([`process`]) the effective settings
+//! with their sources, the tuning check and the log.
 //!
-//! **Invariant:** no record and no secret is in it. Nothing here reads a topic, and of the settings those are left out
-//! whose names speak of secrets.
+//! **Invariant:** the archive contains no records and no secrets. No topic is read, and settings
+//! whose names suggest secrets are omitted.
 
 mod archive;
 mod process;
@@ -27,7 +28,7 @@ use super::output::{Output, note, table};
 use super::time::{date_of, now_ms};
 use super::topic;
 
-/// What concerns the whole cluster: the file, and the command that makes it.
+/// The cluster-wide parts: each file name and the command that produces it.
 const OF_CLUSTER: [(&str, &[&str]); 6] = [
     ("cluster.txt", &["cluster", "describe"]),
     ("cluster.json", &["--json", "cluster", "describe"]),
@@ -37,7 +38,7 @@ const OF_CLUSTER: [(&str, &[&str]); 6] = [
     ("groups.txt", &["group", "list"]),
 ];
 
-/// What each broker tells of itself.
+/// The parts collected from each broker.
 const OF_BROKER: [(&str, &[&str]); 5] = [
     ("hist.txt", &["hist", "--window", "start", "--per-shard"]),
     ("hist-last-10m.txt", &["hist", "--window", "10m"]),
@@ -46,18 +47,18 @@ const OF_BROKER: [(&str, &[&str]); 5] = [
     ("metrics.txt", &["metrics"]),
 ];
 
-/// How long one command may take at most, whatever it waits for.
+/// Timeout for each command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the sizes of logs are asked for, one partition after the other.
+/// Time limit for querying log sizes, one partition at a time.
 const SIZES_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct Support {
-    /// Write the archive to this file, a .tar.gz. Without it, to one in this directory that is named by the time.
+    /// The .tar.gz file to write. Defaults to a timestamped name in the current directory.
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// The broker's log file. That of a broker of yours on this machine is found by itself.
+    /// The broker's log file. Found automatically for a broker that you run on this machine.
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
 }
@@ -70,11 +71,11 @@ struct Report<'a> {
     missing: &'a [Missing],
 }
 
-/// A broker to ask.
+/// A broker to query.
 struct Target {
-    /// Its folder in the archive.
+    /// The broker's folder in the archive.
     folder: String,
-    /// Where it is, as `--broker` takes it.
+    /// The broker's address, in the format of `--broker`.
     address: String,
 }
 
@@ -139,7 +140,8 @@ fn file_name() -> PathBuf {
     .into()
 }
 
-/// Asks for what concerns the cluster. Gives the versions of its brokers, and where they are.
+/// Collects the cluster-wide parts. Returns the responding broker's version and the brokers to
+/// query.
 async fn of_cluster(
     client: &Client,
     broker: &BrokerOptions,
@@ -189,14 +191,14 @@ async fn of_broker(target: &Target, broker: &BrokerOptions, parts: &mut Parts) {
         let is_away = made.is_err() && name == OF_BROKER[0].0;
         parts.add(&path, made);
         if is_away {
-            // The others would wait for it just as long.
+            // The remaining commands would time out too.
             break;
         }
     }
     of_machine(target, parts).await;
 }
 
-/// What this machine tells of a broker that runs on it.
+/// Collects the parts that are available on this machine for a local broker.
 async fn of_machine(target: &Target, parts: &mut Parts) {
     let addresses = broker_addresses(&target.address).await.unwrap_or_default();
     let process = addresses.into_iter().find_map(own_broker_process);
@@ -209,7 +211,7 @@ async fn of_machine(target: &Target, parts: &mut Parts) {
     }
 }
 
-/// What another `millctl` says.
+/// Runs another `millctl` process and returns its output.
 fn millctl(address: &str, broker: &BrokerOptions, command: &[&str]) -> Result<Vec<u8>, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let arguments = broker.arguments();
@@ -219,7 +221,7 @@ fn millctl(address: &str, broker: &BrokerOptions, command: &[&str]) -> Result<Ve
     output_of(&mut running, COMMAND_TIMEOUT)
 }
 
-/// Where each log begins and ends, and how large it is.
+/// Returns a table of each log's offsets and size.
 async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, String> {
     let heading = [
         "TOPIC",

@@ -1,11 +1,11 @@
-//! What `millctl consume --format` prints for a record: a template, parsed once.
+//! The record template of `millctl consume --format`.
 //!
-//! Nothing is added: no newline, no escaping, no re-encoding. A null key or value prints as
-//! nothing; `--json` tells it from an empty one.
+//! The output has no added newline, escaping or re-encoding. A null key or value prints as nothing;
+//! use `--json` to distinguish it from an empty one.
 
 use millrace_client::{ConsumerRecord, RecordHeader};
 
-/// How the parts of a template are written, for `--help`.
+/// The template syntax, for `--help`.
 pub const ESCAPES: &str = "%k key, %v value, %o offset, %p partition, %t timestamp in ms, %h headers as k=v,k=v, \
      %T topic, %% a percent sign; \\n newline, \\t tab, \\r carriage return, \\0 zero byte, \
      \\xHH any byte, \\\\ a backslash";
@@ -27,16 +27,16 @@ enum Part {
 }
 
 impl Template {
-    /// The value and a newline: what `consume` prints when nothing else is asked for.
+    /// Returns the default template: the value and a newline.
     #[must_use]
     pub fn value_lines() -> Self {
         Self(vec![Part::Value, Part::Literal(b"\n".to_vec())])
     }
 
-    /// The template that `text` describes; see [`ESCAPES`].
+    /// Parses a template. See [`ESCAPES`] for the syntax.
     ///
     /// # Errors
-    /// A sentence that names the escape that is not known.
+    /// A message that names the invalid escape.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut literal = Vec::new();
@@ -62,7 +62,7 @@ impl Template {
         Ok(Self(parts))
     }
 
-    /// Appends what the template makes of a record of `topic` to `out`.
+    /// Renders a record of `topic` and appends it to `out`.
     pub fn render(&self, topic: &str, record: &ConsumerRecord, out: &mut Vec<u8>) {
         for part in &self.0 {
             match part {

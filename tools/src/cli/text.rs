@@ -1,28 +1,28 @@
-//! Lines of text as keys and values: what an editor has put around them is not sent, and what may be a mistake is told
-//! with its line.
+//! Converts lines of text to keys and values. It strips artifacts of editors, and reports likely
+//! mistakes with their line numbers.
 
 use bytes::Bytes;
 
 use super::exit::{Exit, Failure};
 use super::lines::{Block, text_of};
 
-/// What lines are.
+/// The format of the input lines.
 #[derive(Clone, Debug)]
 pub(super) struct Form {
-    /// Between key and value.
+    /// The separator between key and value.
     pub(super) separator: Option<String>,
-    /// Carriage returns are part of a line.
+    /// Whether carriage returns are kept.
     pub(super) keeps_returns: bool,
-    /// They are no text at all.
+    /// Whether the lines are binary data.
     pub(super) is_binary: bool,
 }
 
-/// Reads lines one after the other.
+/// Parses lines in order.
 #[derive(Debug)]
 pub(super) struct TextLines {
     form: Form,
     has_warned: bool,
-    /// The first of the blank lines without a key that are the last so far.
+    /// The number of the first line in the current run of blank, keyless lines.
     blank: Option<u64>,
 }
 
@@ -38,7 +38,8 @@ impl TextLines {
         }
     }
 
-    /// Looks at lines before they are read. Gives a warning, once, for what is sent although it may not be meant.
+    /// Checks a block before it is parsed. Returns a warning, at most once, for input that is sent
+    /// but may be a mistake.
     pub(super) fn check(&mut self, block: &Block) -> Result<Option<String>, Failure> {
         let Form {
             keeps_returns,
@@ -68,8 +69,10 @@ impl TextLines {
         )))
     }
 
-    /// What a line is to send; nothing for blank lines where lines have keys, which must be the last: an editor has left
-    /// them there. Elsewhere a blank line is an empty value.
+    /// Returns a line's key and value.
+    ///
+    /// With a key separator, blank lines are skipped at the end of the input, where editors leave
+    /// them, and are an error elsewhere. Without a separator, a blank line is an empty value.
     pub(super) fn read(&mut self, line: u64, bytes: Bytes) -> Result<Option<KeyValue>, Failure> {
         let bytes = match self.form.is_binary || self.form.keeps_returns {
             true => bytes,
@@ -104,7 +107,7 @@ fn without_key(line: u64, separator: &str, bytes: &[u8]) -> Failure {
     at_line(line, Failure::new(Exit::Other, what))
 }
 
-/// The failure with the line that it is about.
+/// Prefixes a failure's message with a line number.
 pub(super) fn at_line(line: u64, failure: Failure) -> Failure {
     Failure::new(failure.exit, format!("line {line}: {}", failure.message))
 }

@@ -1,8 +1,8 @@
-//! Points in time as a person types them: milliseconds since the Unix epoch, RFC 3339, or so long ago; and lengths of
-//! time, in the units of the broker's settings ([`millrace_model::spelling`]).
+//! Parses times (Unix milliseconds, RFC 3339, or relative such as "2 hours ago") and durations,
+//! which use the units of the broker's settings ([`millrace_model::spelling`]).
 //!
-//! What may mean several times, such as a date without a time zone, is refused with the ways to write each. Leap seconds
-//! are refused, as the Unix epoch has none. Years are 1970 to 9999.
+//! Ambiguous input, such as a date without a time zone, is rejected with suggested spellings. Leap
+//! seconds are rejected because Unix time has none. Years range from 1970 to 9999.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,17 +11,18 @@ use millrace_model::{Timestamp, spelling};
 const SECOND_MS: i64 = 1_000;
 const DAY_SECONDS: i64 = 86_400;
 
-/// Numbers that are a time between 2001 and 2286 in seconds, as `date +%s` gives, and spring of 1970 in milliseconds.
+/// Numbers that are probably Unix seconds, as from `date +%s`: 2001 to 2286 as seconds, but early
+/// 1970 as milliseconds.
 const SECONDS_OF_TODAY: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
-/// The longest that anything waits: a day.
+/// The maximum timeout: one day.
 const LONGEST: Duration = Duration::from_secs(86_400);
 
-/// The time that `text` names: `1730000000000`, `2026-11-22T13:29:15Z`,
-/// `2026-11-22T14:29:15.250+01:00` or `2 hours ago`.
+/// Parses a time: `1730000000000`, `2026-11-22T13:29:15Z`, `2026-11-22T14:29:15.250+01:00` or
+/// `2 hours ago`.
 ///
 /// # Errors
-/// A sentence about what is wrong with it.
+/// A message that describes the problem.
 pub fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     timestamp_at(text.trim(), now_ms())
 }
@@ -61,7 +62,7 @@ fn timestamp_at(text: &str, now: i64) -> Result<Timestamp, String> {
     })
 }
 
-/// `2 hours ago`, `90m ago`.
+/// Parses a relative time such as `2 hours ago` or `90m ago`.
 fn ago(text: &str, now: i64) -> Option<i64> {
     let length = text.to_ascii_lowercase();
     let length = length.strip_suffix("ago")?.trim_end();
@@ -69,10 +70,10 @@ fn ago(text: &str, now: i64) -> Option<i64> {
     now.checked_sub(ms).filter(|ms| *ms >= 0)
 }
 
-/// A time to wait, of seconds where no unit is given: `30`, `500ms`, `5m`.
+/// Parses a duration that defaults to seconds: `30`, `500ms`, `5m`.
 ///
 /// # Errors
-/// A sentence about what is wrong with it.
+/// A message that describes the problem.
 pub fn parse_seconds(text: &str) -> Result<Duration, String> {
     let has_unit = text.trim_end().ends_with(|c: char| !c.is_ascii_digit());
     let with_unit = match has_unit {
@@ -88,21 +89,21 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A time to wait, of milliseconds where no unit is given: `5`, `1s`.
+/// Parses a duration that defaults to milliseconds: `5`, `1s`.
 ///
 /// # Errors
-/// A sentence about what is wrong with it.
+/// A message that describes the problem.
 pub fn parse_milliseconds(text: &str) -> Result<Duration, String> {
     spelling::period(text).filter(|time| *time <= LONGEST).ok_or_else(|| {
         format!("'{text}' is no length of time up to a day; write milliseconds, or a unit as in 500ms or 5s")
     })
 }
 
-/// The milliseconds that `text` names: `90s`, `1d12h`, `2 hours`, or `PT1H30M` (ISO 8601 without years, months and
-/// weeks).
+/// Parses a duration into milliseconds: `90s`, `1d12h`, `2 hours`, or `PT1H30M` (ISO 8601 without
+/// years, months and weeks).
 ///
 /// # Errors
-/// A sentence about what is wrong with it.
+/// A message that describes the problem.
 pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
     let seconds = match text.strip_prefix('P') {
         None => seconds_of(text, "dhms"),
@@ -127,7 +128,7 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
         })
 }
 
-/// Seconds of numbers with units, each of `units` at most once and in their order.
+/// Sums numbers with units into seconds. Each of `units` may appear at most once, in that order.
 fn seconds_of(text: &str, units: &str) -> Option<i64> {
     let (mut rest, mut units, mut sum) = (text, units, 0_i64);
     if rest.is_empty() {
@@ -150,7 +151,7 @@ fn seconds_of(text: &str, units: &str) -> Option<i64> {
     Some(sum)
 }
 
-/// The present, in milliseconds since the Unix epoch.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[must_use]
 pub fn now_ms() -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -174,7 +175,8 @@ fn rfc3339(text: &str) -> Option<i64> {
     (valid && ms >= 0).then_some(ms)
 }
 
-/// Days since the Unix epoch (the algorithm `days_from_civil` of Howard Hinnant).
+/// Converts a date to days since the Unix epoch, using Howard Hinnant's `days_from_civil`
+/// algorithm.
 fn days(date: &str) -> Option<i64> {
     let [year, month, day] = fields::<3>(date, '-', &[4, 2, 2])?;
     if year < 1970 || !(1..=12).contains(&month) || day < 1 || day > month_days(year, month) {
@@ -188,7 +190,8 @@ fn days(date: &str) -> Option<i64> {
     Some(era * 146_097 + day_of_era - 719_468)
 }
 
-/// The day of a time after 1970 in UTC, as in `2026-11-22` (the algorithm `civil_from_days` of Howard Hinnant).
+/// Formats the UTC date of a time after 1970 as `2026-11-22`, using Howard Hinnant's
+/// `civil_from_days` algorithm.
 pub(super) fn date_of(ms: i64) -> String {
     let shifted = ms.max(0) / (DAY_SECONDS * SECOND_MS) + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
@@ -230,7 +233,7 @@ fn fraction_ms(fraction: &str) -> Option<i64> {
     Some(digits.fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')))
 }
 
-/// Exactly `N` numbers of exactly these widths.
+/// Parses exactly `N` numbers with exactly these widths.
 fn fields<const N: usize>(text: &str, between: char, widths: &[usize; N]) -> Option<[i64; N]> {
     let mut parts = text.split(between);
     let mut numbers = [0; N];

@@ -14,22 +14,22 @@ use super::partial;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
-    /// Make a topic.
+    /// Create a topic.
     Create(Create),
     /// List all topics.
     #[command(alias = "ls")]
     List,
     /// Show a topic with all its settings.
     Describe {
-        /// Its name.
+        /// The topic name.
         name: String,
     },
-    /// Change settings of a topic, or give it more partitions.
+    /// Change a topic's settings or add partitions.
     Alter(Alter),
     /// Delete a topic and all its records.
     #[command(alias = "rm")]
     Delete {
-        /// Its name.
+        /// The topic name.
         name: String,
     },
     /// Delete the oldest records of a partition.
@@ -38,15 +38,15 @@ pub(super) enum TopicCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct Create {
-    /// Its name: 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-'.
+    /// The topic name: 1 to 249 characters from a-z, A-Z, 0-9, '.', '_' and '-'.
     name: String,
-    /// Number of partitions; the broker's num.partitions unless given.
+    /// Number of partitions. Defaults to the broker's num.partitions.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// Replicas of each partition; the broker's default.replication.factor unless given.
+    /// Number of replicas per partition. Defaults to the broker's default.replication.factor.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     replication_factor: Option<u8>,
-    /// A setting by Kafka's name, for example retention.ms=7d. Repeatable.
+    /// A topic setting, by its Kafka name, such as retention.ms=7d. Repeatable.
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = parse_setting)]
     configs: Vec<(String, String)>,
 }
@@ -62,7 +62,7 @@ pub(super) struct Alter {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// The new number of partitions, above the present one.
+    /// The new number of partitions, which must be higher than the current one.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// A setting to change. Repeatable.
@@ -85,7 +85,7 @@ pub(super) struct DeleteRecords {
     before: Before,
 }
 
-/// Where the deleting of records stops.
+/// The first offset to keep; `None` for the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Before(Option<Offset>);
 
@@ -104,7 +104,7 @@ pub(super) async fn run(
     }
 }
 
-/// The topic of this name.
+/// Looks up a topic by name.
 pub(super) async fn find(client: &Client, name: &str) -> Result<Topic, Failure> {
     let metadata = client
         .metadata(Some(&[name]))
@@ -117,13 +117,13 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Topic, Failure> 
         .ok_or_else(|| unknown_topic(name))
 }
 
-/// The failure with the topic's name in the place of its id, which means nothing to a person.
+/// Replaces the topic id in a failure's message with the topic name.
 pub(super) fn named(topic: &Topic, failure: Failure) -> Failure {
     let message = failure.message.replace(&topic.id.to_string(), &topic.name);
     Failure { message, ..failure }
 }
 
-/// The identity of a partition of this topic.
+/// Returns the log id of a partition, or fails if the topic does not have it.
 pub(super) fn log_of(topic: &Topic, partition: u32) -> Result<LogId, Failure> {
     if partition >= topic.partitions() {
         return Err(Failure::not_found(format!(

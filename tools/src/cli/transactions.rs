@@ -1,4 +1,4 @@
-//! `millctl transactions`: who holds a transaction, since when and where; and its end.
+//! `millctl transactions`: lists, describes and aborts transactions.
 
 use std::time::Duration;
 
@@ -16,41 +16,42 @@ use super::output::{Output, table};
 use super::partial;
 use super::time::now_ms;
 
-/// Characters of a transactional id that a table shows.
+/// Maximum number of characters of a transactional id in a table.
 const SHOWN: usize = 60;
 
-/// How long a broker has to say whom its partitions wait for.
+/// Timeout for a broker's report on its blocked partitions.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TransactionsCommand {
-    /// List transactional ids: who has each, and what it has open since when.
+    /// List transactional ids with their producers and open transactions.
     List(List),
     /// Show the transaction of a transactional id.
     Describe {
         /// The transactional id.
         id: String,
     },
-    /// Abort what is open under a transactional id. Its producer can write no more until it begins anew.
+    /// Abort the open transaction of a transactional id. Its producer is fenced until it
+    /// initializes again.
     Abort {
         /// The transactional id.
         id: String,
     },
-    /// List partitions whose readers of committed records wait for the end of a transaction, and whose it is.
+    /// List partitions where an open transaction blocks consumers that read committed records.
     Hanging {
-        /// Only partitions of this topic.
+        /// Show only this topic's partitions.
         topic: Option<String>,
     },
 }
 
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// Only transactions in this state, for example Ongoing. Repeatable.
+    /// Show only transactions in this state, such as Ongoing. Repeatable.
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
 }
 
-/// A transaction as it is printed. Times are milliseconds since 1970.
+/// The printed form of a transaction. Times are Unix milliseconds.
 #[derive(Serialize)]
 struct Shown {
     transactional_id: String,
@@ -58,7 +59,7 @@ struct Shown {
     producer_id: i64,
     producer_epoch: i16,
     timeout_ms: u32,
-    /// `None` while nothing is open.
+    /// `None` if no transaction is open.
     started_ms: Option<i64>,
     partitions: Vec<Partitions>,
 }
@@ -137,12 +138,12 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
     #[derive(Serialize)]
     struct Aborted {
         transactional_id: String,
-        /// Whether there was something to abort.
+        /// Whether there was an open transaction.
         aborted: bool,
         partitions: Vec<Partitions>,
     }
 
-    // To begin under an id that nobody has used would make it.
+    // Look the id up first, because aborting an unknown id would create it.
     let before = Shown::of(find(client, id).await?);
     let is_open = before.started_ms.is_some();
     if is_open {
@@ -166,7 +167,7 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
     })
 }
 
-/// The transaction of an id that is known.
+/// Describes the transaction of an existing id.
 async fn find(client: &Client, id: &str) -> Result<TransactionInfo, Failure> {
     let described = client.describe_transaction(id).await;
     described.map_err(|error| match error.code() {
@@ -178,12 +179,12 @@ async fn find(client: &Client, id: &str) -> Result<TransactionInfo, Failure> {
     })
 }
 
-/// A partition that is held back, with the transactional id whose transaction does it.
+/// A blocked partition, with the id of the transaction that blocks it.
 #[derive(Serialize)]
 struct Held {
     #[serde(flatten)]
     entry: HeldBackEntry,
-    /// `None` if no coordinator knows of the transaction: it will not end by itself.
+    /// `None` if no coordinator knows the transaction, which then never ends by itself.
     transactional_id: Option<String>,
 }
 
@@ -202,7 +203,7 @@ async fn run_hanging(
     let mut entries = held_back(client).await?;
     entries.retain(|entry| topic.as_ref().is_none_or(|topic| *topic == entry.topic));
     entries.sort_by_key(|entry| entry.since_ms);
-    // Afterwards: what is open by then was known to its coordinator before.
+    // List transactions second: any transaction found above was already known to its coordinator.
     let listed = match entries.is_empty() {
         true => Vec::new(),
         false => {
@@ -225,7 +226,7 @@ async fn run_hanging(
     })
 }
 
-/// Asks every broker, as each knows the partitions that it leads.
+/// Queries every broker, because each knows only the partitions that it leads.
 async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
     let found = client.metadata(Some(&[])).await;
     let found = found.map_err(|error| failure(&error))?;
@@ -253,7 +254,8 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
     Ok(entries)
 }
 
-/// The id under which the transaction of a partition is known to a coordinator.
+/// Returns the transactional id of the transaction that blocks a partition, if a coordinator knows
+/// it.
 fn holder(listed: &[TransactionInfo], entry: &HeldBackEntry) -> Option<String> {
     let has =
         |of: &TopicPartitions| of.topic == entry.topic && of.partitions.contains(&entry.partition);
@@ -302,7 +304,7 @@ impl Shown {
             topic: of.topic,
             partitions: of.partitions,
         });
-        // A transaction that has ended keeps the time at which it began.
+        // A completed transaction still reports its start time.
         let is_open = matches!(
             info.state.as_str(),
             "Ongoing" | "PrepareCommit" | "PrepareAbort"
@@ -327,7 +329,7 @@ fn age_of(now: i64, since: i64) -> String {
     age(now.saturating_sub(since) as f64 / 1000.0)
 }
 
-/// `orders:0,3 events:1`.
+/// Formats partitions as `orders:0,3 events:1`.
 fn places(partitions: &[Partitions]) -> String {
     let of_topic = |of: &Partitions| {
         let numbers: Vec<_> = of.partitions.iter().map(ToString::to_string).collect();
@@ -339,7 +341,7 @@ fn places(partitions: &[Partitions]) -> String {
     }
 }
 
-/// A table under these headings.
+/// Formats a table with these headings.
 fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let heading = heading.iter().map(ToString::to_string).collect();
     table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())

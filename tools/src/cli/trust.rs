@@ -1,4 +1,4 @@
-//! `millctl trust`: the certificates that were trusted on first use, and forgetting them.
+//! `millctl trust`: lists and forgets certificates that were trusted on first use.
 
 use std::path::PathBuf;
 
@@ -13,11 +13,12 @@ use crate::hex::to_hex;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TrustCommand {
-    /// List the brokers whose certificates are remembered.
+    /// List the brokers with pinned certificates.
     List,
-    /// Forget the certificates of brokers, for example because they were set up anew. The next that each shows is trusted.
+    /// Forget the pinned certificates of brokers, for example after a reinstall. Each broker's next
+    /// certificate is trusted.
     Forget {
-        /// The brokers, as host:port; without a port, 9644.
+        /// The brokers, as host:port. The default port is 9644.
         #[arg(value_name = "ADDRESS", required = true)]
         addresses: Vec<String>,
     },
@@ -65,7 +66,8 @@ async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<
         forgotten: usize,
     }
 
-    // As it was typed, for a host that is gone, and as the client has written it down.
+    // Match each address both as typed, in case the host no longer resolves, and as the client
+    // stored it.
     let mut named = addresses.to_vec();
     for address in addresses {
         if let Ok(found) = broker_addresses(address).await {
@@ -87,22 +89,22 @@ async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<
     })
 }
 
-/// The pinned certificates at one time.
+/// A snapshot of the pinned certificates.
 pub(super) struct Pins {
     file: Option<KnownBrokers>,
     before: Vec<KnownBroker>,
 }
 
 impl Pins {
-    /// Those in the file; none where nothing is trusted on first use.
+    /// Reads the pins from the file. `None` means that trust on first use is not in effect.
     pub(super) fn of(file: Option<PathBuf>) -> Self {
         let file = file.map(KnownBrokers::in_file);
         let before = read(file.as_ref());
         Self { file, before }
     }
 
-    /// Says which brokers have other certificates than before: they are this user's own on this machine, or the client
-    /// would have refused them.
+    /// Reports brokers whose certificates changed since the snapshot. These are the user's own
+    /// local brokers, because the client rejects any other change.
     pub(super) fn tell_changes(&self) {
         for now in read(self.file.as_ref()) {
             let is_changed = |before: &KnownBroker| {
@@ -118,7 +120,7 @@ impl Pins {
     }
 }
 
-/// A file that cannot be read is told by the client that needs it.
+/// Ignores an unreadable file, which the client reports when it needs it.
 fn read(file: Option<&KnownBrokers>) -> Vec<KnownBroker> {
     file.and_then(|file| file.list().ok()).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
-//! `millctl user`: who has a password.
+//! `millctl user`: manages users and their passwords.
 //!
-//! The cluster is never told a password, only what checks it. One that is drawn here is printed once, or written into a file.
+//! The cluster receives only a verifier, never the password. A generated password is printed once
+//! or written to a file.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
@@ -23,25 +24,25 @@ use super::connect::failure;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, table};
 
-/// Random bytes of a password that is drawn: 160 bits, which nobody finds, however fast the hash is.
+/// Random bytes in a generated password. 160 bits cannot be brute-forced, however fast the hash is.
 const PASSWORD_LEN: usize = 20;
 
-/// Letters of such a password, of five bits each. None looks like another.
+/// The alphabet of generated passwords: five bits per character, with no look-alikes.
 const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// Locked by the broker that runs on a data directory.
+/// The lock file that a running broker holds in its data directory.
 const LOCK: &str = "lock";
 
-/// Standard input, where a file is named.
+/// The file name that selects standard input.
 const STDIN: &str = "-";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
-    /// Make a user. The first one may do everything, and from then on clients have to log in.
+    /// Create a user. The first user has all permissions, and clients must log in from then on.
     Create {
-        /// The name.
+        /// The user name.
         name: String,
-        /// Allow the user everything.
+        /// Grant the user all permissions.
         #[arg(long)]
         admin: bool,
         #[command(flatten)]
@@ -50,24 +51,26 @@ pub(super) enum UserCommand {
     /// List the users who have a password.
     #[command(alias = "ls")]
     List,
-    /// Delete a user, whose connections end.
+    /// Delete a user and close the user's connections.
     #[command(alias = "rm")]
     Delete {
-        /// The name.
+        /// The user name.
         name: String,
     },
-    /// Give a user another password, for new connections.
+    /// Change a user's password. The change applies to new connections.
     Password {
-        /// The name.
+        /// The user name.
         name: String,
         #[command(flatten)]
         password: PasswordOptions,
     },
-    /// Give a user a password and the right to everything when the broker starts again: the way into a cluster whose passwords are lost.
+    /// Recover access to a cluster whose passwords are lost.
+    ///
+    /// Sets the user's password and grants all permissions when the broker next starts.
     Reset {
-        /// The name. It need not be that of a user yet.
+        /// The user name. The user does not have to exist yet.
         name: String,
-        /// The data directory of a broker that does not run.
+        /// The data directory of a stopped broker.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
         #[command(flatten)]
@@ -75,13 +78,15 @@ pub(super) enum UserCommand {
     },
 }
 
-/// Where a password comes from, and where it goes.
+/// Options for reading and saving a password.
 #[derive(Debug, Args)]
 pub(super) struct PasswordOptions {
-    /// Take the password from the first line of this file, or with - from standard input. Without this one is drawn.
+    /// Read the password from the first line of this file, or from standard input with -. By
+    /// default, a password is generated.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Write name:password into this new file, which only you can read, instead of printing the password. --credentials takes it.
+    /// Write name:password to this new file instead of printing the password. The file is readable
+    /// only by you and can be passed to --credentials.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
 }
@@ -115,7 +120,7 @@ pub(super) async fn run(
     }
 }
 
-/// Says what a new user changes for others, or that it changes nothing.
+/// Prints a note if the new user makes logins required, or if logins are not enforced.
 async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
     let ask = AccessAsk::Explain {
         principal: format!("User:{name}"),
@@ -124,7 +129,7 @@ async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
         resource: ResourceType::Cluster.number(),
         name: Acl::CLUSTER.to_owned(),
     };
-    // It is a remark: where it cannot be made, the user is there all the same.
+    // The note is optional; the user has been created even if this request fails.
     match client.explain_access(ask).await {
         Ok(explained) if !explained.rules_hold => {
             note("nobody is asked for a password, for the broker has security = open");
@@ -194,7 +199,7 @@ async fn delete(client: &Client, name: &str, output: &Output) -> Result<(), Fail
     output.result(&Deleted { deleted: name }, |_| format!("deleted {name}"))
 }
 
-/// Leaves a password for the broker that starts next on a data directory.
+/// Writes a password reset file for the next broker that starts on a data directory.
 pub(super) fn reset(
     name: &str,
     data_dir: &Path,
@@ -214,7 +219,7 @@ pub(super) fn reset(
     Ok(())
 }
 
-/// Keeps a broker from starting on the directory as long as what is returned lives.
+/// Prevents a broker from starting on the directory until the returned file is dropped.
 fn lock(data_dir: &Path) -> Result<File, Failure> {
     let lock = File::open(data_dir.join(LOCK)).map_err(|error| {
         let text = format!(
@@ -236,7 +241,7 @@ fn lock(data_dir: &Path) -> Result<File, Failure> {
     }
 }
 
-/// Writes a file that the owner of the directory can read, and nobody else.
+/// Writes a file that only the directory's owner can read.
 fn leave(file: &Path, data_dir: &Path, line: &Secret) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -256,12 +261,12 @@ fn private_file(file: &Path) -> io::Result<File> {
     options.write(true).create_new(true).mode(0o600).open(file)
 }
 
-/// A password on its way to a user.
+/// A new password that has not been given to the user yet.
 struct NewPassword<'a> {
     name: &'a str,
     password: Secret,
     is_drawn: bool,
-    /// Made before the user is, so that no password is lost for want of a file.
+    /// Created before the user, so that a failure to create the file cannot lose the password.
     file: Option<(&'a Path, File)>,
 }
 
@@ -291,7 +296,7 @@ impl<'a> NewPassword<'a> {
         })
     }
 
-    /// What the cluster gets to know.
+    /// Returns the verifiers to send to the cluster.
     fn stored(&self) -> Result<Vec<StoredPassword>, Failure> {
         let salts = [(); 2].map(|()| random::<SALT_LEN>());
         let [Ok(one), Ok(other)] = salts else {
@@ -302,12 +307,13 @@ impl<'a> NewPassword<'a> {
         Ok(told_passwords(changes))
     }
 
-    /// `name:password`.
+    /// Returns the `name:password` line.
     fn line(&self) -> Secret {
         Secret::new([self.name.as_bytes(), b":", self.password.expose(), b"\n"].concat())
     }
 
-    /// Gives the password to the user once it counts. One that he has chosen is not told.
+    /// Saves or prints the password once the change has succeeded. A password that the user
+    /// supplied is never printed.
     fn hand_out(self, done: Result<(), ClientError>, output: &Output) -> Result<(), Failure> {
         #[derive(Serialize)]
         struct Told<'a> {
@@ -320,7 +326,7 @@ impl<'a> NewPassword<'a> {
         let is_told = self.is_drawn && self.file.is_none();
         if let Some((path, mut file)) = self.file {
             if let Err(error) = done {
-                // An empty file helps nobody.
+                // Remove the empty file.
                 let _ = fs::remove_file(path);
                 return Err(failure(&error));
             }

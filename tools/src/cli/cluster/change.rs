@@ -1,4 +1,4 @@
-//! What changes the cluster: brokers are emptied and struck off, replicas move.
+//! Commands that change the cluster: draining and unregistering brokers, and reassigning replicas.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::super::topic::{find, log_of};
 
-/// How often it is looked how far replicas have moved.
+/// Polling interval while replicas are moving.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
@@ -21,10 +21,10 @@ pub(in crate::cli) struct Decommission {
     /// The broker's id.
     #[arg(value_name = "BROKER")]
     id: u32,
-    /// Return at once; the replicas go on moving.
+    /// Return immediately. The replicas keep moving in the background.
     #[arg(long)]
     no_wait: bool,
-    /// How long to wait until the broker holds nothing, in seconds.
+    /// Time to wait for the broker to be drained, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     timeout: u64,
 }
@@ -36,10 +36,10 @@ pub(in crate::cli) struct Reassign {
     /// The partition.
     #[arg(long)]
     partition: u32,
-    /// The brokers that shall hold it, the preferred leader first, for example 1,2,3.
+    /// The target brokers, preferred leader first, such as 1,2,3.
     #[arg(long, value_delimiter = ',', required_unless_present = "cancel")]
     replicas: Vec<u32>,
-    /// Take back a move that is under way.
+    /// Cancel a reassignment in progress.
     #[arg(long, conflicts_with = "replicas")]
     cancel: bool,
 }

@@ -1,5 +1,5 @@
-//! Whether all brokers have the same metadata. Who leads, and how far each has come, does not tell: two clusters that were
-//! founded apart under one id may each look well.
+//! Checks that all brokers have the same metadata. Leadership and offsets are not enough to show
+//! this, because two clusters created separately with the same id can each look healthy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use millrace_client::Client;
 use millrace_wire::{CopyState, MetadataCopy};
 use serde::Serialize;
 
-/// How often the copies are looked at, until those that are behind have caught up.
+/// Number of checks to allow lagging copies to catch up.
 const LOOKS: usize = 6;
 
-/// Between two looks. A broker hears of a change within a heartbeat of the quorum.
+/// Delay between checks. A broker learns of a change within one quorum heartbeat.
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
@@ -23,7 +23,8 @@ pub(super) struct Shown {
     topics: Option<u32>,
 }
 
-/// What the brokers say of their metadata. Empty if this broker's version cannot tell.
+/// Fetches the state of each broker's metadata. Returns an empty list if the broker's version does
+/// not support this.
 pub(super) async fn look(client: &Client) -> Vec<MetadataCopy> {
     let mut copies = Vec::new();
     for look in 0..LOOKS {
@@ -52,7 +53,7 @@ pub(super) fn shown(copies: &[MetadataCopy]) -> Vec<Shown> {
     copies.iter().map(shown).collect()
 }
 
-/// Pairs of this broker's copy and another's, of those that answered.
+/// Pairs this broker's copy with that of each other broker that responded.
 fn pairs(copies: &[MetadataCopy]) -> impl Iterator<Item = ((u32, &CopyState), (u32, &CopyState))> {
     let mut known = copies
         .iter()
@@ -65,7 +66,7 @@ fn is_apart(one: &CopyState, other: &CopyState) -> bool {
     matches!((&one.founding, &other.founding), (Some(one), Some(other)) if one != other)
 }
 
-/// Brokers of the same cluster that have not applied what another has.
+/// Returns the brokers that lag behind another broker of the same cluster.
 fn behind(copies: &[MetadataCopy]) -> BTreeSet<u32> {
     let behind = |((me, own), (id, other)): ((u32, &CopyState), (u32, &CopyState))| {
         if is_apart(own, other) || own.applied == other.applied {
@@ -76,7 +77,7 @@ fn behind(copies: &[MetadataCopy]) -> BTreeSet<u32> {
     pairs(copies).filter_map(behind).collect()
 }
 
-/// What is wrong with them, the worst first.
+/// Describes the problems with the copies, most severe first.
 pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     let mut problems = Vec::new();
     for ((me, own), (id, other)) in pairs(copies) {

@@ -100,7 +100,7 @@ fn broker(standing: BrokerStanding) -> Broker {
     }
 }
 
-/// What a broker does, in a word.
+/// Returns the display name of a broker's state.
 pub(super) fn mode(mode: BrokerMode) -> &'static str {
     match mode {
         BrokerMode::Fenced => "fenced",

@@ -1,4 +1,4 @@
-//! `millctl cluster down`: stops the brokers of a cluster on this machine.
+//! `millctl cluster down`: stops the brokers of a local cluster.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub(super) async fn run(down: &Down, output: &Output) -> Result<(), Failure> {
         std::io::ErrorKind::NotFound => Failure::not_found(error.to_string()),
         _ => Failure::new(Exit::Other, error.to_string()),
     })?;
-    // All at the same time, as if the machine went down in good order.
+    // Signal all brokers at once, as in an orderly shutdown of the machine.
     let other = |error: std::io::Error| Failure::new(Exit::Other, error.to_string());
     let mut stopped = Vec::new();
     for node in cluster.nodes() {

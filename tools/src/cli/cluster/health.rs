@@ -1,4 +1,4 @@
-//! `millctl cluster health`: what is not as it should be, the worst first.
+//! `millctl cluster health`: lists the cluster's problems, most severe first.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::super::output::Output;
 use super::describe::{Partitions, mode};
 use super::{copies, listed};
 
-/// How long a broker has to say how its logs are.
+/// Timeout for a broker's report on its logs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize)]
@@ -50,7 +50,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     }
 }
 
-/// What is wrong with the disk of each broker that runs, and with its logs. All are asked at the same time.
+/// Queries all running brokers concurrently and returns their disk problems and their log problems.
 async fn troubles(client: &Client, found: &ClusterDescription) -> (Vec<String>, Vec<String>) {
     let running = found.brokers.iter();
     // The broker that answered describes itself as fenced while its metadata is outdated.
@@ -87,7 +87,7 @@ fn disk_of(broker: BrokerId, told: &str) -> Option<String> {
 fn troubles_of(broker: BrokerId, told: Result<String, ClientError>) -> Vec<String> {
     let told = match told {
         Ok(told) => told,
-        // An earlier version does not know.
+        // Older brokers do not support this report.
         Err(ClientError::Broker { .. }) => return Vec::new(),
         Err(error) => {
             return vec![format!(
@@ -125,7 +125,7 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
                 .to_owned(),
         );
     }
-    // Its copy of the metadata may be empty, or that of yesterday, in which all is well.
+    // The responding broker's metadata may be empty or stale, and wrongly look healthy.
     let own = found.brokers.iter().find(|it| it.info.id == found.broker);
     match own.map(|it| it.mode) {
         None => problems.push(format!(

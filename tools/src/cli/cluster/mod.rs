@@ -1,5 +1,5 @@
-//! `millctl cluster`: what a cluster of brokers is made of, how it is, and what becomes of its
-//! brokers and replicas; and clusters on this machine, from one command.
+//! `millctl cluster`: inspects a cluster, manages its brokers and replicas, and runs local
+//! clusters.
 
 mod change;
 mod copies;
@@ -20,34 +20,36 @@ use super::output::Output;
 pub(super) enum ClusterCommand {
     #[command(flatten)]
     Local(LocalCommand),
-    /// Show the brokers, the metadata quorum and how the partitions are.
+    /// Show the brokers, the metadata quorum and a summary of the partitions.
     Describe,
-    /// Say whether every broker and every partition is well. The exit code says it too.
+    /// Check that all brokers and partitions are healthy. Exits with an error if not.
     Health,
-    /// Empty a broker: its replicas move to others, until it holds nothing.
+    /// Drain a broker by moving all its replicas to other brokers.
     Decommission(change::Decommission),
-    /// Take back a decommission.
+    /// Undo a decommission.
     Recommission {
         /// The broker's id.
         #[arg(value_name = "BROKER")]
         id: u32,
     },
-    /// Strike off a broker that holds nothing and does not run.
+    /// Unregister a broker that is drained and stopped.
     Unregister {
         /// The broker's id.
         #[arg(value_name = "BROKER")]
         id: u32,
     },
-    /// Show who keeps the metadata: voters and learners, by the one who leads them.
+    /// Show the voters and learners of the metadata quorum, as seen by its leader.
     Voters,
-    /// Let a broker vote on the metadata. The cluster keeps an odd number of voters by itself; this
-    /// is for who wants others.
+    /// Make a broker a voter of the metadata quorum.
+    ///
+    /// The cluster maintains an odd number of voters automatically. Use this command to choose them
+    /// yourself.
     AddVoter {
         /// The broker's id.
         #[arg(value_name = "BROKER")]
         id: u32,
     },
-    /// Let a broker vote on the metadata no more. Another takes its place if one stands by.
+    /// Remove a voter from the metadata quorum. Another broker replaces it if one is available.
     RemoveVoter {
         /// The broker's id.
         #[arg(value_name = "BROKER")]
@@ -55,21 +57,23 @@ pub(super) enum ClusterCommand {
     },
     /// Move a partition to other brokers.
     Reassign(change::Reassign),
-    /// Give partitions back to their preferred leaders, which the cluster also does by itself.
+    /// Elect the preferred leaders of a topic's partitions. The cluster also does this
+    /// automatically.
     ElectPreferred {
         /// The topic.
         topic: String,
     },
 }
 
-/// What needs no broker to talk to.
+/// Commands that need no connection to a broker.
 #[derive(Debug, Subcommand)]
 pub(super) enum LocalCommand {
-    /// Start a cluster on this machine, to play with: certificates, directories, ports, processes.
+    /// Start a local cluster for testing, with its certificates, directories, ports and processes.
     ///
-    /// It runs until Ctrl-C. The next `up` with the same --dir starts the same brokers again.
+    /// The cluster runs until Ctrl-C. Running `up` again with the same --dir restarts the same
+    /// brokers.
     Up(up::Up),
-    /// Stop the brokers of a cluster that `up --detach` has left running.
+    /// Stop a cluster that was started with `up --detach`.
     Down(down::Down),
 }
 
@@ -106,7 +110,7 @@ pub(super) async fn run(
     }
 }
 
-/// Ids of brokers, as Kafka's tools show them.
+/// Formats broker ids as Kafka's tools do.
 pub(super) fn listed(ids: &[u32]) -> String {
     let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
     ids.join(",")

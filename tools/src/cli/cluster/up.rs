@@ -1,5 +1,4 @@
-//! `millctl cluster up`: starts the brokers of a cluster on this machine that do not run, and stops
-//! them.
+//! `millctl cluster up`: starts any stopped brokers of a local cluster, and stops them on exit.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,27 +18,27 @@ use crate::broker::Ready;
 use crate::cluster::local::{LocalCluster, MAX_NODES, Node, Ports};
 use crate::cluster::process::{NodeProcess, find_installed, running};
 
-/// A file in the cluster's directory, for shells: where its brokers are.
+/// A shell script in the cluster's directory that exports the brokers' addresses.
 const ENVIRONMENT: &str = "env";
 
-/// How often it is looked whether a broker has ended.
+/// Interval for checking whether a broker has exited.
 const WATCH: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Up {
-    /// Number of brokers, when the cluster is made; 3 without it.
+    /// Number of brokers in a new cluster. Defaults to 3.
     #[arg(long, value_name = "N", value_parser = parse_nodes)]
     nodes: Option<NonZeroU32>,
-    /// Directory of everything that belongs to the cluster.
+    /// Directory for all of the cluster's files.
     #[arg(long, value_name = "DIR", default_value = "millrace-cluster")]
     dir: PathBuf,
-    /// The racks that the brokers stand in, in turn, when the cluster is made.
+    /// Racks to assign to the brokers of a new cluster, round-robin.
     #[arg(long, value_name = "RACK[,..]", value_delimiter = ',')]
     racks: Vec<String>,
-    /// Give the first broker the ports where clients look for one, 9092 for Kafka's, when the cluster is made.
+    /// Give the first broker of a new cluster the default ports, such as 9092 for Kafka.
     #[arg(long)]
     usual_ports: bool,
-    /// Leave the brokers running and return.
+    /// Return and leave the brokers running.
     #[arg(long)]
     detach: bool,
 }
@@ -52,7 +51,7 @@ fn parse_nodes(text: &str) -> Result<NonZeroU32, String> {
     nodes.ok_or_else(|| format!("a number from 1 to {MAX_NODES}"))
 }
 
-/// A broker that serves.
+/// A running broker.
 #[derive(Serialize)]
 struct Broker {
     id: u32,
@@ -63,7 +62,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// One that an earlier `up` started.
+    /// Describes a broker that an earlier `up` started.
     fn running(node: &Node, pid: u32) -> Self {
         let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port)).to_string();
         Self {
@@ -94,12 +93,13 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
                 .push(NodeProcess::start(&bin, &cluster, node).map_err(other)?),
         }
     }
-    // Who leaves them running is told of them once more; who wants to hold them cannot.
+    // With `--detach`, running brokers are just listed again. A foreground run cannot take them
+    // over.
     if nodes.0.is_empty() && !up.detach {
         let message = "all its brokers run already; `millctl cluster up --detach` shows them, `millctl cluster down` stops them";
         return Err(Failure::new(Exit::Other, message));
     }
-    // Together: a broker serves when a majority of them has found each other.
+    // Wait after starting all of them, because a broker serves only once a majority has connected.
     let started = tokio::select! {
         brokers = nodes.ready() => brokers.map_err(other)?,
         () = ends.next() => return Err(Failure::interrupted()),
@@ -130,7 +130,7 @@ fn other(error: io::Error) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
-/// What names the brokers to `millctl`, and to who starts Kafka's clients.
+/// Returns the shell exports with the brokers' addresses, for `millctl` and Kafka clients.
 fn variables(brokers: &[Broker]) -> String {
     let quic: Vec<&str> = brokers.iter().map(|broker| broker.quic.as_str()).collect();
     let kafka: Vec<&str> = brokers
@@ -168,13 +168,13 @@ fn text(brokers: &[Broker], environment: &Path) -> String {
     )
 }
 
-/// Waits until a broker has joined its cluster and takes work.
+/// Waits until a broker has joined its cluster and is ready.
 async fn joined(id: u32, http: SocketAddr) -> io::Result<()> {
     let joined = async {
         loop {
             match is_ready(http).await {
                 Ok(true) => return,
-                // It may not serve yet, or be busy.
+                // The broker may still be starting, or be busy.
                 Ok(false) | Err(_) => tokio::time::sleep(JOIN_INTERVAL).await,
             }
         }
@@ -197,16 +197,17 @@ async fn is_ready(http: SocketAddr) -> io::Result<bool> {
     Ok(status.ends_with(b" 200"))
 }
 
-/// Bytes of an HTTP answer up to the end of its status code.
+/// Length of an HTTP response up to the end of its status code.
 const STATUS_LEN: usize = "HTTP/1.1 200".len();
 
-/// How often a broker is asked whether it has joined.
+/// Polling interval while waiting for a broker to join.
 const JOIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long brokers may take to find each other, elect and register: usually a fraction of a second.
+/// Timeout for the brokers to connect, elect a leader and register. This usually takes under a
+/// second.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The brokers that were started. Who drops them kills them.
+/// The started brokers. Dropping this kills them.
 struct Nodes(Vec<NodeProcess>);
 
 impl Nodes {
@@ -228,8 +229,8 @@ impl Nodes {
         Ok(brokers)
     }
 
-    /// Waits for a signal, and says which brokers end meanwhile. The others go on: that is what a
-    /// cluster is for.
+    /// Waits for a signal, and reports brokers that exit in the meantime. The remaining brokers
+    /// keep running.
     async fn watch(&mut self, ends: &mut Ends) {
         while !self.0.is_empty() {
             self.0.retain_mut(|node| match node.ended() {
@@ -250,7 +251,7 @@ impl Nodes {
         }
     }
 
-    /// Asks all of them to stop, and waits for it.
+    /// Asks all brokers to stop and waits until they have.
     async fn stop(&mut self) -> io::Result<()> {
         for node in &mut self.0 {
             node.ask_to_stop()?;
@@ -263,7 +264,7 @@ impl Nodes {
         outcome
     }
 
-    /// Leaves them running.
+    /// Releases the brokers without stopping them.
     fn leave(&mut self) {
         self.0.clear();
     }
@@ -277,7 +278,7 @@ impl Drop for Nodes {
     }
 }
 
-/// The signals that end it: Ctrl-C, a kind kill, and a terminal that is closed.
+/// The signals that stop the cluster: SIGINT, SIGTERM and SIGHUP.
 struct Ends([Signal; 3]);
 
 impl Ends {

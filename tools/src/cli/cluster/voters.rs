@@ -1,4 +1,4 @@
-//! `millctl cluster voters`, `add-voter` and `remove-voter`: who keeps the metadata.
+//! `millctl cluster voters`, `add-voter` and `remove-voter`: membership of the metadata quorum.
 
 use millrace_client::Client;
 use millrace_model::BrokerId;

@@ -1,4 +1,4 @@
-//! `millctl group describe`: how far a group has come, how far it lags behind, and who is in it.
+//! `millctl group describe`: shows a group's offsets, lag and members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::cli::output::Output;
 pub(in crate::cli) struct Describe {
     /// The group.
     group: String,
-    /// Show the members and what they read.
+    /// Show the members and their assignments.
     #[arg(long)]
     members: bool,
     /// Show offsets and lag by partition.
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Describe {
     state: bool,
 }
 
-/// JSON has all of it.
+/// The full description. JSON output always includes all of it.
 #[derive(Serialize)]
 struct Described {
     group: String,
@@ -97,7 +97,7 @@ pub(super) async fn run(
     })
 }
 
-/// A line for each partition that is committed or read.
+/// Returns a row for each partition that has a committed offset or is assigned.
 async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failure> {
     let committed = offsets::committed(client, &group.group).await?;
     let readers = readers(&group.members);
@@ -124,7 +124,7 @@ async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failu
     Ok(rows)
 }
 
-/// Who reads what.
+/// Maps each assigned partition to its member.
 fn readers(members: &[DescribedMember]) -> BTreeMap<Place, &DescribedMember> {
     let places = |member: &DescribedMember| -> Vec<Place> {
         let of_topic = |of: &TopicPartitions| -> Vec<Place> {
@@ -212,7 +212,7 @@ fn members(members: &[Member]) -> String {
     headed(&heading, rows)
 }
 
-/// `orders:0,3 events:1`.
+/// Formats an assignment as `orders:0,3 events:1`.
 fn list(assigned: &[Assigned]) -> String {
     let of_topic = |of: &Assigned| {
         let numbers: Vec<_> = of.partitions.iter().map(ToString::to_string).collect();

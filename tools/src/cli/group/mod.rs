@@ -1,4 +1,4 @@
-//! `millctl group`: look at consumer groups, and change what they have committed.
+//! `millctl group`: inspects consumer groups and changes their committed offsets.
 
 mod describe;
 mod offsets;
@@ -25,22 +25,22 @@ use super::partial;
 pub(super) enum GroupCommand {
     /// List all groups.
     List(List),
-    /// Show a group: what it has committed, how far it lags behind, and its members.
+    /// Show a group's committed offsets, lag and members.
     Describe(Describe),
-    /// Send a group without members to other offsets. Shows what it would do, unless --execute is given.
+    /// Reset the offsets of an empty group. This is a dry run unless --execute is given.
     ResetOffsets(Reset),
-    /// Delete a group without members, and what it has committed.
+    /// Delete an empty group and its committed offsets.
     Delete {
         /// The group.
         group: String,
     },
-    /// Forget what a group has committed for topics that its members do not read.
+    /// Delete a group's committed offsets for topics that its members do not subscribe to.
     DeleteOffsets(DeleteOffsets),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// Only groups in this state, for example Stable or Empty. Repeatable.
+    /// Show only groups in this state, such as Stable or Empty. Repeatable.
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
 }
@@ -179,7 +179,7 @@ async fn run_delete_offsets(
     })
 }
 
-/// That everything was done, or what was not.
+/// Fails with a list of the rejected partitions, if there are any.
 fn all_done<'a>(
     refused: impl Iterator<Item = (&'a str, u32, ErrorCode)>,
     done: &str,
@@ -194,18 +194,18 @@ fn all_done<'a>(
     Err(Failure::new(Exit::Refused, message))
 }
 
-/// A table under these headings.
+/// Formats a table with these headings.
 fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let heading = heading.iter().map(ToString::to_string).collect();
     table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
 }
 
-/// A dash in a cell that would be empty: a column of numbers stays one.
+/// Replaces an empty cell with a dash, so that a numeric column stays numeric.
 fn or_dash(cell: &str) -> &str {
     if cell.is_empty() { "-" } else { cell }
 }
 
-/// A number, or a dash for none.
+/// Formats a number, or a dash for `None`.
 fn number_or_dash<T: ToString>(number: Option<T>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }

@@ -1,4 +1,4 @@
-//! What a group has committed, and where the partitions' ends are.
+//! Fetches a group's committed offsets and the partitions' start and end offsets.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +12,7 @@ use crate::cli::exit::{Exit, Failure};
 /// Topic and partition.
 pub(super) type Place = (String, u32);
 
-/// All that a group has committed.
+/// Returns all committed offsets of a group.
 pub(super) async fn committed(
     client: &Client,
     group: &str,
@@ -37,7 +37,7 @@ pub(super) async fn committed(
     Ok(committed)
 }
 
-/// Topics of the broker by name.
+/// Looks up topics by name.
 pub(super) async fn topics<'a>(
     client: &Client,
     names: impl Iterator<Item = &'a str>,
@@ -53,7 +53,8 @@ pub(super) async fn topics<'a>(
         .collect())
 }
 
-/// Where a partition begins and ends; `None` for one that does not exist, such as of a topic that was deleted.
+/// Returns a partition's offsets, or `None` if it does not exist, for example because its topic was
+/// deleted.
 pub(super) async fn ends(
     client: &Client,
     topics: &HashMap<String, Topic>,
@@ -73,7 +74,7 @@ pub(super) async fn ends(
     }
 }
 
-/// The log of a partition.
+/// Returns a partition's log id.
 pub(super) fn log_of(topic: &Topic, partition: u32) -> LogId {
     LogId {
         topic: topic.id,

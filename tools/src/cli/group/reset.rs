@@ -1,4 +1,4 @@
-//! `millctl group reset-offsets`: sends a group that has no members elsewhere.
+//! `millctl group reset-offsets`: resets the offsets of an empty group.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Reset {
     which: Which,
     #[command(flatten)]
     to: To,
-    /// Do it. Without it, only show what would be done.
+    /// Apply the reset. Without this flag, only show the new offsets.
     #[arg(long)]
     execute: bool,
 }
@@ -38,7 +38,7 @@ struct Which {
     /// A topic, or some of its partitions as in orders:0,3. Repeatable.
     #[arg(long = "topic", value_name = "TOPIC[:P,..]", value_parser = parse_scope)]
     topics: Vec<Scope>,
-    /// Every partition that the group has committed an offset for.
+    /// Reset every partition for which the group has a committed offset.
     #[arg(long)]
     all_topics: bool,
 }
@@ -46,23 +46,23 @@ struct Which {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct To {
-    /// To the first offset.
+    /// Reset to the earliest offset.
     #[arg(long)]
     to_earliest: bool,
-    /// To the end.
+    /// Reset to the latest offset.
     #[arg(long)]
     to_latest: bool,
-    /// To this offset.
+    /// Reset to this offset.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// To the first record of this time or later: as in 2026-11-22T13:29:15Z or '2 hours ago', or milliseconds since
-    /// 1970.
+    /// Reset to the first record at or after this time, such as 2026-11-22T13:29:15Z, '2 hours ago'
+    /// or Unix milliseconds.
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     to_datetime: Option<Timestamp>,
-    /// By so many records forward, or back with a minus.
+    /// Shift the offsets forward by N, or backward if N is negative.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// To the first record that is not older than this: 90s, 15m, 2h, 1d12h, or PT1H30M.
+    /// Reset to the first record that is at most this old, such as 90s, 15m, 2h, 1d12h or PT1H30M.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
     by_duration: Option<i64>,
 }
@@ -115,7 +115,7 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
     Ok(())
 }
 
-/// A group that does not exist has no members either; committing makes it.
+/// Fails if the group has members. A nonexistent group is accepted, and the commit creates it.
 async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
     match client.describe_group(group).await {
         Ok(described) if described.state == EMPTY => Ok(()),
@@ -133,7 +133,7 @@ async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
     }
 }
 
-/// The partitions that are meant, and their topics.
+/// Returns the selected partitions and their topics.
 async fn places(
     client: &Client,
     reset: &Reset,
@@ -146,7 +146,7 @@ async fn places(
         }
         let names = committed.keys().map(|(topic, _)| topic.as_str());
         let topics = offsets::topics(client, names).await?;
-        // What was committed for topics that are deleted is of no use to anybody.
+        // Skip the offsets of deleted topics.
         let exists = |(topic, partition): &&Place| {
             let topic = topics.get(topic);
             topic.is_some_and(|topic| *partition < topic.partitions())
@@ -171,7 +171,7 @@ async fn places(
     Ok((places, topics))
 }
 
-/// Where a partition is sent: never before its first offset nor after its end.
+/// Returns a partition's new offset, clamped to its log start offset and high watermark.
 async fn target(
     client: &Client,
     to: &To,
@@ -198,7 +198,7 @@ async fn target(
     let since = match (to.to_datetime, to.by_duration) {
         (Some(time), _) => time,
         (None, Some(ago)) => Timestamp(now_ms().saturating_sub(ago).max(0)),
-        // The one that is left.
+        // The only remaining option is `--to-latest`.
         (None, None) => return Ok(ends.high_watermark),
     };
     let log = offsets::log_of(topic, *partition);

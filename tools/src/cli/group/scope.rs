@@ -1,4 +1,4 @@
-//! Topics and partitions as a person names them: `orders`, or `orders:0,3`.
+//! Parses topic and partition arguments: `orders` or `orders:0,3`.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Whether this partition is meant.
+    /// Returns whether the scope includes this partition.
     pub(super) fn has(&self, topic: &str, partition: u32) -> bool {
         let among = |partitions: &Vec<u32>| partitions.contains(&partition);
         self.topic == topic && self.partitions.as_ref().is_none_or(among)
@@ -34,7 +34,7 @@ impl fmt::Display for Scope {
 }
 
 pub(super) fn parse_scope(text: &str) -> Result<Scope, String> {
-    // No name of a topic has a colon in it.
+    // Topic names cannot contain a colon.
     let (topic, partitions) = match text.split_once(':') {
         None => (text, None),
         Some((topic, numbers)) => {

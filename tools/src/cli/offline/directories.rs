@@ -1,4 +1,4 @@
-//! Which logs a directory holds, and that no broker uses them meanwhile.
+//! Finds the logs in a directory and locks it against a running broker.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -9,33 +9,33 @@ use millrace_storage::read_only::id_of_directory;
 use super::super::exit::{Exit, Failure};
 use super::names::Names;
 
-/// Where logs are in a data directory: those of the topics, and the registry's own.
+/// The log folders in a data directory: topic logs, and the registry's own logs.
 const LOG_FOLDERS: [&str; 2] = ["logs", "metadata/logs"];
 
-/// Locked by the broker that runs on a data directory.
+/// The lock file that a running broker holds in its data directory.
 const LOCK: &str = "lock";
 
-/// Of a log's directory, itself included, the ancestors among which its data directory is.
+/// Number of ancestors of a log's directory, including itself, to search for the data directory.
 const DEPTH: usize = 4;
 
-/// Logs of a stopped broker. While this lives no broker starts on them.
+/// The logs of a stopped broker. No broker can start on them while this value exists.
 #[derive(Debug)]
 pub(super) struct Logs {
     pub(super) logs: Vec<LogDirectory>,
     _lock: Option<File>,
 }
 
-/// A log and where its files are.
+/// A log and its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogDirectory {
     pub(super) id: LogId,
-    /// `topic-partition`, if the metadata beside it tells.
+    /// `topic-partition`, if the metadata has the topic's name.
     pub(super) name: Option<String>,
     pub(super) path: PathBuf,
 }
 
 impl LogDirectory {
-    /// What people call it.
+    /// Returns the log's display name.
     pub(super) fn called(&self) -> String {
         let id = self.id.to_string();
         self.name.clone().unwrap_or(id)
@@ -43,7 +43,7 @@ impl LogDirectory {
 }
 
 impl Logs {
-    /// The logs of a data directory, by name, or the one whose directory this is.
+    /// Finds all logs in a data directory, or the one log in a partition's directory.
     pub(super) fn find(dir: &Path) -> Result<Self, Failure> {
         let missing = |error| {
             Failure::not_found(format!(
@@ -71,7 +71,7 @@ impl Logs {
         Ok(Self { logs, _lock: lock })
     }
 
-    /// Leaves out all but one.
+    /// Keeps only the log with this name or id.
     pub(super) fn only(&mut self, name: &str) -> Result<(), Failure> {
         let is_meant =
             |log: &LogDirectory| log.name.as_deref() == Some(name) || log.id.to_string() == name;
@@ -119,7 +119,7 @@ fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
     Ok(logs)
 }
 
-/// Locks the data directory that this one is or lies in, when there is one.
+/// Locks the data directory that is or contains `dir`, if there is one.
 fn lock(dir: &Path) -> Result<Option<File>, Failure> {
     let Some(path) = dir
         .ancestors()
@@ -127,7 +127,7 @@ fn lock(dir: &Path) -> Result<Option<File>, Failure> {
         .map(|at| at.join(LOCK))
         .find(|at| at.is_file())
     else {
-        // A copy of single files has no lock, and needs none.
+        // A copy of individual files has no lock file and needs none.
         return Ok(None);
     };
     let unusable = |error: std::io::Error| {

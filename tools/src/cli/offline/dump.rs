@@ -1,4 +1,4 @@
-//! `millctl log dump`: what stands in the files, one thing a line.
+//! `millctl log dump`: prints the content of log files, one item per line.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -15,7 +15,7 @@ use super::directories::{LogDirectory, Logs};
 use super::look;
 use crate::hex::to_hex;
 
-/// Characters of a value that the text form shows.
+/// Maximum number of characters of a value in text output.
 const SHOWN_VALUE_LEN: usize = 60;
 
 pub(super) fn run(logs: &Logs, records: bool, output: &Output) -> Result<(), Failure> {

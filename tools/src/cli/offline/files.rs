@@ -1,7 +1,7 @@
-//! The files of a stopped broker, read as any program reads files: no direct I/O, no ring, so
-//! that a copy on any file system can be looked at.
+//! Access to a stopped broker's files with ordinary I/O. It uses neither direct I/O nor io_uring,
+//! so it works on a copy on any file system.
 //!
-//! Unless they are to be repaired, every operation that would change something fails.
+//! Modifying operations fail unless the files were opened for repair.
 
 use std::fs;
 use std::io;
@@ -17,22 +17,22 @@ pub(super) struct Files {
     is_writable: bool,
 }
 
-/// An open file of it.
+/// An open file.
 #[derive(Debug)]
 pub(super) struct PlainFile {
     file: fs::File,
     path: PathBuf,
-    /// Each write is durable when it returns.
+    /// Whether each write is durable when it returns.
     syncs: bool,
 }
 
 impl Files {
-    /// Files that can only be read.
+    /// Returns a read-only file system.
     pub(super) const fn read_only() -> Self {
         Self { is_writable: false }
     }
 
-    /// Files that are repaired.
+    /// Returns a writable file system, for repairs.
     pub(super) const fn writable() -> Self {
         Self { is_writable: true }
     }
@@ -124,7 +124,7 @@ impl Disk for Files {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        // Nothing that repairs a log removes one.
+        // A repair never removes a log.
         Self::read_only().check("remove", path)
     }
 
@@ -155,7 +155,7 @@ impl File for PlainFile {
         Ok(Bytes::from(page))
     }
 
-    // What was opened to be read refuses the rest by itself.
+    // No check is needed below: a file opened read-only rejects writes.
 
     async fn write_at(&self, page: &Bytes, pos: u64) -> Result<(), DiskError> {
         let written = self.file.write_all_at(page, pos);

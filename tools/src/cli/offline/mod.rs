@@ -1,4 +1,4 @@
-//! `millctl log`: looks into the log files of a stopped broker, and repairs what is damaged in them.
+//! `millctl log`: inspects and repairs the log files of a stopped broker.
 
 mod directories;
 mod dump;
@@ -22,34 +22,35 @@ use super::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
-    /// Print everything that is in the files: segments, writes, frames, footers.
+    /// Print the content of the files: segments, writes, frames and footers.
     Dump {
         /// A data directory, or the directory of one partition in it.
         dir: PathBuf,
-        /// Print the records of each frame, too.
+        /// Also print the records of each frame.
         #[arg(long)]
         records: bool,
     },
-    /// Check every byte of the files; exit code 6 when there is damage.
+    /// Check every byte of the files. Exits with code 6 if there is damage.
     Verify {
         /// A data directory, or the directory of one partition in it.
         dir: PathBuf,
     },
-    /// Show which records damage has cost, and repair the files if told how. Exit code 6 when there is damage and nothing is to
-    /// be done about it.
+    /// Show which records are lost to damage, and optionally repair the files.
     ///
-    /// A broker skips what is damaged when it starts, if no other replica in sync has it; from one that has, it copies it
-    /// again. So this is for those who want to know first, or to have a log end before the damage. What was damaged is
-    /// kept in files beside the log that end in `.damaged`.
+    /// Exits with code 6 if there is damage and neither --skip nor --cut is given.
+    ///
+    /// On startup, a broker restores damaged records from an in-sync replica, or skips them if no
+    /// replica has them. Use this command to see the loss in advance, or to truncate a log before
+    /// the damage. Damaged data is kept next to the log, in files that end in `.damaged`.
     Repair {
         /// A data directory, or the directory of one partition in it.
         dir: PathBuf,
-        /// One log of it, as `topic-partition` or as its directory is named. All, if it is left out.
+        /// The log to repair, as `topic-partition` or by its directory name. Defaults to all logs.
         log: Option<String>,
-        /// Keep what stands before and behind the damage.
+        /// Skip the damage and keep the records before and after it.
         #[arg(long, conflicts_with = "cut")]
         skip: bool,
-        /// Keep what stands before the damage, and nothing behind it.
+        /// Truncate the log at the damage, discarding all later records.
         #[arg(long)]
         cut: bool,
     },
@@ -79,7 +80,7 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
     }
 }
 
-/// Looks at one log, telling `visit` the file's name and what is found.
+/// Scans one log, calling `visit` with the file name and each item found.
 fn look(log: &LogDirectory, visit: impl FnMut(&str, Found)) -> Result<Summary, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;

@@ -1,4 +1,4 @@
-//! The names of topics, from the metadata of a stopped broker. Logs on the disk go by the ids of their topics.
+//! Reads topic names from a stopped broker's metadata, because logs on disk are named by topic id.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -10,15 +10,16 @@ use millrace_replication::quorum::Payload;
 
 use super::rehearsal::Rehearsal;
 
-/// Where the metadata is in a data directory.
+/// The metadata's location in a data directory.
 const METADATA_DIR: &str = "metadata";
 
-/// What is known of the names.
+/// The known topic names, by id.
 #[derive(Debug, Default)]
 pub(super) struct Names(HashMap<TopicId, String>);
 
 impl Names {
-    /// Those in a data directory. None if its metadata cannot be read: then ids have to do.
+    /// Reads the names from a data directory. If its metadata is unreadable, the result is empty
+    /// and callers fall back to ids.
     pub(super) fn read(data_dir: &Path) -> Self {
         let directory = data_dir.join(METADATA_DIR).join(QUORUM_DIR);
         if !directory.is_dir() {
@@ -27,7 +28,7 @@ impl Names {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else {
             return Self::default();
         };
-        // The journal is opened as a broker opens it, and nothing of that is written.
+        // Open the journal as a broker would, but keep all writes in memory.
         let disk = Rehearsal::default();
         let opening = LogJournal::open(disk, directory, LeaderEpoch(0), || Timestamp(0));
         let Ok((_, recovered)) = runtime.block_on(opening) else {
@@ -40,7 +41,7 @@ impl Names {
             if let Payload::Command(command) = &entry.payload
                 && let Ok(command) = Command::from_bytes(command)
             {
-                // What the cluster has refused changes nothing here either.
+                // A command that the cluster rejected has no effect here either.
                 let _ = cluster.apply(entry.index, &command);
             }
         }
@@ -50,7 +51,7 @@ impl Names {
         Self(cluster.topics().map(named).collect())
     }
 
-    /// `topic-partition`, if the topic is known.
+    /// Returns `topic-partition`, if the topic is known.
     pub(super) fn of(&self, log: LogId) -> Option<String> {
         let topic = self.0.get(&log.topic)?;
         Some(format!("{topic}-{}", log.partition))

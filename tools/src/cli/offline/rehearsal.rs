@@ -1,5 +1,5 @@
-//! Files of a stopped broker as they would be: what is written stays in memory, and the disk as it is. So a repair can be
-//! tried, and what it would cost told by the code that does it.
+//! A copy-on-write view of a stopped broker's files. Writes stay in memory and the disk is
+//! unchanged, so a dry run can use the real repair code to report what would be lost.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -16,25 +16,25 @@ use super::files::failed;
 
 const BLOCK: u64 = BLOCK_LEN as u64;
 
-/// See the module's documentation. Clones are the same.
+/// A file system that reads from disk and keeps writes in memory. Clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Rehearsal {
-    /// Files that were opened, by path; `None` for those that were removed.
+    /// The opened files by path; `None` for removed files.
     known: Rc<RefCell<HashMap<PathBuf, Option<Rehearsed>>>>,
 }
 
-/// An open file of it. Clones are the same.
+/// An open file. Clones share their content.
 #[derive(Clone)]
 pub(super) struct Rehearsed {
     content: Rc<RefCell<Content>>,
 }
 
 struct Content {
-    /// The file on the disk, and how much of it counts.
+    /// The file on disk and the length of it that is still visible.
     stored: Option<(fs::File, u64)>,
     path: PathBuf,
     len: u64,
-    /// What was written, by the number of the block.
+    /// The written blocks, by block number.
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -156,7 +156,7 @@ impl Disk for Rehearsal {
 }
 
 impl Content {
-    /// The block at `at`, with zeros behind the end of the file.
+    /// Returns the block at `at`, zero-filled past the end of the file.
     fn block(&self, at: u64) -> Result<Vec<u8>, DiskError> {
         if let Some(block) = self.blocks.get(&(at / BLOCK)) {
             return Ok(block.clone());

@@ -1,7 +1,8 @@
-//! `millctl log repair`: what damage in the files of a stopped broker costs, and its repair.
+//! `millctl log repair`: reports and repairs damage in a stopped broker's files.
 //!
-//! A broker does the same when it starts and no other replica has the records. So this is for those who want to know before,
-//! or who would rather have the log end before the damage. Killed in the middle, it is done again by whoever comes next.
+//! A broker does the same on startup if no other replica has the records. This command shows the
+//! loss in advance, and can truncate the log before the damage instead. An interrupted repair is
+//! redone by the next repair or broker start.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -20,12 +21,12 @@ use super::files::Files;
 use super::look;
 use super::rehearsal::Rehearsal;
 
-/// What is done about damage.
+/// The method of repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
-    /// Go on behind what is damaged.
+    /// Skip the damaged records.
     Skip,
-    /// End the log before the first damage.
+    /// Truncate the log before the first damage.
     Cut,
 }
 
@@ -34,13 +35,13 @@ struct Repaired {
     log: String,
     name: Option<String>,
     lost: Vec<LostRecords>,
-    /// Offsets from the first damage to the end of the log: what a cut takes away.
+    /// The number of offsets from the first damage to the log end, which a cut removes.
     cut_costs: u64,
-    /// What was done; nothing without being asked for.
+    /// The repair that was applied; `None` for a dry run.
     done: Option<&'static str>,
 }
 
-/// Records that cannot be read any more.
+/// A range of unreadable records.
 #[derive(Debug, Serialize)]
 struct LostRecords {
     first_offset: u64,
@@ -49,9 +50,9 @@ struct LostRecords {
     file: String,
     position: u64,
     bytes: u64,
-    /// Largest timestamp of the batch before, in milliseconds.
+    /// The largest timestamp of the preceding batch, in milliseconds.
     after: Option<i64>,
-    /// The same of the batch behind.
+    /// The largest timestamp of the following batch, in milliseconds.
     before: Option<i64>,
 }
 
@@ -75,7 +76,7 @@ pub(super) fn run(logs: &Logs, remedy: Option<Remedy>, output: &Output) -> Resul
     }
 }
 
-/// Repairs a log, or tries to; `None` if nothing is wrong with it.
+/// Repairs a log, or does a dry run if `remedy` is `None`. Returns `None` if the log is undamaged.
 fn repair(log: &LogDirectory, remedy: Option<Remedy>) -> Result<Option<Repaired>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
     look(log, |file, found| {
@@ -101,7 +102,7 @@ fn repair(log: &LogDirectory, remedy: Option<Remedy>) -> Result<Option<Repaired>
     })
 }
 
-/// The directory whose `logs` has this log.
+/// Returns the data directory whose `logs` folder contains this log.
 fn data_directory(log: &LogDirectory) -> Result<PathBuf, Failure> {
     let logs = log.path.parent();
     let is_logs = |dir: &&Path| dir.file_name().is_some_and(|name| name == "logs");
@@ -164,7 +165,7 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-/// A time as `2026-11-22 13:29:15Z` (the algorithm `civil_from_days` of Howard Hinnant).
+/// Formats a time as `2026-11-22 13:29:15Z`, using Howard Hinnant's `civil_from_days` algorithm.
 fn utc(ms: i64) -> String {
     let seconds = ms.div_euclid(1000);
     let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
@@ -202,7 +203,7 @@ async fn tell<D: Disk>(log: &Log<D>, lost: &Lost) -> LostRecords {
     }
 }
 
-/// The largest timestamp of the batch with this offset.
+/// Returns the largest timestamp of the batch that contains this offset.
 async fn timestamp_at<D: Disk>(log: &Log<D>, offset: Offset) -> Option<i64> {
     let runs = log.read(offset, 1, Offset(u64::MAX)).await.ok()?;
     let timestamp = runs.first()?.max_timestamp();
@@ -259,7 +260,7 @@ mod tests {
         partition: PartitionId(0),
     };
 
-    /// A log of ten batches with two records each, of which the third is damaged.
+    /// Creates a log of ten batches with two records each, and damages the third batch.
     async fn damaged(root: &Path) -> LogDirectory {
         let storage = Storage::new(Files::writable(), root.to_owned(), StorageLimits::default());
         let settings = Rc::new(TopicSettings::default());

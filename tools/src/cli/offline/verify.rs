@@ -1,5 +1,5 @@
-//! `millctl log verify`: every byte of the files, checked as the broker checks it, and more:
-//! also what a start of the broker would take from a footer without looking.
+//! `millctl log verify`: checks every byte of the log files. It applies the broker's checks, and
+//! also verifies the footer data that a starting broker trusts.
 
 use millrace_storage::read_only::Found;
 use serde::Serialize;
@@ -12,14 +12,14 @@ use super::look;
 #[derive(Debug, Serialize)]
 struct Verified {
     log: String,
-    /// `topic-partition`, if the metadata tells.
+    /// `topic-partition`, if the metadata has the topic's name.
     name: Option<String>,
     segments: usize,
     frames: u64,
     records: u64,
     bytes: u64,
     next_offset: u64,
-    /// Remains of a write that was never acknowledged. The next start cuts them.
+    /// Whether the log ends in a torn, unacknowledged write. The next start truncates it.
     torn_tail: bool,
     problems: Vec<Problem>,
 }

@@ -1,4 +1,4 @@
-//! The parts of an archive, and the file that they become.
+//! Collects the parts of a support archive and writes the file.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -11,20 +11,20 @@ use serde::Serialize;
 
 use crate::cli::time::now_ms;
 
-/// What the brokers of a company do is for its people.
+/// Owner-only permissions, because the archive describes a private deployment.
 const MODE: u32 = 0o600;
 
-/// The folder that everything unpacks into.
+/// The archive's top-level folder.
 const FOLDER: &str = "millrace-support";
 
-/// A part that could not be had.
+/// A part that could not be collected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Missing {
     pub(super) part: String,
     pub(super) reason: String,
 }
 
-/// What was gathered, and what was not.
+/// The collected and missing parts.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     files: Vec<(String, Vec<u8>)>,
@@ -50,7 +50,7 @@ impl Parts {
         &self.missing
     }
 
-    /// Writes the archive; its length.
+    /// Writes the archive and returns its size.
     pub(super) fn write(&self, file: &Path) -> io::Result<u64> {
         let mut options = OpenOptions::new();
         let options = options.write(true).create(true).truncate(true).mode(MODE);
@@ -74,7 +74,7 @@ impl Parts {
         Ok(file.metadata()?.len())
     }
 
-    /// What is there and what is missing, for whoever unpacks it.
+    /// Returns the table of contents, including the missing parts.
     fn contents(&self) -> String {
         let mut text = String::new();
         for name in self.names() {

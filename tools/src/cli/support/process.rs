@@ -1,5 +1,5 @@
-//! What a broker's process on this machine tells: its program is asked for the settings of just this process, from its
-//! arguments, environment and directory.
+//! Collects diagnostics from a local broker process. To get its effective settings, this runs the
+//! broker's executable with the same arguments, environment and working directory.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -12,25 +12,25 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::process::find_installed;
 
-/// How long a local program may take.
+/// Timeout for a local program.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often a program is looked at.
+/// Interval for checking whether a program has exited.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Bytes of a log's end: some hours of a talkative one.
+/// Bytes taken from the end of a log: a few hours of verbose logging.
 const LOG_LEN: u64 = 8 << 20;
 
-/// The standard error of a process, where a broker logs.
+/// A process's standard error, to which a broker logs.
 const LOG_DESCRIPTOR: &str = "fd/2";
 
-/// Words in the names of settings whose values are nobody else's business.
+/// Words that mark a setting's value as secret.
 const SECRETS: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
 
-/// A file's name, and its content or why there is none.
+/// A file's name, and its content or the reason it is missing.
 type Made = (&'static str, Result<Vec<u8>, String>);
 
-/// What there is of a running broker.
+/// Collects the files for a running broker.
 pub(super) fn of_process(id: u32) -> Vec<Made> {
     let process = PathBuf::from(format!("/proc/{id}"));
     let about = ["limits", "status"].map(|name| fs::read(process.join(name)));
@@ -54,7 +54,8 @@ pub(super) fn of_process(id: u32) -> Vec<Made> {
     ]
 }
 
-/// What the program here says when no broker is found: the settings that it would start with.
+/// Collects the files when no local broker is found, including the settings that a new broker would
+/// start with.
 pub(super) fn of_nobody() -> Vec<Made> {
     let installed = || {
         let program = find_installed().map_err(|error| error.to_string())?;
@@ -71,7 +72,8 @@ pub(super) fn of_nobody() -> Vec<Made> {
     ]
 }
 
-/// What a subcommand of a broker's program prints, with the broker's own arguments.
+/// Runs a subcommand of the broker's executable with the broker's arguments, and returns its output
+/// without secrets.
 fn settings(
     command: impl Fn() -> Result<(Command, Vec<OsString>), String>,
     subcommand: &[&str],
@@ -81,7 +83,8 @@ fn settings(
     Ok(without_secrets(&String::from_utf8_lossy(&printed)).into_bytes())
 }
 
-/// The program of a process in its directory and environment, and the arguments that are settings.
+/// Returns a command for a process's executable, with its directory and environment, and the
+/// process's setting arguments.
 fn command_of(process: &Path) -> Result<(Command, Vec<OsString>), String> {
     let read = |name: &str| -> Result<Vec<OsString>, String> {
         let bytes = fs::read(process.join(name)).map_err(|error| error.to_string())?;
@@ -117,7 +120,7 @@ fn log_of(process: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The end of a log, from the beginning of a line on.
+/// Returns the tail of a log, starting at a line boundary.
 pub(super) fn end_of(log: &Path) -> Result<Vec<u8>, String> {
     let read = || {
         let mut file = File::open(log)?;
@@ -147,8 +150,8 @@ fn is_secret(name: &str) -> bool {
     !name.trim_start().starts_with('#') && SECRETS.iter().any(|word| name.contains(word))
 }
 
-/// What a program prints. One that fails and prints nothing on standard output has failed with what it says on standard
-/// error; one that takes too long is killed.
+/// Runs a program and returns its standard output. If it fails without output, the error is its
+/// standard error. A program that times out is killed.
 pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<u8>, String> {
     let program = command.get_program().to_owned();
     let started = command
@@ -164,7 +167,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         match child.try_wait().map_err(|error| error.to_string())? {
             Some(status) => break Some(status),
             None if begun.elapsed() > timeout => {
-                // It may have ended by itself meanwhile.
+                // The program may have exited in the meantime.
                 let _ = child.kill();
                 let _ = child.wait();
                 break None;
@@ -197,7 +200,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<Vec<u
     thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // What came before an error is still worth having.
+            // Keep any output that was read before an error.
             let _ = pipe.read_to_end(&mut bytes);
         }
         bytes

@@ -1,8 +1,9 @@
-//! `millctl top`: what each core of the broker does, now and again.
+//! `millctl top`: live activity for each core of the broker.
 //!
-//! Each round asks for the broker's histograms and counters and shows what has come since the round before.
-//! `view` makes tables of that and knows no terminal, `screen` shows them. A broker that goes away is asked
-//! for again each round; what it counted before is forgotten.
+//! Each refresh fetches the broker's histograms and counters and shows the difference from the
+//! previous refresh. `view` formats the tables independently of the terminal, and `screen` draws
+//! them. If the broker becomes unreachable, its previous counters are discarded and each refresh
+//! tries to reconnect.
 
 mod screen;
 mod view;
@@ -21,20 +22,20 @@ use super::output::Output;
 use screen::{Pressed, Screen};
 use view::View;
 
-/// Everything by shard, since the broker's start.
+/// The query for per-shard statistics since the broker started.
 const PATH: &str = "/hist?format=json&per=shard";
 
-/// A broker that has not answered for so long is away.
+/// A broker that does not respond within this time is considered unreachable.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Show what each core of the broker does, again and again. `q` ends it.
+/// Show live activity for each core of the broker. Press `q` to quit.
 #[derive(Debug, Args)]
 pub(super) struct Top {
-    /// Seconds between two rounds.
+    /// Refresh interval in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
     interval: u64,
-    /// Print one round and end; with --json as JSON.
+    /// Print one sample and exit. Use --json for JSON output.
     #[arg(long)]
     once: bool,
 }
@@ -73,7 +74,7 @@ async fn once(interval: Duration, broker: &BrokerOptions, output: &Output) -> Re
     output.result(&view, |view| view.text(usize::MAX))
 }
 
-/// Looks at a broker again and again.
+/// Samples a broker's statistics repeatedly.
 #[derive(Default)]
 struct Eye {
     client: Option<Client>,
@@ -81,7 +82,7 @@ struct Eye {
 }
 
 impl Eye {
-    /// What has happened since the last look; nothing to tell at the first.
+    /// Returns the activity since the previous sample, or `None` for the first sample.
     async fn look(&mut self, broker: &BrokerOptions) -> Result<Option<View>, Failure> {
         let slow = || Failure::new(Exit::Connection, "it does not answer");
         let looked = timeout(ANSWER_TIMEOUT, self.read(broker)).await;
@@ -93,7 +94,7 @@ impl Eye {
             }
         };
         let before = self.before.replace(now.clone());
-        // One that was started again has counted less.
+        // Discard the previous sample if the broker has restarted.
         let before = before.filter(|before| before.uptime_seconds < now.uptime_seconds);
         Ok(before.map(|before| View::new(&now.since(&before), &now)))
     }

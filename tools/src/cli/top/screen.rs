@@ -1,4 +1,4 @@
-//! A terminal that is drawn over again and again, and given back as it was.
+//! A full-screen terminal display that restores the terminal on exit.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -7,41 +7,42 @@ use tokio::sync::mpsc;
 
 use crate::cli::exit::Failure;
 
-/// Another screen, without a cursor; and back.
+/// Escape sequences that switch to the alternate screen and hide the cursor, and that undo this.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
-/// To the upper left corner; what is left of a line; what is left of the screen.
+/// Escape sequences that move to the top left, clear the rest of the line, and clear the rest of
+/// the screen.
 const HOME: &str = "\x1b[H";
 const REST_OF_LINE: &str = "\x1b[K";
 const REST_OF_SCREEN: &str = "\x1b[J";
 
-/// See the module's documentation.
+/// The terminal's alternate screen and key input. Dropping it restores the terminal.
 pub(super) struct Screen {
     term: Term,
     keys: mpsc::Receiver<Pressed>,
 }
 
-/// What a key means.
+/// The action for a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pressed {
-    /// To end.
+    /// Quit the program.
     Quit,
 }
 
 impl Screen {
-    /// Takes the terminal over, if there is one.
+    /// Takes over the terminal. Returns `None` if standard output is not one.
     pub(super) fn open() -> Option<Self> {
         if !io::stdout().is_terminal() {
             return None;
         }
         let (pressed, keys) = mpsc::channel(1);
         let input = Term::stdout();
-        // It ends with the key that ends all, or with the process.
+        // The thread ends with the quit key or with the process.
         std::thread::spawn(move || {
             while let Ok(key) = input.read_key() {
                 if matches!(key, Key::Char('q' | 'Q') | Key::Escape) {
-                    // Nobody may listen any more.
+                    // The receiver may already be gone.
                     let _ = pressed.blocking_send(Pressed::Quit);
                     return;
                 }
@@ -55,12 +56,12 @@ impl Screen {
         Some(screen)
     }
 
-    /// How many letters fit in a line.
+    /// Returns the terminal's width in characters.
     pub(super) fn width(&self) -> usize {
         usize::from(self.term.size().1)
     }
 
-    /// Shows a text, cut to the size of the terminal.
+    /// Draws text, clipped to the terminal's size.
     pub(super) fn show(&mut self, text: &str) -> Result<(), Failure> {
         let (height, width) = self.term.size();
         let (height, width) = (usize::from(height), usize::from(width));
@@ -75,11 +76,11 @@ impl Screen {
             .map_err(|error| Failure::from_stdout(&error))
     }
 
-    /// Waits for a key that means something.
+    /// Waits for a recognized key.
     pub(super) async fn pressed(&mut self) -> Pressed {
         match self.keys.recv().await {
             Some(pressed) => pressed,
-            // Without a keyboard there is still Ctrl-C.
+            // Without keyboard input, Ctrl-C still works.
             None => std::future::pending().await,
         }
     }
@@ -93,7 +94,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // Nobody to tell if the terminal is gone.
+        // Ignore the error if the terminal is gone.
         let _ = self.put(LEAVE);
     }
 }

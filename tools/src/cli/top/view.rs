@@ -1,28 +1,28 @@
-//! What the shards of a broker did in a stretch of time, as tables.
+//! Formats the activity of a broker's shards during an interval as tables.
 
 use millrace_latency::{Counts, Document, ShardDocument, Stage};
 use serde::Serialize;
 
 use crate::cli::output::tables_within;
 
-/// All shards over some time.
+/// The activity of all shards during an interval.
 #[derive(Debug, Serialize)]
 pub(super) struct View {
-    /// How long the broker runs, in seconds.
+    /// The broker's uptime in seconds.
     pub(super) uptime_seconds: f64,
-    /// The time that this is about, in seconds.
+    /// The length of the interval in seconds.
     pub(super) seconds: f64,
-    /// Each shard.
+    /// One row per shard.
     pub(super) shards: Vec<Row>,
-    /// All together.
+    /// The totals.
     pub(super) all: Row,
 }
 
-/// What a shard, or all of them, did. Rates are a second's.
+/// The activity of one shard or of all. Rates are per second.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Row {
     name: String,
-    /// Share of the time that tasks ran, that the core looked for work, and that it slept, in percent.
+    /// The percentages of time spent running tasks, spinning and sleeping.
     busy_percent: f64,
     spin_percent: f64,
     sleep_percent: f64,
@@ -31,25 +31,26 @@ pub(super) struct Row {
     in_records: f64,
     out_megabytes: f64,
     out_records: f64,
-    /// Share of the memory budget that is in use, in percent.
+    /// The percentage of the memory budget in use.
     memory_percent: f64,
-    /// Batches that wait for the device, now.
+    /// Batches currently waiting for the device.
     device_queue: u64,
     device_writes: f64,
     device_megabytes: f64,
     mesh_messages: f64,
-    /// Messages of other shards that wait, now.
+    /// Messages from other shards that are currently queued.
     mesh_queue: u64,
-    /// Connections of both protocols, now.
+    /// Current connections of both protocols.
     connections: u64,
-    /// Share of streams and requests that came to the core that owns their partition, in percent. A stream comes once and may
-    /// last for days, so where none came in this time it is the share of all; none if none ever came.
+    /// The percentage of streams and requests that arrived on the core that owns their partition. A
+    /// stream arrives once and may last for days, so if none arrived in the interval, this is the
+    /// percentage since startup. `None` if none ever arrived.
     owned_percent: Option<f64>,
     stalls: u64,
     stages: Vec<Latency>,
 }
 
-/// How long batches were in a stage, in microseconds.
+/// The latency of one stage, in microseconds.
 #[derive(Debug, Serialize)]
 struct Latency {
     stage: &'static str,
@@ -59,7 +60,8 @@ struct Latency {
 }
 
 impl View {
-    /// The view of a document of two moments' difference, and of what was counted since the start.
+    /// Builds the view from the difference between two samples (`document`) and the totals since
+    /// startup (`ever`).
     pub(super) fn new(document: &Document, ever: &Document) -> Self {
         let seconds = document.seconds;
         let nothing = ShardDocument::default();
@@ -83,7 +85,7 @@ impl View {
     }
 }
 
-/// All shards as if they were one.
+/// Sums all shards into one.
 fn sum(document: &Document) -> ShardDocument {
     let mut sum = ShardDocument {
         stages: document.stages.clone(),
@@ -101,7 +103,7 @@ fn sum(document: &Document) -> ShardDocument {
 }
 
 impl Row {
-    /// What these did together, being so many, in this time and ever.
+    /// Builds the row for `shards` shards from their counters for the interval and since startup.
     fn new(
         name: &str,
         (shard, ever): (&ShardDocument, &ShardDocument),
@@ -201,7 +203,7 @@ impl Row {
     }
 }
 
-/// A time in few letters.
+/// Formats a duration compactly.
 fn micros(us: f64) -> String {
     match us {
         ..10.0 => format!("{us:.1}"),
@@ -217,7 +219,7 @@ const TRAFFIC: [&str; 18] = [
 ];
 
 impl View {
-    /// As tables, no line longer than `width` letters if that can be.
+    /// Formats the view as tables, at most `width` characters wide if possible.
     pub(super) fn text(&self, width: usize) -> String {
         let rows = || self.shards.iter().chain([&self.all]);
         let heading = TRAFFIC.map(str::to_owned).to_vec();
@@ -338,7 +340,7 @@ mod tests {
         let narrow = view.text(80);
         assert!(narrow.lines().all(|line| line.len() <= 80), "{narrow}");
         assert_eq!(names(&narrow), names(&view.text(usize::MAX)), "{narrow}");
-        // One column beside the shard's name, where not even two fit.
+        // If not even two columns fit, each table has the shard's name and one column.
         assert!(view.text(1).lines().count() > narrow.lines().count());
     }
 }
