@@ -1,4 +1,4 @@
-//! The command line of `millrace`: commands, and a flag for every key of the configuration.
+//! The `millrace` command line: its subcommands, and one flag per configuration key.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,10 +11,10 @@ use clap_complete::Shell;
 use crate::catalogue;
 use crate::config::{self, ConfigError, Effective, KEYS, Layers, closest_key};
 
-/// Flags that the short help shows; the long one shows all.
+/// The settings shown in the short help. The long help shows all.
 const PROMINENT: [&str; 5] = ["data.dir", "quic", "kafka", "http", "cores"];
 
-/// The environment, as far as it is text.
+/// Returns the environment variables that are valid UTF-8.
 pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
@@ -24,79 +24,79 @@ const EXIT_CODES: &str = "Exit codes: 0 stopped cleanly, 1 failed while serving,
     2 wrong command line or configuration, 3 the machine lacks something (see `millrace check`), \
     130 or 143 stopped at once by a second signal.";
 
-/// What to do.
+/// The action selected on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Serve until a signal.
+    /// Run the broker until a signal stops it.
     Serve,
-    /// Serve a test, and keep nothing.
+    /// Run a temporary broker for tests.
     Dev(DevOptions),
     /// Print the effective configuration.
     Config,
-    /// Check the machine.
+    /// Check the host.
     Check,
-    /// Print the profile with which containers may use io_uring.
+    /// Print the seccomp profile that allows io_uring in containers.
     SeccompProfile,
-    /// Say what the machine lacks to be fast.
+    /// Report host settings that limit performance.
     Tune {
-        /// As JSON.
+        /// Whether to print JSON.
         json: bool,
     },
-    /// Ask the broker of this configuration whether it takes work.
+    /// Query the health of the broker that runs with this configuration.
     Health,
     /// Print a completion script.
     Completions(Shell),
     /// Write the manual pages.
     Manual {
-        /// Into this directory.
+        /// The output directory.
         into: PathBuf,
     },
     /// Print the version.
     Version,
 }
 
-/// What a broker for tests is to be.
+/// The options of `millrace dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DevOptions {
-    /// Topics that are there from the start.
+    /// Topics to create at startup.
     pub topic: Vec<String>,
-    /// A file with more of them.
+    /// A file that lists more topics.
     pub topics: Option<PathBuf>,
-    /// How many brokers there are.
+    /// The number of brokers.
     pub nodes: u32,
-    /// Whether time passes.
+    /// The clock mode.
     pub clock: DevClock,
-    /// Whether it goes on when standard input has ended.
+    /// Whether to keep running after standard input is closed.
     pub keep: bool,
 }
 
-/// The clock by which records grow old.
+/// The clock used for record timestamps and retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum DevClock {
-    /// That of the machine, and what it is turned forward.
+    /// The system clock, plus any manual advances.
     Real,
-    /// It stands still until it is turned.
+    /// A frozen clock that moves only when it is advanced.
     Manual,
 }
 
-/// Brokers of a small cluster. More share a machine badly.
+/// Maximum size of a `millrace dev` cluster. More brokers perform poorly on one host.
 const MAX_DEV_NODES: i64 = 9;
 
-/// A command line that was understood.
+/// A parsed command line.
 #[derive(Debug)]
 pub struct Invocation {
-    /// What to do.
+    /// The selected action.
     pub task: Task,
     file: Option<PathBuf>,
     flags: Vec<(&'static str, String)>,
 }
 
 impl Invocation {
-    /// Parses the arguments, the program's name first.
+    /// Parses the arguments, which start with the program name.
     ///
     /// # Errors
-    /// clap's, which also stands for `--help`; it knows how to print itself and its exit
-    /// code.
+    /// A clap error, which is also returned for `--help`. It provides the text to print and the
+    /// exit code.
     pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let matches = command()
             .try_get_matches_from(arguments)
@@ -132,7 +132,8 @@ impl Invocation {
         })
     }
 
-    /// The file that the command line names, and its flags, over other defaults than the broker's own. The environment has no say.
+    /// Layers the configuration file and the flags over `defaults`. Environment variables are
+    /// ignored.
     pub(crate) fn layers_over(
         &self,
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
@@ -147,10 +148,11 @@ impl Invocation {
         Ok(layers)
     }
 
-    /// The configuration: file, environment, flags, in this order.
+    /// Builds the configuration from the file, the environment and the flags, in increasing order
+    /// of precedence.
     ///
     /// # Errors
-    /// An unknown key or an illegal value in any of them.
+    /// A source contains an unknown key or an invalid value.
     pub fn configure(
         &self,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -173,7 +175,7 @@ impl Invocation {
     }
 }
 
-/// A script that completes the command line in a shell.
+/// Returns the completion script for a shell.
 #[must_use]
 pub fn completions(shell: Shell) -> Vec<u8> {
     let mut script = Vec::new();
@@ -181,7 +183,8 @@ pub fn completions(shell: Shell) -> Vec<u8> {
     script
 }
 
-/// Writes a manual page for the program, one for each command and that of the configuration file into a directory.
+/// Writes the manual pages for the program, each subcommand and the configuration file into a
+/// directory.
 ///
 /// # Errors
 /// A page cannot be written.
@@ -191,7 +194,7 @@ pub fn write_manual(into: &Path) -> io::Result<()> {
         .disable_help_subcommand(true)
         .mut_args(|arg| arg.hide_short_help(false));
     command.build();
-    // Every command takes the settings as flags; the program's own page has them.
+    // Every subcommand accepts the settings as flags, but only the main page lists them.
     let on_first_page = |arg: Arg| {
         let hidden = arg.is_hide_set() || arg.is_global_set();
         arg.hide(hidden)
@@ -211,14 +214,15 @@ fn flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
     keys.chain(names_of_kafka()).filter_map(given).collect()
 }
 
-/// Kafka's names for what the broker does, where they are no keys.
+/// Returns the names of implemented Kafka settings that are not configuration keys.
 fn names_of_kafka() -> impl Iterator<Item = &'static str> {
     let heeded = catalogue::brokers().filter(|setting| setting.without_effect().is_none());
     let names = heeded.map(|setting| setting.row.name);
     names.filter(|name| KEYS.iter().all(|key| key.name != *name))
 }
 
-/// An unknown flag with our own hint: clap's goes by letters alone, and proposes settings of another meaning.
+/// Replaces clap's suggestion for an unknown flag. Clap compares only spelling and may suggest an
+/// unrelated setting.
 fn with_our_hint(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(written)) = error.get(ContextKind::InvalidArg) else {
         return error;
@@ -351,13 +355,14 @@ fn dev_options(matches: &ArgMatches) -> DevOptions {
     }
 }
 
-/// Whether these arguments, the program's name first, are for `millrace dev`, though they may be wrong.
+/// Returns whether the arguments, which start with the program name, select `millrace dev`, even if
+/// they are invalid.
 pub(crate) fn is_dev(arguments: &[OsString]) -> bool {
     let mut arguments = arguments.iter().skip(1).map(|text| text.to_string_lossy());
     while let Some(argument) = arguments.next() {
         match argument.starts_with('-') {
             false => return argument == "dev",
-            // The next is its value.
+            // Skip the flag's value.
             true if !argument.contains('=') => drop(arguments.next()),
             true => {}
         }
@@ -375,7 +380,7 @@ fn completions_command() -> Command {
         .arg(shell)
 }
 
-/// For those who make packages.
+/// The hidden `man` subcommand, for packagers.
 fn manual() -> Command {
     let into = Arg::new("into")
         .value_name("DIRECTORY")

@@ -1,9 +1,9 @@
-//! Reads the configuration again while the broker serves, when SIGHUP asks for it.
+//! Reloads the configuration on SIGHUP.
 //!
-//! The file is read again, with the environment and the flags that the process was started with. What a running broker can
-//! take counts at once ([`Config::updated`]), and the log names it; the rest is named, too, with the hint that it needs a restart.
-//! A configuration that cannot be used leaves everything as it was, and a certificate that cannot be used leaves the old one,
-//! each with an error in the log.
+//! The file is read again and combined with the process's original environment and flags.
+//! Reloadable settings take effect immediately ([`Config::updated`]) and are logged. Other changed
+//! settings are logged as requiring a restart. An invalid configuration changes nothing, and an
+//! invalid certificate leaves the old one in use; both log an error.
 
 use crate::audit::Deed;
 use crate::broker::RunningBroker;
@@ -11,18 +11,18 @@ use crate::command_line::{Invocation, environment};
 use crate::config::{Config, MemoryLimit, Resources, differences};
 use crate::logging;
 
-/// In a cluster these are in force everywhere as the broker has them that leads the metadata.
+/// Settings for which the whole cluster uses the values of the metadata quorum's leader.
 const OF_WHO_LEADS: [&str; 3] = [
     "min.insync.replicas",
     "unclean.leader.election.enable",
     "log.write.caching",
 ];
 
-/// What the process was started with, and what is in force.
+/// The original invocation and the configuration in effect.
 pub(crate) struct Reloader {
     invocation: Invocation,
     in_force: Config,
-    /// As they were at the start, when the budgets were allotted.
+    /// The resources at startup, from which the budgets were derived.
     resources: Resources,
 }
 
@@ -35,7 +35,7 @@ impl Reloader {
         }
     }
 
-    /// Takes what the configuration says now, and says in the log what that was.
+    /// Reloads the configuration and logs the changes.
     pub(crate) fn reload(&mut self, broker: &RunningBroker) {
         let mut next = match self.invocation.configure(environment()) {
             Ok(next) => next,
@@ -45,7 +45,7 @@ impl Reloader {
             }
         };
         if next.has_empty_file {
-            // Defaults of retention would remove what was to be kept.
+            // Falling back to the default retention could delete data.
             tracing::error!(
                 "SIGHUP: the configuration file is empty, and all stays as it was; a comment in it says that defaults are meant"
             );
@@ -84,7 +84,7 @@ impl Reloader {
         }
         self.take_up(broker, updated);
         let mut left = differences(&self.in_force, &next.config);
-        // Why files of certificates are not taken was said.
+        // A certificate failure has already been logged.
         left.retain(|name| !name.starts_with("tls."));
         if !left.is_empty() {
             let names = left.join(", ");
@@ -96,7 +96,7 @@ impl Reloader {
 
     fn take_up(&mut self, broker: &RunningBroker, updated: Config) {
         let changed = differences(&self.in_force, &updated);
-        // Also without a change: files that it names may have others in them.
+        // Apply even if nothing changed, because the referenced files may have new content.
         let outranked = broker.reconfigure(&updated);
         broker.reopen_audit(&updated);
         self.in_force = updated;

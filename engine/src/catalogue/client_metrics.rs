@@ -1,4 +1,4 @@
-//! Settings of a subscription to clients' metrics.
+//! Settings of a client metrics subscription.
 
 use super::row::{Family, int, list};
 

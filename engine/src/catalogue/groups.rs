@@ -1,4 +1,4 @@
-//! Settings that a group can have for itself.
+//! Per-group settings.
 
 use super::row::{Family, boolean, int, string};
 

@@ -1,15 +1,16 @@
-//! Every setting that Kafka 4.3 has, as data: of topics, brokers, groups and subscriptions to client metrics.
+//! Tables of all Kafka 4.3 settings for topics, brokers, groups and client metrics subscriptions.
 //!
-//! A [`Row`] says what Kafka's tools know of a setting (name, type, default, legal values, how it can be changed),
-//! a [`Family`] what the broker does with the settings in it. Three readers share these tables:
-//! - the configuration, which takes Kafka's `server.properties` by them: [`broker`] finds a name. A row with
-//!   [`Row::heeded_as`] is written to that key, in that unit. Any other that is no key of the configuration is
-//!   kept as text: the broker looks there for what it heeds, and DescribeConfigs tells the rest;
-//! - DescribeConfigs;
-//! - AlterConfigs, which refuses what Kafka refuses ([`Row::canonical`]).
+//! A [`Row`] holds a setting's Kafka definition: name, type, default, valid values and update mode.
+//! A [`Family`] states whether Millrace implements its settings. The tables have three users:
+//! - The configuration loader, which reads Kafka's `server.properties` and looks names up with
+//!   [`broker`]. A row with [`Row::heeded_as`] is converted to that key and unit. Other settings
+//!   that are not configuration keys are stored as text, where the broker reads the ones it
+//!   implements and DescribeConfigs reports the rest.
+//! - DescribeConfigs.
+//! - AlterConfigs, which rejects the same values as Kafka ([`Row::canonical`]).
 //!
-//! Names, types, defaults and ranges are Kafka's, also where the broker's own default is another: that one is the
-//! configuration's.
+//! Names, types, defaults and ranges are Kafka's. Where Millrace has a different default, the
+//! configuration defines it.
 
 mod brokers;
 mod client_metrics;
@@ -19,24 +20,24 @@ mod topics;
 
 pub use row::{Change, Family, Kind, Legal, Row, Unit};
 
-/// A setting of a broker, by Kafka's name.
+/// Looks up a broker setting by its Kafka name.
 #[must_use]
 pub fn broker(name: &str) -> Option<Setting> {
     brokers().find(|setting| setting.row.name == name)
 }
 
-/// Every setting of brokers.
+/// Returns all broker settings.
 pub fn brokers() -> impl Iterator<Item = Setting> {
     of(brokers::FAMILIES)
 }
 
-/// A setting of a topic.
+/// Looks up a topic setting by name.
 #[must_use]
 pub fn topic(name: &str) -> Option<Setting> {
     topics().find(|setting| setting.row.name == name)
 }
 
-/// The setting of a topic whose default a broker's setting is.
+/// Returns the topic setting for which `broker_setting` provides the default.
 #[must_use]
 pub fn topic_with_default_from(broker_setting: &str) -> Option<&'static str> {
     let mut settings = topics();
@@ -44,38 +45,38 @@ pub fn topic_with_default_from(broker_setting: &str) -> Option<&'static str> {
     found.map(|setting| setting.row.name)
 }
 
-/// A setting that a group can have for itself.
+/// Looks up a per-group setting by name.
 #[must_use]
 pub fn group(name: &str) -> Option<Setting> {
     groups().find(|setting| setting.row.name == name)
 }
 
-/// Every setting of topics, the broker's own among them.
+/// Returns all topic settings, including those specific to Millrace.
 pub fn topics() -> impl Iterator<Item = Setting> {
     of(&[topics::FAMILIES])
 }
 
-/// Every setting that a group can have for itself.
+/// Returns all per-group settings.
 pub fn groups() -> impl Iterator<Item = Setting> {
     of(&[groups::FAMILIES])
 }
 
-/// Every setting of a subscription to clients' metrics.
+/// Returns all settings of a client metrics subscription.
 pub fn client_metrics() -> impl Iterator<Item = Setting> {
     of(&[client_metrics::FAMILIES])
 }
 
-/// A row with the family it stands in.
+/// A row together with its family.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// What Kafka's tools know of it.
+    /// The setting's Kafka definition.
     pub row: &'static Row,
-    /// What the broker does with it.
+    /// The family, which states whether the setting is implemented.
     pub family: &'static Family,
 }
 
 impl Setting {
-    /// Why it has no effect here, or none if it does what it says.
+    /// Returns the reason the setting has no effect, or `None` if it is implemented.
     #[must_use]
     pub fn without_effect(&self) -> Option<&'static str> {
         self.family.without_effect

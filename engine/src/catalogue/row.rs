@@ -1,103 +1,104 @@
-//! What is known of one setting, and how a table of them is written.
+//! The definition of a setting, and the builder methods used to write the tables.
 
 use millrace_model::spelling;
 
-/// Settings that the broker treats alike.
+/// A group of settings that the broker treats alike.
 #[derive(Debug)]
 pub struct Family {
-    /// What they are for: the documentation of each row that has none of its own.
+    /// The description used for rows that have none of their own.
     pub help: &'static str,
-    /// Why they have no effect here, or none for those that do what they say.
+    /// The reason these settings have no effect, or `None` if they are implemented.
     pub without_effect: Option<&'static str>,
     /// The settings.
     pub rows: &'static [Row],
 }
 
-/// What Kafka's tools know of a setting.
+/// The Kafka definition of a setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// Its type.
+    /// The value type.
     pub kind: Kind,
-    /// Kafka's default, or none where it is null or has to be given.
+    /// Kafka's default, or `None` if the default is null or the setting is required.
     pub default: Option<&'static str>,
-    /// Its legal values, beside what the type allows.
+    /// Constraints on the value, in addition to its type.
     pub legal: Legal,
-    /// How it can be changed.
+    /// The update mode.
     pub change: Change,
-    /// Whether Kafka leaves it out of its documentation and descriptions.
+    /// Whether Kafka omits the setting from its documentation and from descriptions.
     pub is_internal: bool,
-    /// The broker's own key that it is heeded as, and the unit that it counts in. None where it is known by its own name.
+    /// The Millrace key that this setting is an alias of, and this setting's unit. `None` if it is
+    /// not an alias.
     pub heeded_as: Option<(&'static str, Unit)>,
-    /// Settings of the broker that are the default of this one, the first that is set wins.
+    /// Broker settings that provide the default. The first one that is set applies.
     pub defaults_from: &'static [&'static str],
-    /// What it is for, or empty where the family or the configuration says it.
+    /// The description, or empty to use that of the family or the configuration key.
     pub help: &'static str,
 }
 
-/// The type of a value, with its number in DescribeConfigs.
+/// The type of a value. The discriminant is its code in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
     Boolean = 1,
-    /// Any text.
+    /// A string.
     String = 2,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short = 4,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long = 5,
     /// A floating point number.
     Double = 6,
-    /// Texts with commas between them.
+    /// A comma-separated list of strings.
     List = 7,
     /// The name of a Java class.
     Class = 8,
-    /// A secret, which nobody is told.
+    /// A secret, whose value is never reported.
     Password = 9,
 }
 
-/// Which values are legal, beside what the type allows.
+/// A constraint on a value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Legal {
-    /// All.
+    /// No constraint.
     Any,
-    /// A number from the first to the second.
+    /// A number in this inclusive range.
     Within(i64, i64),
-    /// Such a number, or -1.
+    /// A number in this inclusive range, or -1.
     WithinOrMinusOne(i64, i64),
-    /// One of these; of a list each element.
+    /// One of these values. For a list, the constraint applies to each element.
     Of(&'static [&'static str]),
-    /// One of these, in capitals or not.
+    /// One of these values, ignoring case.
     OfInAnyCase(&'static [&'static str]),
 }
 
-/// How a setting of a broker can be changed while it runs.
+/// The dynamic update mode of a broker setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Not at all: it is read once, at the start.
+    /// Read once at startup.
     ReadOnly,
-    /// For one broker at a time.
+    /// Can be updated per broker.
     PerBroker,
-    /// For one broker, or for all.
+    /// Can be updated per broker or cluster-wide.
     Everywhere,
 }
 
-/// What a number counts.
+/// The unit of an alias, relative to the key that it maps to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// The same as the key it is heeded as.
+    /// The same unit as the key.
     Same,
-    /// Minutes, for a key that counts milliseconds.
+    /// Minutes, for a key in milliseconds.
     Minutes,
-    /// Hours, for a key that counts milliseconds.
+    /// Hours, for a key in milliseconds.
     Hours,
 }
 
 impl Unit {
-    /// How many of the key's units one of this is.
+    /// Returns the factor that converts this unit to the key's unit.
     #[must_use]
     pub const fn factor(self) -> i64 {
         match self {
@@ -107,7 +108,7 @@ impl Unit {
         }
     }
 
-    /// Its name, for a sentence.
+    /// Returns the unit's name for use in a sentence.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Same => "the same unit",
@@ -118,10 +119,11 @@ impl Unit {
 }
 
 impl Row {
-    /// `value` as Kafka writes it: without blanks around it, sizes and times in numbers.
+    /// Validates `value` and returns it in Kafka's canonical form: trimmed, with sizes and
+    /// durations as plain numbers.
     ///
     /// # Errors
-    /// What a legal value would be.
+    /// The value is invalid. The error describes the valid values.
     pub fn canonical(&self, value: &str) -> Result<String, String> {
         let value = value.trim();
         match self.kind {
@@ -155,7 +157,7 @@ impl Row {
         }
     }
 
-    /// A time or a size as people type it, where the name says that the setting is one.
+    /// Parses a duration or size with a unit suffix, if the setting's name indicates one.
     fn in_units(&self, value: &str) -> Option<i64> {
         let number = if self.name.ends_with(".ms") {
             u64::try_from(spelling::period(value)?.as_millis()).ok()?
@@ -178,7 +180,7 @@ impl Row {
             {
                 Err(format!("it is a number from {least} to {most}"))
             }
-            // As it was written: Java's way with large numbers is not ours.
+            // Keep the original text, because Java formats large numbers differently from Rust.
             (Some(_), _) => Ok(value.to_owned()),
             (None, _) => Err("it is a number".to_owned()),
         }
@@ -213,7 +215,7 @@ impl Row {
     }
 }
 
-/// How tables are written: `int("num.io.threads").is("8").from(1).everywhere()`.
+/// Builder methods for the tables: `int("num.io.threads").is("8").from(1).everywhere()`.
 impl Row {
     const fn new(name: &'static str, kind: Kind) -> Self {
         Self {
@@ -229,72 +231,72 @@ impl Row {
         }
     }
 
-    /// Its default.
+    /// Sets the default.
     pub(super) const fn is(mut self, default: &'static str) -> Self {
         self.default = Some(default);
         self
     }
 
-    /// Its least value.
+    /// Sets the minimum.
     pub(super) const fn from(self, least: i64) -> Self {
         self.within(least, i64::MAX)
     }
 
-    /// Its least and its greatest value.
+    /// Sets the minimum and maximum.
     pub(super) const fn within(mut self, least: i64, most: i64) -> Self {
         self.legal = Legal::Within(least, most);
         self
     }
 
-    /// Its least and its greatest value, but for -1.
+    /// Sets the minimum and maximum, and also allows -1.
     pub(super) const fn within_or_minus_one(mut self, least: i64, most: i64) -> Self {
         self.legal = Legal::WithinOrMinusOne(least, most);
         self
     }
 
-    /// Its legal values.
+    /// Sets the valid values.
     pub(super) const fn of(mut self, values: &'static [&'static str]) -> Self {
         self.legal = Legal::Of(values);
         self
     }
 
-    /// Its legal values, in capitals or not.
+    /// Sets the valid values, ignoring case.
     pub(super) const fn of_in_any_case(mut self, values: &'static [&'static str]) -> Self {
         self.legal = Legal::OfInAnyCase(values);
         self
     }
 
-    /// It can be changed for one broker.
+    /// Allows per-broker updates.
     pub(super) const fn per_broker(mut self) -> Self {
         self.change = Change::PerBroker;
         self
     }
 
-    /// It can be changed for one broker and for all.
+    /// Allows per-broker and cluster-wide updates.
     pub(super) const fn everywhere(mut self) -> Self {
         self.change = Change::Everywhere;
         self
     }
 
-    /// Kafka does not describe it.
+    /// Marks the setting as internal in Kafka.
     pub(super) const fn internal(mut self) -> Self {
         self.is_internal = true;
         self
     }
 
-    /// It is heeded under another name.
+    /// Makes the setting an alias of `key`.
     pub(super) const fn heeded_as(mut self, key: &'static str, unit: Unit) -> Self {
         self.heeded_as = Some((key, unit));
         self
     }
 
-    /// The broker has defaults for it.
+    /// Sets the broker settings that provide the default.
     pub(super) const fn defaults_from(mut self, names: &'static [&'static str]) -> Self {
         self.defaults_from = names;
         self
     }
 
-    /// What it is for.
+    /// Sets the description.
     pub(super) const fn says(mut self, help: &'static str) -> Self {
         self.help = help;
         self

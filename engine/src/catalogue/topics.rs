@@ -1,4 +1,4 @@
-//! The settings of topics.
+//! Topic settings.
 
 use super::row::{Family, boolean, double, int, list, long, string};
 

@@ -1,14 +1,14 @@
-//! Addresses as people type them: those that the broker listens on, and those that it tells others.
+//! Parsing of listener and advertised addresses.
 //!
-//! A listener without a host, with `*` or with `0.0.0.0` is reached at every address of the machine, of IPv6 as well, as
-//! in Kafka. The name of a host is looked up when the value is read, and one address of it is taken, of IPv4 where it has
-//! any, as Kafka does.
+//! As in Kafka, a listener with no host, `*` or `0.0.0.0` listens on all addresses of the host,
+//! including IPv6. A host name is resolved when the value is parsed, and one address is used,
+//! preferring IPv4.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 
 use super::value::{Expected, Setting, is_none};
 
-/// What stands before the address where people have copied a URL. Kafka's listeners have the name of a protocol there.
+/// URL schemes accepted before an address. Kafka listeners have the protocol name in this position.
 const SCHEMES: [&str; 3] = ["plaintext", "http", "quic"];
 
 impl Setting for SocketAddr {
@@ -69,7 +69,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, Expected> {
     }
 }
 
-/// `text` behind `PLAINTEXT://` and its like.
+/// Strips an accepted scheme such as `PLAINTEXT://`.
 fn without_scheme(text: &str) -> Result<&str, String> {
     let Some((scheme, address)) = text.split_once("://") else {
         return Ok(text);
@@ -129,7 +129,7 @@ impl Setting for Advertised {
     }
 }
 
-/// `text` as a host name or an address, the latter without its brackets, and a port.
+/// Splits `text` into a host name or IP address (without brackets) and a port.
 pub(super) fn host_and_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port.parse().ok().filter(|port| *port != 0)?;
@@ -148,7 +148,7 @@ pub(super) fn host_and_port(text: &str) -> Option<(String, u16)> {
     }
 }
 
-/// What [`host_and_port`] reads as these.
+/// Formats a host and port. The inverse of [`host_and_port`].
 pub(super) fn host_and_port_text(host: &str, port: u16) -> String {
     match host.contains(':') {
         true => format!("[{host}]:{port}"),

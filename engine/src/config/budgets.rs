@@ -25,7 +25,8 @@ const RESERVE_DIVISOR: u64 = 8;
 /// Memory of a shard outside its budgets: free huge pages, rings, threads and the buffers of its UDP socket.
 const SHARD: u64 = 12 * MIB;
 
-/// The same for a shard's connections to other brokers, which have fixed flow control windows.
+/// Additional memory for a shard's connections to other brokers, which have fixed flow control
+/// windows.
 const PEERS: u64 = 12 * MIB;
 
 /// The smallest unit: a quarter of it must hold a batch of the default maximum size.
@@ -34,13 +35,13 @@ const MIN_UNIT: u64 = 4 * MIB;
 /// `cores = all` starts fewer shards rather than shards with a smaller unit.
 const PREFERRED_UNIT: u64 = 8 * MIB;
 
-/// The most that the journal of a shard holds.
+/// Maximum memory held by a shard's journal.
 const JOURNAL: u64 = 24 * MIB;
 
-/// The state of a connection and the smallest socket buffer.
+/// Memory per connection: its state and the smallest socket buffer.
 const CONNECTION: u64 = 40 * KIB;
 
-/// The settings that are lowered unless they are set.
+/// The settings that are lowered unless they are set explicitly.
 const FITTED: [&str; 6] = [
     "shard.memory.bytes",
     "shard.tail.bytes",
@@ -50,7 +51,7 @@ const FITTED: [&str; 6] = [
     "max.connections",
 ];
 
-/// What the process may use.
+/// The resources available to the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Resources {
     /// Cores in its affinity mask.
@@ -86,15 +87,16 @@ pub(crate) struct Shortfall {
     /// The lowest limit into which they would fit.
     pub(crate) needed: u64,
     shards: ShardCount,
-    /// The explicit settings that count towards it.
+    /// The explicit settings that contribute to the shortfall.
     pub(crate) explicit: Vec<&'static str>,
 }
 
 impl Effective {
-    /// Derives the number of shards, their pinning and the memory budgets from `resources`, where they are not set.
+    /// Derives the number of shards, their pinning and the memory budgets from `resources`, unless
+    /// they are set explicitly.
     ///
     /// # Errors
-    /// Even the smallest budgets do not fit. The configuration then has those.
+    /// Even the smallest budgets do not fit. The configuration is left with the smallest budgets.
     pub(crate) fn fit(&mut self, resources: &Resources) -> Result<(), Shortfall> {
         let quota = resources.millicores.map_or(usize::MAX, |millicores| {
             usize::try_from(millicores / 1000).unwrap_or(usize::MAX)
@@ -113,7 +115,7 @@ impl Effective {
         if is_reduced {
             self.config.cores = Cores::Count(shards);
         }
-        // Such containers share their cores, and each of them would pin its shards to the first ones.
+        // Such containers share cores, and with pinning they would all use the same first cores.
         if (is_reduced || quota < resources.cores) && self.is_default("shard.pinned") {
             self.config.shard_pinned = false;
         }
@@ -137,7 +139,8 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// The plan with `wanted` shards, or with fewer if their number is not set and memory is short.
+    /// Creates a plan with `wanted` shards, or with fewer if `cores` is not set and memory is
+    /// short.
     fn new(effective: &'a Effective, limit: MemoryLimit, wanted: ShardCount) -> Self {
         let mut plan = Self {
             effective,
@@ -170,7 +173,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The largest unit that fits, or the smallest if none does.
+    /// Returns the largest unit that fits, or the smallest unit if none does.
     fn unit(&self) -> u64 {
         let (mut fitting, mut too_large) = (self.min_unit(), self.limit.bytes());
         while too_large.saturating_sub(fitting) > 1 {
@@ -183,7 +186,7 @@ impl<'a> Plan<'a> {
         (fitting / MIB * MIB).max(self.min_unit())
     }
 
-    /// A request must hold the largest batch and its headers.
+    /// Returns the smallest usable unit. A request must hold the largest batch and its headers.
     fn min_unit(&self) -> u64 {
         let batch = self.effective.config.message_max_bytes.0;
         MIN_UNIT.max(batch.saturating_add(MIB))
@@ -194,7 +197,7 @@ impl<'a> Plan<'a> {
         self.peak(unit) <= limit - limit / RESERVE_DIVISOR
     }
 
-    /// The configuration with budgets of this unit.
+    /// Returns the configuration with the budgets for this unit.
     fn config(&self, unit: u64) -> Config {
         let mut config = self.effective.config.clone();
         let shards = u64::from(self.shards.get());
@@ -228,7 +231,7 @@ impl<'a> Plan<'a> {
         config
     }
 
-    /// The memory in use when every budget of this unit is full.
+    /// Returns the memory in use when every budget for this unit is full.
     fn peak(&self, unit: u64) -> u64 {
         let config = self.config(unit);
         let memory = config.shard_memory_bytes.0;
@@ -238,9 +241,9 @@ impl<'a> Plan<'a> {
             SHARD,
             // A produced batch is in its request and in the append buffer.
             memory.saturating_mul(2),
-            // One request at a time is read although the budget is spent.
+            // One request at a time is read even if the budget is exhausted.
             config.socket_request_max_bytes.0,
-            // What the shard follows.
+            // Data that the shard receives as a follower.
             u64::from(is_member) * memory.saturating_add(PEERS),
             2 * JOURNAL.min(memory / 4),
             // Producer state.

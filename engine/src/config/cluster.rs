@@ -1,8 +1,7 @@
-//! The settings of a broker that is one of a cluster: their own types of values, and what must be
-//! set together.
+//! Cluster settings: their value types and the validation of their combinations.
 //!
-//! [`Config::cluster`] is the one question to ask: it tells a broker alone from one among peers,
-//! and after a configuration was built it cannot fail.
+//! [`Config::cluster`] distinguishes a standalone broker from a cluster member. It cannot fail on a
+//! configuration that was built successfully.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,21 +14,21 @@ use super::addresses::{host_and_port, host_and_port_text};
 use super::keys::Config;
 use super::value::{Expected, Setting, is_none};
 
-/// Voters of a metadata quorum. More than a handful only make it slower; nobody needs as many.
+/// Maximum number of voters in the metadata quorum. More than a few only make it slower.
 const MAX_VOTERS: usize = 31;
 
-/// A broker that keeps the metadata of its cluster, and where the others reach it.
+/// A member of the metadata quorum and its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its number.
+    /// The broker ID.
     pub broker: BrokerId,
     /// Host name or address of its QUIC listener.
     pub host: String,
-    /// That listener's port.
+    /// Port of its QUIC listener.
     pub port: u16,
 }
 
-/// The voters that a cluster starts with, or `none` for a broker alone:
+/// The initial voters of a cluster, or `none` for a standalone broker:
 /// `1@broker-1:9644,2@broker-2:9644,3@broker-3:9644`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voters(pub Vec<Voter>);
@@ -73,7 +72,7 @@ impl fmt::Display for Voter {
     }
 }
 
-/// How many voters a cluster shall have: odd, or 0 for as many as people make.
+/// The target number of voters: an odd number, or 0 if the operator manages the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterTarget(pub u8);
 
@@ -82,7 +81,8 @@ impl Setting for VoterTarget {
         let legal =
             |count: &u8| *count == 0 || (count % 2 == 1 && usize::from(*count) <= MAX_VOTERS);
         let count = text.parse().ok().filter(legal);
-        // Two voters are no safer than one, nor four than three: each change needs more than half.
+        // A commit needs a majority, so two voters tolerate no more failures than one, and four no
+        // more than three.
         count
             .map(Self)
             .ok_or("an odd number from 1 to 31, or 0 to leave the voters to people".into())
@@ -108,7 +108,7 @@ impl Setting for Option<ClusterId> {
     }
 }
 
-/// A name for what brokers stand in, or `none`.
+/// A rack name, or `none`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rack(pub Option<String>);
 
@@ -128,10 +128,10 @@ impl Setting for Rack {
     }
 }
 
-/// Which replica consumers are sent to.
+/// The policy that selects the replica from which a consumer fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaSelector {
-    /// One in the consumer's rack.
+    /// A replica in the consumer's rack.
     Rack,
     /// The leader.
     Leader,
@@ -154,25 +154,25 @@ impl Setting for ReplicaSelector {
     }
 }
 
-/// What makes a broker one of a cluster.
+/// The settings that make a broker a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterConfig<'a> {
-    /// The cluster.
+    /// The cluster ID.
     pub id: ClusterId,
-    /// This broker. Who is not among the voters keeps a copy of the metadata, without a vote.
+    /// This broker's ID. A broker that is not a voter replicates the metadata without voting.
     pub broker: BrokerId,
-    /// Who keeps the metadata at the cluster's start.
+    /// The initial voters of the metadata quorum.
     pub voters: &'a [Voter],
     /// PEM file of this broker's certificate.
     pub certificate: &'a Path,
     /// PEM file of its private key.
     pub key: &'a Path,
-    /// PEM file of the authority that signs the brokers' certificates.
+    /// PEM file of the CA that signs the broker certificates.
     pub authority: &'a Path,
 }
 
 impl Config {
-    /// What makes this broker one of a cluster; `None` for a broker alone.
+    /// Returns the cluster settings, or `None` for a standalone broker.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterConfig<'_>> {
         if self.controller_quorum_voters.0.is_empty() {
@@ -190,9 +190,9 @@ impl Config {
         })
     }
 
-    /// Host and port at which peers and native clients find a broker that listens at `bound`:
-    /// what `advertised.quic` says, else what the voters say of it, else `bound`, as it is seen from
-    /// this machine.
+    /// Returns the host and port that peers and native clients use to reach a broker bound to
+    /// `bound`: `advertised.quic` if set, else this broker's entry in the voter list, else `bound`
+    /// with a wildcard address replaced by localhost.
     #[must_use]
     pub fn quic_endpoint(&self, bound: SocketAddr) -> (String, u16) {
         if let Some(advertised) = &self.advertised_quic.0 {
@@ -214,7 +214,7 @@ impl Config {
         voters.find(|voter| voter.broker == BrokerId(self.node_id))
     }
 
-    /// What is wrong with the settings of a cluster taken together.
+    /// Returns a description of the first conflict among the cluster settings, if any.
     pub(super) fn cluster_conflict(&self, node_id_is_set: bool) -> Option<String> {
         let factors = [
             (
@@ -251,7 +251,8 @@ impl Config {
         }
     }
 
-    /// A broker alone has nothing of a cluster: half a configuration must not start as one.
+    /// Rejects cluster settings without voters, so that an incomplete cluster configuration does
+    /// not start a standalone broker.
     fn lone_conflict(&self) -> Option<String> {
         let set = [
             ("cluster.id", self.cluster_id.is_some()),

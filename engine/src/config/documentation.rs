@@ -1,10 +1,11 @@
-//! What Kafka's tools are told of a setting: in the words of the configuration, where it is one of its keys.
+//! The descriptions of settings reported to Kafka tools. A setting that is a configuration key uses
+//! that key's description.
 
 use super::keys::KEYS;
 use crate::catalogue::{Setting, Unit};
 
 impl Setting {
-    /// What it is for, and whether it does that here.
+    /// Returns the setting's description, with a note if it has no effect.
     #[must_use]
     pub fn documentation(&self) -> String {
         let help = match (self.row.help, self.row.heeded_as) {
@@ -21,7 +22,7 @@ impl Setting {
     }
 }
 
-/// What the configuration says of a key of its own.
+/// Returns the description of a configuration key.
 fn help_of(key: &str) -> &'static str {
     let key = KEYS.iter().find(|known| known.name == key);
     key.map_or("", |key| key.help.trim())

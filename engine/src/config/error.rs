@@ -1,12 +1,12 @@
-//! Where a value comes from, and what is wrong with it.
+//! Configuration errors and the sources of values.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Where a value comes from.
+/// The source of a configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Built in.
+    /// The built-in default.
     Default,
     /// The configuration file.
     File(PathBuf),
@@ -27,7 +27,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// Why a configuration is refused.
+/// The reason a configuration is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -35,72 +35,72 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// The system's reason.
+        /// The operating system error.
         source: std::io::Error,
     },
-    /// The file has text in an older encoding.
+    /// The file is not valid UTF-8.
     #[error(
         "line {line} of {path} is not in UTF-8, so nobody knows which characters are meant: save the file as UTF-8"
     )]
     Encoding {
         /// The file.
         path: PathBuf,
-        /// The first line with such text, from 1 on.
+        /// The first invalid line, counted from 1.
         line: usize,
     },
-    /// The file is no TOML.
+    /// The file is not valid TOML.
     #[error("{path} is not valid TOML: {reason}")]
     Syntax {
         /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The position and cause of the error.
         reason: String,
     },
-    /// No such key.
+    /// The key is unknown.
     #[error("unknown key `{key}` ({source_of_value}){}", suggestion(.closest))]
     UnknownKey {
         /// The key.
         key: String,
-        /// Where it stands.
+        /// The source of the value.
         source_of_value: Source,
-        /// The key that was probably meant.
+        /// The most similar known key.
         closest: Option<&'static str>,
     },
-    /// Kafka can do what is asked for, and this broker cannot.
+    /// The setting requests a Kafka feature that Millrace does not support.
     #[error("{name} ({source_of_value}): {why}")]
     NotHere {
-        /// Kafka's name of the setting.
+        /// The Kafka name of the setting.
         name: String,
-        /// Where it stands.
+        /// The source of the value.
         source_of_value: Source,
-        /// Why not, and what to do.
+        /// The reason and a suggested fix.
         why: String,
     },
-    /// The value is not one the key can have.
+    /// The value is invalid for the key.
     #[error("{key} = `{text}` ({source_of_value}): expected {reason}")]
     Value {
-        /// The key, by the name that stands there.
+        /// The key, as written in the source.
         key: String,
-        /// What stands there.
+        /// The invalid value.
         text: String,
-        /// Where it stands.
+        /// The source of the value.
         source_of_value: Source,
-        /// What would have been legal.
+        /// A description of the valid values.
         reason: String,
     },
-    /// The value is not one that the topic setting it is the default of can have.
+    /// The value is invalid for the topic setting whose default it provides.
     #[error("{key} = `{text}` ({source_of_value}): {why}")]
     TopicDefault {
-        /// The key, by the name that stands there.
+        /// The key, as written in the source.
         key: String,
-        /// What stands there.
+        /// The invalid value.
         text: String,
-        /// Where it stands.
+        /// The source of the value.
         source_of_value: Source,
-        /// Why not.
+        /// The reason the value is invalid.
         why: String,
     },
-    /// Two values exclude each other.
+    /// Two settings conflict.
     #[error("{0}")]
     Conflict(String),
 }

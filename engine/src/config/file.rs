@@ -1,8 +1,8 @@
-//! A configuration file: TOML, or Java's properties as Kafka has them.
+//! Reads a configuration file in TOML or in Kafka's Java properties format.
 //!
-//! What the two have in common is taken from either: `name = value`, a line each. So TOML whose text has no quotes
-//! (`log.retention.ms = 7d`, `listeners=PLAINTEXT://:9092`) is read as it is meant, and a file that TOML cannot be, for
-//! one name of Kafka's begins with another, as properties.
+//! The syntax common to both, one `name = value` per line, is accepted in either. TOML with
+//! unquoted strings (`log.retention.ms = 7d`, `listeners=PLAINTEXT://:9092`) is therefore accepted.
+//! A file that cannot be TOML because one Kafka name is a prefix of another is read as properties.
 
 use std::fs;
 use std::path::Path;
@@ -14,28 +14,28 @@ use super::keys::KEYS;
 use super::properties;
 use crate::catalogue;
 
-/// A configuration file is at most this long: 1 MiB, far above the size of the table of
-/// keys, so that a path to the wrong file does not fill the memory.
+/// Maximum size of a configuration file (1 MiB). It is far above any real configuration and keeps a
+/// wrong path from exhausting memory.
 const MAX_LEN: u64 = 1 << 20;
 
-/// What a file says.
+/// The parsed content of a configuration file.
 #[derive(Debug)]
 pub(super) struct Content {
-    /// Names and values, in the order in which they count.
+    /// Names and values, in the order in which they are applied.
     pub(super) entries: Vec<(String, String)>,
     pub(super) form: Form,
 }
 
-/// Who has written a file.
+/// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// Somebody for this broker.
+    /// A file written for Millrace.
     Toml,
-    /// Somebody for Kafka, which passes over what it does not know.
+    /// A file written for Kafka, which ignores unknown settings.
     Properties,
 }
 
-/// The text of the file at `path`.
+/// Reads the file at `path` as text.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |source| ConfigError::Read {
         path: path.to_owned(),
@@ -50,8 +50,8 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     String::from_utf8(bytes).or_else(|error| older_encoding(error.as_bytes(), path))
 }
 
-/// Text of one byte a character, as it is older than UTF-8. Java reads properties so; elsewhere nobody knows which of the
-/// many encodings it is, which matters unless it is in comments.
+/// Decodes a file that is not UTF-8 as Latin-1, as Java does for properties files. In other files
+/// the encoding is ambiguous, so such bytes are accepted only in comment lines.
 fn older_encoding(bytes: &[u8], path: &Path) -> Result<String, ConfigError> {
     let line_matters = |line: &&[u8]| {
         !line.trim_ascii_start().starts_with(b"#") && std::str::from_utf8(line).is_err()
@@ -73,10 +73,10 @@ fn is_properties(path: &Path) -> bool {
         .is_some_and(|extension| extension.eq_ignore_ascii_case("properties"))
 }
 
-/// For who saved something else.
+/// A hint appended to syntax errors, in case the file has an entirely different format.
 const FORM: &str = "a configuration has lines as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
 
-/// What `text` says; `path` names it.
+/// Parses `text`, which was read from `path`.
 pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let of_kafka = || Content {
         entries: properties::parse(text),
@@ -115,14 +115,14 @@ fn syntax(path: &Path, reason: String) -> ConfigError {
     }
 }
 
-/// The text with quotes around each value that TOML does not know and that has none. Lines without a value are left out:
-/// nothing is set there.
+/// Adds quotes around each unquoted value that is not valid TOML. Lines with an empty value set
+/// nothing and are dropped.
 fn quoted(text: &str) -> String {
     let mend = |line: &str| {
         let (name, value) = line.split_once('=')?;
         let value = value.split(" #").next().unwrap_or_default().trim();
         let is_key = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        // In brackets stands an address of IPv6, or a list, which no key takes.
+        // A value in brackets is either an IPv6 address or a list, which no key accepts.
         let is_bare =
             !value.contains(['"', '\'', '{']) && (!value.starts_with('[') || value.contains("]:"));
         let name = name.trim();
@@ -140,7 +140,7 @@ fn quoted(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Whether the text is one of properties: it has names that only Kafka has, and nothing that only TOML has.
+/// Returns whether the text is a properties file: it has Kafka-only names and no TOML-only syntax.
 fn is_written_for_kafka(text: &str) -> bool {
     let entries = properties::parse(text);
     let is_toml = |(name, value): &(String, String)| {

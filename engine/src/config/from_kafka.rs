@@ -1,44 +1,48 @@
-//! What a name in a configuration means: a key, one of Kafka's names for it, or a setting that only Kafka has.
+//! Interprets a name in a configuration as a Millrace key, a Kafka alias of a key, or a Kafka-only
+//! setting.
 //!
-//! A `server.properties` says more than names do. Its listeners are those of clients and of the quorum's controllers,
-//! which here have the QUIC listener; and whoever asks for encryption or access control must not be given a broker
-//! without, so these are refused with the reason.
+//! Some values in a `server.properties` need translation too. Its listeners include those of the
+//! controller quorum, which in Millrace uses the QUIC listener. Settings that request encryption or
+//! access control in an unsupported way are rejected with a reason, so that the broker never starts
+//! with less security than requested.
 
 use super::keys::KEYS;
 use super::older_kafka;
 use crate::catalogue::{self, Setting, Unit};
 
-/// What a name with its text means.
+/// The interpretation of a name and its value.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// It sets this key.
+    /// The entry sets a configuration key.
     Key {
         key: &'static str,
         text: String,
-        /// Of several names for one key in the same place the one with the lowest rank counts, as in Kafka.
+        /// If one source has several aliases of a key, the one with the lowest rank applies, as in
+        /// Kafka.
         rank: u8,
     },
-    /// It is no key, but kept for those who look for it by Kafka's name.
+    /// The entry is not a key and is stored under its Kafka name.
     Kept {
         name: &'static str,
         text: String,
         has_effect: bool,
     },
-    /// Releases of Kafka had it; this is what to do instead.
+    /// The setting existed only in older Kafka releases. The text says what to do instead.
     Gone(&'static str),
-    /// It says nothing.
+    /// The value is empty and sets nothing.
     Unset,
-    /// Nobody knows it.
+    /// The name is unknown.
     Unknown,
 }
 
-/// The texts that stand in the same file, or in the environment, by name.
+/// Looks up another value in the same source (file or environment) by name.
 pub(super) type Beside<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
-/// What `name` with this text means.
+/// Interprets the entry `name = text`.
 ///
 /// # Errors
-/// Why Kafka can do it and Millrace cannot.
+/// The value is invalid or requests something that Millrace does not support. The error gives the
+/// reason.
 pub(super) fn meaning(name: &str, text: &str, beside: Beside<'_>) -> Result<Meaning, String> {
     let text = text.trim();
     let known = KEYS.iter().find(|key| key.name == name);
@@ -47,7 +51,7 @@ pub(super) fn meaning(name: &str, text: &str, beside: Beside<'_>) -> Result<Mean
         let own = |key| of_key(key, text.to_owned(), 0);
         return Ok(known.map_or_else(of_older, |key| own(key.name)));
     };
-    // Kafka takes no text for no value, and nobody means an empty one.
+    // As in Kafka, an empty value means that the setting is not set.
     if text.is_empty() {
         return Ok(Meaning::Unset);
     }
@@ -70,7 +74,7 @@ pub(super) fn meaning(name: &str, text: &str, beside: Beside<'_>) -> Result<Mean
     }
 }
 
-/// Kafka's own authorizers. Whoever names one wants nobody to be served without a right.
+/// Kafka's built-in authorizers. Configuring one implies that every request must be authorized.
 const AUTHORIZERS: [&str; 2] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
@@ -90,7 +94,7 @@ fn of_key(key: &'static str, text: String, rank: u8) -> Meaning {
     Meaning::Key { key, text, rank }
 }
 
-/// A setting that Kafka has under a name that is no key.
+/// Interprets a Kafka setting whose name is not a configuration key.
 fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
     let Some((target, unit)) = setting.row.heeded_as else {
         let has_effect = setting.without_effect().is_none();
@@ -121,7 +125,7 @@ fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
     }
 }
 
-/// A bare number with the unit that its name has; below zero is for ever in all of them.
+/// Appends the setting's unit to a bare number. A negative number means unlimited in any unit.
 fn in_unit(text: String, unit: Unit) -> String {
     let suffix = match unit {
         Unit::Same => return text,
@@ -135,7 +139,7 @@ fn in_unit(text: String, unit: Unit) -> String {
     }
 }
 
-/// Partitions are spread over shards, not over directories.
+/// Accepts exactly one directory: partitions are spread over shards, not over directories.
 fn one_directory(text: &str) -> Result<String, String> {
     let mut directories = text.split(',').map(str::trim).filter(|one| !one.is_empty());
     match (directories.next(), directories.next()) {
@@ -144,21 +148,23 @@ fn one_directory(text: &str) -> Result<String, String> {
     }
 }
 
-/// Whether the voters are those of a Kafka broker that is its own controller: one alone, here as there.
+/// Returns whether the voters describe a single Kafka node that is its own controller, which maps
+/// to a standalone broker.
 fn is_alone(voters: &str, beside: Beside<'_>) -> bool {
     let own = beside("node.id").or_else(|| beside("broker.id"));
     let voter = voters.split_once('@').map(|(number, _)| number.trim());
     beside("process.roles").is_some() && !voters.contains(',') && voter == own.map(str::trim)
 }
 
-/// For who would get a broker alone instead of one more in a cluster.
+/// The error for a Kafka cluster configuration that would otherwise start a standalone broker.
 const CONTROLLERS: &str = "these are Kafka's controllers; brokers of a cluster have controller.quorum.voters here, with their \
     addresses for QUIC: `millctl certs --nodes 0,1,2` makes the certificates for it and prints the settings";
 
 const ONLY_CONTROLLER: &str = "brokers keep the metadata themselves, so a cluster needs no process for that alone: start its \
     brokers only";
 
-/// Whether these controllers are those of a cluster of Kafka, and nothing says what the cluster is here.
+/// Returns whether the controllers belong to a multi-node Kafka cluster and no Millrace voters are
+/// configured.
 fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
     let is_broker_only = beside("process.roles").is_some_and(|roles| !roles.contains("controller"));
     let is_said_here =
@@ -166,7 +172,7 @@ fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
     (is_broker_only || controllers.contains(',')) && !is_said_here
 }
 
-/// The address for clients among Kafka's listeners, without its name.
+/// Returns the address of the client listener in a Kafka listener list, without the listener name.
 fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String, String> {
     let controllers = beside("controller.listener.names").unwrap_or("CONTROLLER");
     let protocols = beside("listener.security.protocol.map").unwrap_or_default();

@@ -1,5 +1,4 @@
-//! The settings of consumer groups: their own types of values, and all of them as the coordinator
-//! takes them.
+//! Consumer group settings: their value types and their conversion for the coordinator.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use millrace_groups::{AssignorName, GroupSettings, MigrationPolicy};
 use super::keys::Config;
 use super::value::{Expected, Period, Setting};
 
-/// Assignors of the broker, the first of which is the default: `uniform,range`.
+/// The server-side assignors, such as `uniform,range`. The first is the default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignors(pub Vec<AssignorName>);
 
@@ -66,7 +65,7 @@ impl Setting for MigrationPolicy {
 }
 
 impl Config {
-    /// What a coordinator of groups is given.
+    /// Returns the settings for a group coordinator.
     #[must_use]
     pub fn group_settings(&self) -> GroupSettings {
         let minutes = u64::from(self.offsets_retention_minutes.0.get());
@@ -89,7 +88,7 @@ impl Config {
         }
     }
 
-    /// What is wrong with the settings of groups taken together.
+    /// Returns a description of the first conflict among the group settings, if any.
     pub(super) fn group_conflict(&self) -> Option<&'static str> {
         if self.group_min_session_timeout > self.group_max_session_timeout {
             return Some("group.min.session.timeout.ms is above group.max.session.timeout.ms");

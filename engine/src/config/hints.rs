@@ -1,28 +1,30 @@
-//! Which key was meant by a name that nobody knows.
+//! Suggests a key for an unknown setting name.
 //!
-//! Hints are for typing errors only. Whoever follows one that proposes a setting of another meaning loses data:
-//! `log.retention.hours` is no way to write `log.retention.bytes`. So a word that other settings have, or that is a unit,
-//! is taken for what was meant, and where two keys are as close as each other none is proposed.
+//! Suggestions correct only typos, because a suggestion with a different meaning can cause data
+//! loss: `log.retention.hours` is not a misspelling of `log.retention.bytes`. A word that is a unit
+//! or occurs in another setting is therefore assumed to be intended. If two keys are equally close,
+//! neither is suggested.
 
 use std::collections::HashSet;
 
 use super::keys::{KEYS, topic_default_of};
 use crate::catalogue;
 
-/// Words that mean something, although no setting may have them in its name.
+/// Unit names, which are never treated as typos even if no setting contains them.
 const UNITS: [&str; 26] = [
     "ns", "us", "ms", "s", "sec", "secs", "second", "seconds", "m", "min", "mins", "minute",
     "minutes", "h", "hour", "hours", "d", "day", "days", "week", "weeks", "kb", "mb", "gb", "mib",
     "gib",
 ];
 
-/// A word so short has one typing error at most.
+/// Words up to this length may have only one typo.
 const SHORT_WORD: usize = 4;
 
-/// The key that was meant by `written`, in whatever spelling of keys it is.
+/// Returns the key that `written` probably means. It may be spelled as a file key, a variable or a
+/// flag.
 pub(crate) fn closest_key(written: &str) -> Option<&'static str> {
     let written = written.to_lowercase().replace(['_', '-'], ".");
-    // A topic's setting, whose default the broker has.
+    // For a topic setting, suggest the broker key that provides its default.
     if let Some(key) = topic_default_of(&written) {
         return Some(key);
     }
@@ -46,7 +48,8 @@ fn known_words() -> HashSet<&'static str> {
     words.chain(UNITS).collect()
 }
 
-/// How many typing errors are between a name and a key, or none where it has another meaning.
+/// Returns the number of typos between a name and a key, or `None` if the name has a different
+/// meaning.
 fn distance(written: &str, key: &str, known: &HashSet<&str>) -> Option<usize> {
     let squeezed = |name: &str| name.replace('.', "");
     if squeezed(written) == squeezed(key) {
@@ -81,7 +84,8 @@ fn typing_errors(word: &str, meant: &str, known: &HashSet<&str>) -> Option<usize
     (errors <= allowed).then_some(errors)
 }
 
-/// Insertions, removals and replacements of one byte, and exchanges of two that stand side by side.
+/// Counts single-byte insertions, deletions and substitutions, and transpositions of adjacent
+/// bytes.
 fn edit_distance(a: &[u8], b: &[u8]) -> usize {
     let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
     rows[0] = (0..=b.len()).collect();

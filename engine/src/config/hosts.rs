@@ -1,8 +1,8 @@
-//! Names of this broker, as browsers have them.
+//! The host names that browsers use to reach this broker.
 
 use super::value::{Expected, Setting, is_none};
 
-/// Names in lower case.
+/// A list of lowercase host names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hosts(pub Vec<String>);
 

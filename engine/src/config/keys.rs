@@ -1,5 +1,6 @@
-//! The table of keys. Each row is a field, its type, its key, its default as text and its
-//! help; the struct, the flags, the printout and the errors are all made from it.
+//! The table of configuration keys. Each row has a field, a type, a key, a default as text and a
+//! help text. The `Config` struct, the flags, the printed configuration and the errors are
+//! generated from it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,36 +25,37 @@ use super::value::{
     OptionalUrl, Period, Setting, Unlimited,
 };
 
-/// A key of the configuration.
+/// A configuration key.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its name, as in the TOML file.
+    /// The name, as written in the TOML file.
     pub name: &'static str,
-    /// The value when nobody sets one, as text.
+    /// The default value, as text.
     pub default: &'static str,
-    /// What it does, for a person.
+    /// The help text.
     pub help: &'static str,
 }
 
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $field:ident: $type:ty = $name:literal, $default:literal;)*) => {
-        /// The configuration in force. Every field is a [`Key`] of [`KEYS`].
+        /// The effective configuration. Each setting field corresponds to a [`Key`] in [`KEYS`].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Config {
             $($(#[doc = $doc])+ pub $field: $type,)*
-            /// What was set of the settings that only Kafka has, by its name: for those who heed them, and for tools.
+            /// The Kafka-only settings that were set, by name, for the code that implements them
+            /// and for admin tools.
             pub settings_of_kafka: BTreeMap<&'static str, String>,
-            /// The budgets that follow from the memory limit and have no key.
+            /// The budgets that are derived from the memory limit and have no key.
             pub budgets: Budgets,
         }
 
-        /// Every key there is, in the order in which they are printed.
+        /// All keys, in the order in which they are printed.
         pub const KEYS: &[Key] = &[
             $(Key { name: $name, default: $default, help: concat!($($doc),+) },)*
         ];
 
         impl Config {
-            /// Parses the winning text of each key.
+            /// Parses the highest-precedence value of each key.
             pub(super) fn parse(layer: &Layer) -> Result<Self, ConfigError> {
                 Ok(Self {
                     $($field: {
@@ -66,7 +68,7 @@ macro_rules! settings {
                 })
             }
 
-            /// Every key with its value in force, as Kafka's tools show them.
+            /// Returns every key with its effective value, formatted as Kafka tools show it.
             #[must_use]
             pub fn entries(&self) -> Vec<Entry> {
                 vec![$(Entry {
@@ -80,20 +82,20 @@ macro_rules! settings {
     };
 }
 
-/// A key with its value in force.
+/// A key and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The key's name.
     pub name: &'static str,
-    /// Its value.
+    /// The effective value.
     pub value: String,
-    /// Whether that is the built-in default.
+    /// Whether the value equals the built-in default.
     pub is_default: bool,
-    /// What it does, for a person.
+    /// The help text.
     pub help: &'static str,
 }
 
-/// The broker's keys that are defaults of a topic's settings.
+/// Pairs of a broker key and the topic setting whose default it provides.
 pub(super) const TOPIC_DEFAULTS: [(&str, &str); 18] = [
     ("log.retention.ms", "retention.ms"),
     ("log.retention.bytes", "retention.bytes"),
@@ -127,14 +129,14 @@ pub(super) const TOPIC_DEFAULTS: [(&str, &str); 18] = [
     ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
 ];
 
-/// The broker's key that is the default of a topic's setting.
+/// Returns the broker key that provides the default of a topic setting.
 pub(crate) fn topic_default_of(setting: &str) -> Option<&'static str> {
     let mut rows = TOPIC_DEFAULTS.iter();
     rows.find_map(|(key, name)| (*name == setting).then_some(*key))
 }
 
 impl Config {
-    /// A key of [`TOPIC_DEFAULTS`] as the text of the topic's setting.
+    /// Returns the value of a key in [`TOPIC_DEFAULTS`], formatted for the topic setting.
     fn topic_default(&self, key: &str) -> String {
         match key {
             "log.retention.ms" => self.log_retention.text(),
@@ -159,7 +161,7 @@ impl Config {
         }
     }
 
-    /// Those defaults of topics that the metadata acts on.
+    /// Returns the topic defaults that affect decisions in the cluster metadata.
     pub(crate) fn defaults_of_the_metadata(&self) -> Vec<Override> {
         let acts_on = [
             "min.insync.replicas",
@@ -175,10 +177,11 @@ impl Config {
         defaults.map(default).collect()
     }
 
-    /// What a topic's settings are unless the topic overrides them.
+    /// Returns the settings of a topic that has no overrides.
     ///
     /// # Errors
-    /// The broker's key whose value a topic cannot have, and why.
+    /// A broker key has a value that is invalid for a topic. The error contains the key and the
+    /// reason.
     pub(super) fn resolve_topic_defaults(
         &self,
     ) -> Result<TopicSettings, (&'static str, SettingError)> {
@@ -191,7 +194,7 @@ impl Config {
         Ok(settings)
     }
 
-    /// What a topic's settings are unless the topic overrides them.
+    /// Returns the settings of a topic that has no overrides.
     #[must_use]
     pub fn topic_defaults(&self) -> TopicSettings {
         self.resolve_topic_defaults()

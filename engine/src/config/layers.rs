@@ -1,4 +1,4 @@
-//! Where values come from, and which one wins.
+//! The sources of configuration values and their precedence.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -13,11 +13,11 @@ use super::hints::closest_key;
 use super::keys::{Config, KEYS, Key};
 use crate::catalogue;
 
-/// What every environment variable of the broker starts with.
+/// The prefix of the broker's environment variables.
 const ENVIRONMENT_PREFIX: &str = "MILLRACE_";
 
-/// Variables with that prefix which are no keys: the path of the file itself, and the
-/// variables of the client tools and of tests.
+/// Variables with the prefix that are not keys: the path of the configuration file, and variables
+/// of the client tools and tests.
 const OTHER_VARIABLES: [&str; 10] = [
     "MILLRACE_BIN",
     "MILLRACE_BROKER",
@@ -31,12 +31,12 @@ const OTHER_VARIABLES: [&str; 10] = [
     "MILLRACE_USER",
 ];
 
-/// What is said of a key in one place.
+/// The value that one source gives to a key.
 #[derive(Clone, Debug)]
 pub(super) struct Stated {
     pub(super) text: String,
     pub(super) source: Source,
-    /// The name that stands there, if it is another than the key's.
+    /// The name used in the source, which may be an alias of the key.
     name: Option<String>,
     /// See [`Meaning::Key`].
     rank: u8,
@@ -47,7 +47,7 @@ impl Stated {
         self.name.as_deref().unwrap_or(key)
     }
 
-    /// The error for a text that is no value of its key, which has this default.
+    /// Builds the error for an invalid value. `default` is the key's default.
     pub(super) fn refused(&self, key: &str, expected: &str, default: &str) -> ConfigError {
         let port = default
             .rsplit(':')
@@ -57,7 +57,8 @@ impl Stated {
             key: self.name_of(key).to_owned(),
             text: self.text.clone(),
             source_of_value: self.source.clone(),
-            // What clients are told of has no default, and is the port of Kafka's protocol or that of QUIC.
+            // Advertised addresses have no default port, so the example uses the standard Kafka or
+            // QUIC port.
             reason: expected.replace("{port}", port.unwrap_or(usual_port(key))),
         }
     }
@@ -70,16 +71,16 @@ fn usual_port(key: &str) -> &'static str {
     }
 }
 
-/// The winning text of each key so far.
+/// The highest-precedence value of each key so far.
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
     keys: BTreeMap<&'static str, Stated>,
-    /// Settings that only Kafka has.
+    /// Kafka-only settings.
     others: BTreeMap<&'static str, Stated>,
 }
 
 impl Layer {
-    /// What is said of a key of the table.
+    /// Returns the highest-precedence value of a key.
     pub(super) fn winner(&self, key: &str) -> &Stated {
         self.keys
             .get(key)
@@ -93,7 +94,8 @@ impl Layer {
             .collect()
     }
 
-    /// Lays a text over what is there, unless the same place says it by a name that counts more.
+    /// Overrides a key's value, unless the same source has set it under a name that takes
+    /// precedence.
     fn set(&mut self, key: &'static str, stated: Stated) {
         let before = self.keys.get(key);
         let is_outranked = before.is_some_and(|before| {
@@ -106,32 +108,33 @@ impl Layer {
     }
 }
 
-/// What becomes of names that nobody knows.
+/// How unknown names are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Strangers {
-    /// They are errors: the place is for this broker alone.
+    /// As errors, because the source is only for Millrace.
     Refuse,
-    /// They are errors where they look like typing errors, else remarks: the file is one of Kafka's, which has plugins.
+    /// As errors if they look like typos and otherwise as warnings, because a Kafka file may
+    /// contain plugin settings.
     Judge,
-    /// They are remarks: others put things there, too.
+    /// As warnings, because other programs share the source.
     Remark,
 }
 
-/// A name with its text, as it stands somewhere.
+/// A name and value as written in a source.
 struct Entry {
     name: String,
     text: String,
     source: Source,
 }
 
-/// Builds the configuration, layer over layer: call in the order file, environment, flags.
+/// Builds a configuration in layers. Apply the file first, then the environment, then the flags.
 #[derive(Clone, Debug)]
 pub struct Layers {
     layer: Layer,
     remarks: Vec<String>,
-    /// Settings of Kafka that were set and do nothing, by the reason for it, which is also what to write instead.
+    /// Kafka settings that were set but have no effect, grouped by the explanation to show.
     without_effect: Vec<(&'static str, Vec<String>)>,
-    /// Names in a file of Kafka's that not even Kafka has: those of plugins.
+    /// Names in a Kafka file that Kafka itself does not define, such as plugin settings.
     passed_over: Vec<String>,
     has_empty_file: bool,
 }
@@ -161,7 +164,7 @@ impl Default for Layers {
 }
 
 impl Layers {
-    /// Other defaults than the broker's own.
+    /// Replaces built-in defaults.
     pub(crate) fn defaults(
         mut self,
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
@@ -179,10 +182,10 @@ impl Layers {
         self
     }
 
-    /// Lays the file at `path` over what is there: TOML, or properties as Kafka has them.
+    /// Applies the TOML or Kafka properties file at `path`.
     ///
     /// # Errors
-    /// The file cannot be read, is neither, or has an unknown key.
+    /// The file cannot be read, is in neither format, or has an unknown key.
     pub fn file(mut self, path: &Path) -> Result<Self, ConfigError> {
         let text = file::read(path)?;
         self.has_empty_file = text.trim().is_empty();
@@ -195,7 +198,7 @@ impl Layers {
         self.toml(&text, path)
     }
 
-    /// Lays the text of a file over what is there; `path` names it.
+    /// Applies the text of a configuration file that was read from `path`.
     ///
     /// # Errors
     /// The text is neither TOML nor properties, or has an unknown key.
@@ -214,11 +217,11 @@ impl Layers {
         Ok(self)
     }
 
-    /// Lays environment variables over what is there. Those without the prefix are passed
-    /// over; unknown ones with it become [`Effective::remarks`].
+    /// Applies environment variables. Variables without the prefix are ignored, and unknown ones
+    /// with the prefix are reported in [`Effective::remarks`].
     ///
     /// # Errors
-    /// Kafka can do what a variable asks for, and this broker cannot.
+    /// A variable requests a Kafka feature that Millrace does not support.
     pub fn environment(
         mut self,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -228,7 +231,8 @@ impl Layers {
             let is_other = OTHER_VARIABLES.contains(&variable.as_str());
             let is_upper = !name.contains(|character: char| character.is_lowercase());
             (!is_other).then(|| Entry {
-                // A variable has capitals, so one with small letters is none of ours.
+                // The broker's variables are uppercase, so a name with lowercase letters is not
+                // converted.
                 name: match is_upper {
                     true => name.to_lowercase().replace('_', "."),
                     false => name.to_owned(),
@@ -242,10 +246,10 @@ impl Layers {
         Ok(self)
     }
 
-    /// Lays a flag's value over what is there.
+    /// Applies the value of a flag.
     ///
     /// # Errors
-    /// No such key.
+    /// The key is unknown.
     pub fn flag(mut self, key: &str, text: &str) -> Result<Self, ConfigError> {
         let entry = Entry {
             name: key.to_owned(),
@@ -256,7 +260,7 @@ impl Layers {
         Ok(self)
     }
 
-    /// Lays all that one place says over what is there.
+    /// Applies all entries of one source.
     fn lay(&mut self, entries: Vec<Entry>, strangers: Strangers) -> Result<(), ConfigError> {
         let beside = |name: &str| {
             let mut last_first = entries.iter().rev();
@@ -288,7 +292,8 @@ impl Layers {
                     }
                     self.layer.others.insert(name, stated(text, 0));
                 }
-                // Kubernetes puts a MILLRACE_PORT into every environment.
+                // In the environment, `port` is probably the `MILLRACE_PORT` that Kubernetes
+                // injects.
                 Meaning::Gone(instead) if strangers != Strangers::Remark => {
                     self.explain(instead, name);
                 }
@@ -345,10 +350,10 @@ impl Layers {
         Ok(())
     }
 
-    /// The configuration that results.
+    /// Parses and validates the resulting configuration.
     ///
     /// # Errors
-    /// A value is not one its key can have, or two exclude each other.
+    /// A value is invalid for its key, or two settings conflict.
     pub fn build(mut self) -> Result<Effective, ConfigError> {
         let config = Config::parse(&self.layer)?;
         self.check(&config)?;
@@ -370,7 +375,7 @@ impl Layers {
         })
     }
 
-    /// What single values do not show.
+    /// Validates the topic defaults and the constraints between settings.
     fn check(&self, config: &Config) -> Result<(), ConfigError> {
         if let Err((key, SettingError { why, .. })) = config.resolve_topic_defaults() {
             let stated = self.layer.winner(key);
@@ -412,21 +417,22 @@ impl Layers {
 pub struct Effective {
     /// The values.
     pub config: Config,
-    /// What a person should know although it is no error: sentences, in the order in which their causes were met.
+    /// Warnings for the operator, in the order in which they were found.
     pub remarks: Vec<String>,
-    /// Whether its file has nothing in it, not even a comment: then it is mostly one that could not be written.
+    /// Whether the configuration file is entirely empty, without even a comment, which usually
+    /// means that writing it failed.
     pub(crate) has_empty_file: bool,
     layer: Layer,
 }
 
 impl Effective {
-    /// Whether nobody sets this key.
+    /// Returns whether no source sets this key.
     #[must_use]
     pub fn is_default(&self, key: &str) -> bool {
         self.layer.winner(key).source == Source::Default
     }
 
-    /// The configuration as a TOML file, each value with its source in a comment.
+    /// Formats the configuration as TOML, with each value's source in a comment.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let line = |help: &str, name: &str, stated: &Stated| {
@@ -444,13 +450,13 @@ impl Effective {
 }
 
 impl Key {
-    /// The environment variable that sets this key.
+    /// Returns the environment variable that sets this key.
     #[must_use]
     pub fn variable(&self) -> String {
         variable_of(self.name)
     }
 
-    /// The flag that sets this key, without its dashes.
+    /// Returns the flag that sets this key, without the leading dashes.
     #[must_use]
     pub fn flag(&self) -> String {
         self.name.replace('.', "-")

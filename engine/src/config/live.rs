@@ -1,14 +1,14 @@
-//! What a running broker takes of a configuration that is read again.
+//! The settings that a running broker can change when its configuration is reloaded.
 
 use super::keys::Config;
 
 macro_rules! live {
     ($($field:ident)*) => {
         impl Config {
-            /// This configuration, which is in force, with all of the `next` one that a running broker can take.
+            /// Returns this configuration with all reloadable settings taken from `next`.
             ///
-            /// A broker that was started with the result would start: what would contradict a setting that stays is not
-            /// taken.
+            /// The result is always valid: a new value that conflicts with a non-reloadable setting
+            /// is not applied.
             #[must_use]
             pub fn updated(&self, next: &Self) -> Self {
                 let mut updated = Self {
@@ -25,8 +25,8 @@ macro_rules! live {
     };
 }
 
-// Read when they are needed, or handed to whoever keeps them. All others are read once: they decide what is bound, opened,
-// told to other brokers or allotted at the start.
+// These settings are read on each use or pushed to their users. All others are read once, because
+// they determine what is bound, opened, announced to other brokers or allocated at startup.
 live! {
     tls_certificate tls_key tls_ca tls_client_ca log_level
     security super_users allow_everyone audit_file
@@ -48,7 +48,7 @@ live! {
     group_consumer_assignors group_consumer_migration_policy
 }
 
-/// Names of the settings that are different in two configurations, of the keys and of what only Kafka has.
+/// Returns the names of the keys and Kafka-only settings that differ between two configurations.
 #[must_use]
 pub(crate) fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
     let pairs = one.entries().into_iter().zip(other.entries());

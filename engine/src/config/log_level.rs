@@ -1,7 +1,8 @@
-//! What is logged: a level for all, and others for parts of the broker.
+//! The log level setting: a default level and per-module overrides.
 //!
-//! The text becomes directives of `tracing_subscriber`. That takes any word which is no level for the name of a module
-//! and then logs nothing else, errors included; so words are looked at here first, and a level for all is always there.
+//! The text is converted to `tracing_subscriber` directives. That crate treats any word that is not
+//! a level as a module name and then logs nothing else, not even errors. Words are therefore
+//! validated here first, and a default level is always included.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use tracing_subscriber::filter::Directive;
 
 use super::value::{Expected, Setting};
 
-/// Levels, and what people and other programs call them.
+/// The levels and their accepted aliases.
 const LEVELS: [(&str, &[&str]); 6] = [
     ("error", &["fatal", "1"]),
     ("warn", &["warning", "2"]),
@@ -20,19 +21,20 @@ const LEVELS: [(&str, &[&str]); 6] = [
     ("off", &["0"]),
 ];
 
-/// Those that Kafka has for its loggers.
+/// The levels of Kafka's loggers.
 pub const KAFKAS_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
 
-/// The level where only parts of the broker have one of their own.
+/// The default level when the setting has only per-module directives.
 const USUAL: &str = "info";
 
-/// Every module of the broker has a name that starts so.
+/// The prefix of all of the broker's module names.
 const OWN_MODULES: &str = "millrace";
 
-/// What Kafka's tools call the level of all that has none of its own.
+/// Kafka's name for the logger that holds the default level.
 pub const ROOT_LOGGER: &str = "root";
 
-/// A level, or directives with commas between them: `info`, `warning`, `info,millrace_controller=debug`.
+/// A level or a comma-separated list of directives: `info`, `warning`,
+/// `info,millrace_controller=debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevel {
     text: String,
@@ -40,8 +42,8 @@ pub struct LogLevel {
 }
 
 impl LogLevel {
-    /// What `RUST_LOG` says, which other programs have set for themselves perhaps: a word that means nothing here
-    /// changes nothing.
+    /// Parses `RUST_LOG`. Invalid directives are ignored, because the variable may have been set
+    /// for another program.
     #[must_use]
     pub fn of_environment(text: &str) -> Self {
         let directives = split(text);
@@ -50,19 +52,19 @@ impl LogLevel {
         Self::of(text, &known)
     }
 
-    /// The filter that lets these levels through.
+    /// Returns the filter for these levels.
     #[must_use]
     pub fn filter(&self) -> EnvFilter {
         EnvFilter::new(&self.directives)
     }
 
-    /// The level of a module, or of [`ROOT_LOGGER`]. What holds for single spans or fields is not looked at.
+    /// Returns the level of a module or of [`ROOT_LOGGER`]. Span and field directives are ignored.
     #[must_use]
     pub fn level_of(&self, logger: &str) -> &'static str {
         let holds = |of: &&str| *of == ROOT_LOGGER || logger.starts_with(*of);
         let directives = split(&self.directives).filter_map(logger_of);
         let directives = directives.filter(|(of, _)| holds(of));
-        // The filter, too, goes by the longest name.
+        // The longest matching name applies, as in the filter.
         let nearest = directives.max_by_key(|(of, _)| match *of == ROOT_LOGGER {
             true => 0,
             false => of.len(),
@@ -70,7 +72,7 @@ impl LogLevel {
         nearest.map_or(USUAL, |(_, level)| level)
     }
 
-    /// The same, but that these modules, or [`ROOT_LOGGER`], have other levels.
+    /// Returns a copy with the levels of the given modules, or of [`ROOT_LOGGER`], replaced.
     #[must_use]
     pub fn with_levels(&self, levels: &BTreeMap<String, &'static str>) -> Self {
         let is_other =
@@ -87,7 +89,7 @@ impl LogLevel {
         }
     }
 
-    /// The level that Kafka's tools call so.
+    /// Converts a Kafka logger level to the corresponding level.
     #[must_use]
     pub fn of_logger(word: &str) -> Option<&'static str> {
         let is_known = KAFKAS_LEVELS
@@ -126,7 +128,7 @@ impl Setting for LogLevel {
     }
 }
 
-/// The directives in a text. Those for fields of a span have commas in their brackets.
+/// Splits a text into directives. Commas inside the brackets of a span directive do not separate.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0_usize;
     let parts = text.split(move |character: char| {
@@ -148,7 +150,8 @@ fn level(word: &str) -> Option<&'static str> {
     })
 }
 
-/// A level, a module of the broker (all that it logs), or any module or span with its level.
+/// Accepts a level, a broker module without a level (which logs everything), or any module or span
+/// with a level.
 fn is_legal(directive: &str) -> bool {
     if level(directive).is_some() {
         return true;
@@ -160,7 +163,8 @@ fn is_legal(directive: &str) -> bool {
     is_named && canonical(directive).parse::<Directive>().is_ok()
 }
 
-/// The module that a directive is about, or [`ROOT_LOGGER`], with its level. None for what is about spans and fields.
+/// Returns a directive's module, or [`ROOT_LOGGER`], and its level. Returns `None` for span and
+/// field directives.
 fn logger_of(directive: &str) -> Option<(&str, &'static str)> {
     if let Some(level) = level(directive) {
         return Some((ROOT_LOGGER, level));
@@ -174,7 +178,7 @@ fn logger_of(directive: &str) -> Option<(&str, &'static str)> {
     }
 }
 
-/// The directive with the level's own name.
+/// Replaces a level alias in the directive with the level's canonical name.
 fn canonical(directive: &str) -> String {
     if let Some(level) = level(directive) {
         return level.to_owned();

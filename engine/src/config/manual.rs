@@ -1,10 +1,10 @@
-//! The manual page of the configuration file, out of the same table as the flags.
+//! The manual page of the configuration file, generated from the table of keys.
 
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
 use super::keys::KEYS;
 
-/// `millrace.toml(5)`, in the language of manual pages.
+/// Returns `millrace.toml(5)` in roff format.
 #[must_use]
 pub fn manual() -> String {
     let mut page = Roff::new();

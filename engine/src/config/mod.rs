@@ -1,23 +1,22 @@
-//! The broker's configuration: one table of keys, four places a value can come from.
+//! The broker's configuration: one table of keys and four sources of values.
 //!
-//! A key has one name, Kafka's where Kafka has one, and three spellings of it: in the TOML
-//! file as it is (`log.retention.ms = 60000`), in the environment in capitals
-//! (`MILLRACE_LOG_RETENTION_MS`), as a flag with dashes (`--log-retention-ms`). A flag wins
-//! over the environment, the environment over the file, the file over the default. All four
-//! are text that goes through the same parser, so a value means the same everywhere, and
-//! all take what people type: `1GB`, `7 days`, `True`, `:9092`.
+//! Each key has one name, which is Kafka's if Kafka has the setting, and three spellings: as is in
+//! the TOML file (`log.retention.ms = 60000`), uppercase in the environment
+//! (`MILLRACE_LOG_RETENTION_MS`), and with dashes as a flag (`--log-retention-ms`). Flags override
+//! the environment, which overrides the file, which overrides the default. All four sources go
+//! through the same parser, so all accept forms such as `1GB`, `7 days`, `True` and `:9092`.
 //!
-//! Kafka's other names for a key are taken in the same places (`from_kafka`), and its
-//! `server.properties` is a configuration file (`file`). What only Kafka has is kept by its name
-//! ([`Config::settings_of_kafka`]), and said to have no effect where it has none.
+//! Kafka's aliases of a key are accepted in the same sources (`from_kafka`), and a
+//! `server.properties` is a valid configuration file (`file`). Kafka-only settings are stored by
+//! name ([`Config::settings_of_kafka`]), with a warning for those that have no effect.
 //!
-//! An unknown key in the file or as a flag is an error that names the key that was probably
-//! meant, if it was a typing error (`hints`). An unknown `MILLRACE_` variable is only reported:
-//! the environment is shared with the client tools, and Kubernetes adds variables of its own
-//! (`MILLRACE_PORT`, ...) to every pod beside a service of this name.
+//! An unknown key in the file or in a flag is an error, with a suggestion if it looks like a typo
+//! (`hints`). An unknown `MILLRACE_` variable is only a warning, because the client tools share the
+//! environment and Kubernetes adds variables (`MILLRACE_PORT`, ...) to pods when a service has this
+//! name.
 //!
-//! Nothing here touches a directory or a socket; that a value can be used is the business of
-//! [`crate::checks`]. Only the names of hosts in listeners are looked up.
+//! This module does not touch the data directory or bind sockets; [`crate::checks`] verifies that
+//! the values are usable. It does resolve host names in listeners.
 
 mod addresses;
 mod budgets;

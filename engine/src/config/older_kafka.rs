@@ -1,10 +1,10 @@
-//! Settings that releases of Kafka had which are older than the catalogue's, and what to write instead.
+//! Settings of older Kafka releases that are not in the catalogue, and their replacements.
 
 use crate::catalogue;
 
-/// What stands for settings that do nothing here.
+/// A group of removed settings and the advice shown for them.
 struct Gone {
-    /// Whole names, or beginnings that end with a dot.
+    /// Full names, or prefixes that end with a dot.
     names: &'static [&'static str],
     instead: &'static str,
 }
@@ -52,7 +52,8 @@ const GONE: [Gone; 8] = [
     },
 ];
 
-/// What to do instead of setting `name`, which the catalogue does not have. None if no release had it.
+/// Returns the advice for `name`, which is not in the catalogue, or `None` if it is not a known
+/// former setting.
 pub(super) fn instead_of(name: &str) -> Option<&'static str> {
     let is_meant =
         |known: &&str| *known == name || known.ends_with('.') && name.starts_with(*known);
@@ -61,7 +62,8 @@ pub(super) fn instead_of(name: &str) -> Option<&'static str> {
         .or_else(|| of_one_listener(name))
 }
 
-/// `listener.name.NAME.SETTING`, and `listener.name.NAME.MECHANISM.SETTING`: here one listener serves all clients.
+/// Handles `listener.name.NAME.SETTING` and `listener.name.NAME.MECHANISM.SETTING`. Millrace has
+/// one listener for all Kafka clients.
 fn of_one_listener(name: &str) -> Option<&'static str> {
     let rest = name.strip_prefix("listener.name.")?;
     let mut dots = rest.match_indices('.');

@@ -1,6 +1,7 @@
-//! Java's properties, the form of Kafka's `server.properties`.
+//! A parser for Java properties, the format of Kafka's `server.properties`.
 
-/// The entries of a text, in their order. A name that stands twice is there twice: the last one counts.
+/// Returns the entries in file order. A duplicate name is returned twice, and the last entry takes
+/// effect.
 pub(super) fn parse(text: &str) -> Vec<(String, String)> {
     let mut entries = Vec::new();
     let mut lines = text.lines();
@@ -19,13 +20,13 @@ pub(super) fn parse(text: &str) -> Vec<(String, String)> {
     entries
 }
 
-/// Whether a line ends with a backslash that no other one takes the meaning from.
+/// Returns whether a line ends with an unescaped backslash.
 fn goes_on(line: &str) -> bool {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
     backslashes % 2 == 1
 }
 
-/// The name ends at the first `=`, `:` or blank that has no backslash before it.
+/// Splits a line at the first unescaped `=`, `:` or whitespace.
 fn entry(line: &str) -> (String, String) {
     let mut is_escaped = false;
     let end = line.find(|character: char| {

@@ -1,4 +1,4 @@
-//! Who has to log in, and who may do everything.
+//! The `security` and `super.users` settings.
 
 use std::collections::BTreeSet;
 
@@ -7,21 +7,22 @@ use millrace_security::rules::Policy;
 
 use super::value::{Expected, Setting, is_none};
 
-/// Who has to log in.
+/// Whether clients must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// Everybody once the cluster has its first user, until then nobody.
+    /// Authentication is required once the cluster has a user.
     Auto,
-    /// Nobody, and no access rule holds.
+    /// Authentication is not required, and access rules are not enforced.
     Open,
-    /// Nobody, and access rules hold for everybody: who has not logged in is `User:ANONYMOUS`.
+    /// Authentication is not required, but access rules are enforced. An unauthenticated client is
+    /// `User:ANONYMOUS`.
     Optional,
-    /// Everybody.
+    /// Authentication is always required.
     Required,
 }
 
 impl Security {
-    /// Whether clients have to log in.
+    /// Returns whether clients must authenticate.
     pub(crate) fn asks_for_logins(self, has_users: bool) -> bool {
         match self {
             Self::Auto => has_users,
@@ -30,12 +31,13 @@ impl Security {
         }
     }
 
-    /// Whether access rules hold.
+    /// Returns whether access rules are enforced.
     pub(crate) fn has_rules(self, has_users: bool) -> bool {
         self == Self::Optional || self.asks_for_logins(has_users)
     }
 
-    /// Whether the first user is one who lets the others in, and the last has to stay.
+    /// Returns whether access depends on users existing: the first user must be able to admit
+    /// others, and the last cannot be deleted.
     pub(crate) fn depends_on_users(self) -> bool {
         match self {
             Self::Auto | Self::Required => true,
@@ -66,7 +68,7 @@ impl Setting for Security {
     }
 }
 
-/// Users to whom no access rule forbids anything.
+/// Users that are exempt from access rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SuperUsers(pub BTreeSet<Principal>);
 

@@ -1,5 +1,5 @@
-//! The types of values, each with its text form. A bare number is in the unit of the key's
-//! name (bytes or milliseconds), as in Kafka; a suffix states another ([`spelling`]).
+//! The value types of settings and their text forms. As in Kafka, a bare number is in the unit of
+//! the key's name (bytes or milliseconds). A suffix selects another unit ([`spelling`]).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use millrace_model::{ShardCount, spelling};
 
-/// What would have been a legal value, as a phrase that follows "expected". `{port}` in it stands for the usual port of
-/// the key that is read.
+/// A description of the valid values, as a phrase that follows "expected". `{port}` is replaced
+/// with the key's standard port.
 pub(super) type Expected = Cow<'static, str>;
 
-/// A value that a key can have.
+/// The type of a configuration value.
 pub(super) trait Setting: Sized {
-    /// The value that `text` states; there are no blanks around it.
+    /// Parses `text`, which is already trimmed.
     ///
     /// # Errors
-    /// What would have been a legal value.
+    /// The text is invalid. The error describes the valid values.
     fn parse(text: &str) -> Result<Self, Expected>;
 
-    /// The value as Kafka shows one: sizes in bytes, times in milliseconds. A period that is no whole
-    /// number of them keeps its unit.
+    /// Formats the value as Kafka does: sizes in bytes and durations in milliseconds. A duration
+    /// that is not a whole number of milliseconds has a unit suffix.
     fn text(&self) -> String;
 }
 
@@ -31,7 +31,7 @@ pub(super) trait Setting: Sized {
 pub struct ByteSize(pub u64);
 
 impl ByteSize {
-    /// The size as a length in memory.
+    /// Returns the size as a `usize`, saturating on overflow.
     #[must_use]
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
@@ -50,22 +50,22 @@ impl Setting for ByteSize {
     }
 }
 
-/// A number of bytes, or `auto`: what the machine has to spare.
+/// A number of bytes, or `auto` to size by the host's free memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemorySize {
-    /// It follows the memory that is free.
+    /// The size follows the free memory.
     Auto,
-    /// The same from a smaller base, which the memory limit dictates.
+    /// Like `Auto`, but with a lower minimum imposed by the memory limit.
     AutoFrom(ByteSize),
-    /// This many.
+    /// A fixed size.
     Bytes(ByteSize),
 }
 
 impl MemorySize {
-    /// What a shard has at least for each kind of readers, where nobody has said a size: 32 MiB.
+    /// The per-shard minimum of each reader cache with `auto`: 32 MiB.
     const USUAL: ByteSize = ByteSize(32 << 20);
 
-    /// The size, or the least that [`MemorySize::Auto`] stands for in a shard.
+    /// Returns the fixed size, or the per-shard minimum for [`MemorySize::Auto`].
     #[must_use]
     pub const fn at_least(self) -> ByteSize {
         match self {
@@ -74,7 +74,7 @@ impl MemorySize {
         }
     }
 
-    /// Whether the size follows the free memory.
+    /// Returns whether the size follows the free memory.
     #[must_use]
     pub const fn is_auto(self) -> bool {
         !matches!(self, Self::Bytes(_))
@@ -98,12 +98,12 @@ impl Setting for MemorySize {
     }
 }
 
-/// A span of time: `1500` milliseconds, `100us`, `30s`, `5m`, `2h`, `7 days`.
+/// A duration: `1500` (milliseconds), `100us`, `30s`, `5m`, `2h`, `7 days`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Period(pub Duration);
 
 impl Period {
-    /// The period in milliseconds, as Kafka counts.
+    /// Returns the period in milliseconds.
     #[must_use]
     pub fn as_millis(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
@@ -125,7 +125,8 @@ impl Setting for Period {
     }
 }
 
-/// A span of time in whole milliseconds, up to 2^63, which people write for "never": a default of topics.
+/// A duration in whole milliseconds, for topic defaults. It accepts values up to 2^63, which
+/// conventionally means "never".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Age(pub u64);
 
@@ -142,7 +143,7 @@ impl Setting for Age {
     }
 }
 
-/// A span of time in whole minutes, at least one: `10080`, `7 days`.
+/// A duration in whole minutes, at least one: `10080`, `7 days`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Minutes(pub NonZeroU32);
 
@@ -174,7 +175,7 @@ impl Setting for Minutes {
 pub enum Unlimited<T> {
     /// No limit.
     Unlimited,
-    /// This limit.
+    /// A finite limit.
     Limit(T),
 }
 
@@ -216,7 +217,7 @@ impl Setting for OptionalPath {
     }
 }
 
-/// The address of a server over HTTP or HTTPS, or `none`.
+/// An HTTP or HTTPS URL, or `none`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OptionalUrl(pub Option<String>);
 
@@ -242,17 +243,17 @@ impl Setting for OptionalUrl {
     }
 }
 
-/// How many shards to run.
+/// The number of shards to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cores {
     /// One for each core that this process may use.
     All,
-    /// This many, on the first cores.
+    /// A fixed number, on the first cores.
     Count(ShardCount),
 }
 
 impl Cores {
-    /// The number of shards where `available` cores may be used. `All` stops at 255.
+    /// Returns the number of shards for `available` cores. `All` is capped at 255.
     #[must_use]
     pub fn shards(self, available: usize) -> ShardCount {
         match self {
@@ -281,14 +282,14 @@ impl Setting for Cores {
     }
 }
 
-/// What the shards run on.
+/// The I/O backend of the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Io {
-    /// io_uring where the machine lets the broker have it, else the portable runtime.
+    /// io_uring if available, otherwise the portable runtime.
     Auto,
-    /// io_uring, or not at all.
+    /// io_uring. Startup fails if it is unavailable.
     Uring,
-    /// epoll, and threads for files.
+    /// epoll, with threads for file I/O.
     Portable,
 }
 
@@ -315,7 +316,7 @@ impl Setting for Io {
 /// How files are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskMode {
-    /// O_DIRECT, past the page cache.
+    /// With O_DIRECT, bypassing the page cache.
     Direct,
     /// Through the page cache: for development on file systems without O_DIRECT.
     Buffered,
@@ -342,7 +343,7 @@ impl Setting for DiskMode {
 /// Whether the logs of a shard share a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalUse {
-    /// While the device has no operations left for writes of their own.
+    /// Only while the device is short of IOPS for separate writes per log.
     Auto,
     /// Always, for small batches.
     On,
@@ -370,12 +371,12 @@ impl Setting for JournalUse {
     }
 }
 
-/// Shape of the log.
+/// The format of the broker's log output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// A line for a person.
+    /// Human-readable lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -399,7 +400,8 @@ impl Setting for LogFormat {
 
 impl Setting for PathBuf {
     fn parse(text: &str) -> Result<Self, Expected> {
-        // Shells replace these; in a file, or behind `=`, they would name a directory `~` or `$HOME`.
+        // In a file or after `=`, no shell expands `~` or `$HOME`, so they would become literal
+        // directory names.
         let home = || std::env::home_dir().filter(|home| home.is_absolute());
         match text.strip_prefix('~') {
             _ if text.is_empty() => Err("a path".into()),
@@ -471,7 +473,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// Whether `text` says that there is no such thing.
+/// Returns whether `text` is `none`, ignoring case.
 pub(super) fn is_none(text: &str) -> bool {
     text.eq_ignore_ascii_case("none")
 }

@@ -1,4 +1,4 @@
-//! Settings that have no effect here: the metadata, listeners and replicas.
+//! Kafka settings for metadata, listeners and replication that have no effect in Millrace.
 
 use super::super::row::{Family, boolean, class, int, list, long, string};
 

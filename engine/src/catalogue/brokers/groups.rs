@@ -1,4 +1,4 @@
-//! Settings that have no effect here: the coordinators of groups and transactions.
+//! Kafka settings for the group and transaction coordinators that have no effect in Millrace.
 
 use super::super::row::{Family, boolean, int, list, long, short, string};
 

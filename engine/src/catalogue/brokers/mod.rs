@@ -1,4 +1,4 @@
-//! The settings of brokers, by what they are about.
+//! Broker settings, grouped by subject.
 
 mod cluster;
 mod groups;
@@ -10,7 +10,7 @@ mod storage;
 
 use super::Family;
 
-/// All of them.
+/// All families of broker settings.
 pub(super) const FAMILIES: &[&[Family]] = &[
     cluster::FAMILIES,
     groups::FAMILIES,

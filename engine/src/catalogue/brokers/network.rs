@@ -1,4 +1,4 @@
-//! Settings that have no effect here: sockets, requests and metrics.
+//! Kafka settings for sockets, requests and metrics that have no effect in Millrace.
 
 use super::super::row::{Family, boolean, class, int, list, long, string};
 

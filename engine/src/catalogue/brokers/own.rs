@@ -1,4 +1,5 @@
-//! Settings that do here what they say. What has no text has that of the configuration's key.
+//! Kafka broker settings that Millrace implements. A row without a description uses that of the
+//! configuration key.
 
 use super::super::row::{Family, Unit, boolean, double, int, list, long, short, string};
 

@@ -1,4 +1,4 @@
-//! Settings that have no effect here: tiered storage.
+//! Kafka settings for tiered storage, which have no effect in Millrace.
 
 use super::super::row::{Family, boolean, double, int, long, string};
 

@@ -1,4 +1,4 @@
-//! Settings that have no effect here: encryption and identity.
+//! Kafka settings for encryption and authentication that have no effect in Millrace.
 
 use super::super::row::{Family, boolean, class, double, int, list, long, password, short, string};
 

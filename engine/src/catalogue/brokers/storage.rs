@@ -1,4 +1,4 @@
-//! Settings that have no effect here: logs and threads.
+//! Kafka settings for logs and threads that have no effect in Millrace.
 
 use super::super::row::{Family, boolean, double, int, long};
 
