@@ -1,4 +1,4 @@
-//! The files of the console, as browsers get them.
+//! Serves the console's static files.
 
 use std::borrow::Cow;
 
@@ -8,10 +8,10 @@ use millrace_console::assets::{self, Asset, POLICY};
 use millrace_net::http::{Asked, Reply};
 use millrace_runtime::blocking;
 
-/// Below which path the console is.
+/// The path prefix of the console.
 pub(super) const CONSOLE: &str = "/ui/";
 
-/// Answers for a path below [`CONSOLE`].
+/// Handles a request under [`CONSOLE`].
 pub(super) async fn answer(asked: &Asked, path: &str) -> Reply {
     let asset = assets::find(path);
     let tag = asset.tag();
@@ -36,7 +36,7 @@ async fn whole(asked: &Asked, asset: Asset) -> Reply {
     if !takes_gzip || !asset.is_packable() {
         return Reply::new(StatusCode::OK, content_type, bytes(asset.bytes));
     }
-    // Some milliseconds, once a file.
+    // Compression takes a few milliseconds, once per file.
     let packed = blocking(move || asset.gzip()).await;
     Reply::new(StatusCode::OK, content_type, bytes(packed)).with("content-encoding", "gzip")
 }
@@ -48,7 +48,7 @@ fn bytes(bytes: Cow<'static, [u8]>) -> Bytes {
     }
 }
 
-/// With what keeps a browser from taking it for something else.
+/// Adds the security headers: content security policy, `nosniff` and referrer policy.
 pub(super) fn guarded(reply: Reply) -> Reply {
     reply
         .with("content-security-policy", POLICY)

@@ -1,4 +1,4 @@
-//! What the console remembers between two requests. All of it is made when somebody looks, and small.
+//! The state that the console keeps between requests. It is small and is computed only on demand.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,39 +24,41 @@ use crate::operations::Caller;
 use crate::operations::figures::{self, Sum};
 use crate::shard::Shard;
 
-/// The order of topics by size or by rate is so old at most: who turns pages wants it to hold still.
+/// Maximum age of the topic order by size or rate. It is long so that the order stays stable while
+/// a user pages.
 const ORDER_AGE: Duration = Duration::from_secs(10);
 
-/// The rates of topics are so old at most, whoever looks: each look walks over all open partitions.
+/// Maximum age of the topic rates, which all users share because each sample visits all open
+/// partitions.
 const RATES_AGE: Duration = Duration::from_secs(2);
 
-/// What brokers tell of themselves is so old at most.
+/// Maximum age of the cached broker reports.
 const BROKERS_AGE: Duration = Duration::from_millis(900);
 
-/// How long rates are taken over.
+/// The window over which broker rates are computed.
 const WINDOW: Duration = Duration::from_secs(4);
 
-/// Requests that read records at a time.
+/// Maximum number of concurrent requests that read records.
 const READERS: usize = 4;
 
-/// Searches, and tabs that follow a topic, at a time.
+/// Maximum number of concurrent `search` and `follow` streams.
 const WATCHERS: usize = 16;
 
-/// More than so many of either that wait are turned away.
+/// Maximum number of requests queued for each of these two limits. Further requests are rejected.
 const WAITING: usize = 32;
 
-/// See the module's documentation.
+/// The console's sessions, caches and concurrency limits.
 pub(super) struct Console {
     pub(super) shard: Rc<Shard>,
     pub(super) sessions: Sessions,
     pub(super) neighbours: Rc<Neighbours>,
-    /// What each broker had told of itself.
+    /// Recent samples of each broker's report.
     pub(super) brokers: Looks<HashMap<BrokerId, AboutBroker>>,
-    /// What topics had, for their rates.
+    /// Recent samples of per-topic totals, for computing rates.
     topics: Looks<HashMap<TopicId, Sum>>,
-    /// What the latencies were, and what each shard had counted.
+    /// Recent samples of the latencies and per-shard counters of all brokers.
     pub(super) documents: Looks<BTreeMap<BrokerId, Document>>,
-    /// The same, for who looks at one broker only.
+    /// The same samples for requests that select a single broker.
     pub(super) one_document: Looks<BTreeMap<BrokerId, Document>>,
     pub(super) groups: SeenGroups,
     readers: MemoryBudget,
@@ -64,23 +66,23 @@ pub(super) struct Console {
     glance: RefCell<Option<(Index, Rc<Glance>)>>,
     order: RefCell<Option<(Instant, Rc<TopicRates>)>>,
     lately: RefCell<Option<(Instant, Rc<Brokers>)>>,
-    /// Processor time on this shard that all requests have taken.
+    /// Total CPU time that console requests have used on this shard.
     cost: Cell<Duration>,
 }
 
-/// What each topic has, and what came a second.
+/// The size and throughput of each topic.
 #[derive(Default)]
 pub(super) struct TopicRates {
     pub(super) of: HashMap<TopicId, (Sum, Option<[f64; 2]>)>,
-    /// Brokers whose part is missing.
+    /// Brokers that did not respond.
     pub(super) unheard: Vec<Unheard>,
 }
 
-/// What brokers tell of themselves.
+/// The status reports of all brokers.
 #[derive(Default)]
 pub(super) struct Brokers {
     pub(super) now: Rc<HashMap<BrokerId, AboutBroker>>,
-    /// The same some seconds ago, and how long ago that was.
+    /// An earlier sample and its age.
     pub(super) earlier: Option<(Duration, Rc<HashMap<BrokerId, AboutBroker>>)>,
     pub(super) unheard: Vec<Unheard>,
 }
@@ -105,7 +107,7 @@ impl Console {
         })
     }
 
-    /// Answers a request, and counts the time in which it ran.
+    /// Runs a future and adds the time spent polling it to the console's cost.
     pub(super) async fn counting<T>(&self, answer: impl Future<Output = T>) -> T {
         let mut answer = pin!(answer);
         poll_fn(|cx| {
@@ -120,17 +122,17 @@ impl Console {
         .await
     }
 
-    /// Waits for a place among those who read records.
+    /// Acquires a permit to read records.
     pub(super) async fn turn(&self) -> Result<Permit, Refusal> {
         self.readers.acquire(1).await.map_err(crowded)
     }
 
-    /// Waits for a place among those who read for as long as they like.
+    /// Acquires a permit for a long-running `search` or `follow` stream.
     pub(super) async fn long_turn(&self) -> Result<Permit, Refusal> {
         self.watchers.acquire(1).await.map_err(crowded)
     }
 
-    /// Counts time that was taken elsewhere.
+    /// Adds `time` to the console's cost.
     pub(super) fn spent(&self, time: Duration) {
         self.cost.set(self.cost.get() + time);
     }
@@ -139,7 +141,7 @@ impl Console {
         self.cost.get().as_secs_f64() * 1e3
     }
 
-    /// The cluster at a glance: looked at anew when it has changed.
+    /// Returns the cluster summary, which is recomputed when the metadata has changed.
     pub(super) async fn glance(&self) -> Rc<Glance> {
         let cluster = self.shard.metadata().cluster().clone();
         if let Some((applied, known)) = &*self.glance.borrow()
@@ -153,7 +155,8 @@ impl Console {
         glance
     }
 
-    /// What all brokers tell of themselves. Pages that are open at the same time share it.
+    /// Returns the status reports of all brokers. They are cached briefly, so that open pages share
+    /// them.
     pub(super) async fn all_brokers(&self, caller: &Caller<'_>) -> Result<Rc<Brokers>, Refusal> {
         if let Some((since, known)) = &*self.lately.borrow()
             && millrace_runtime::elapsed(*since) < BROKERS_AGE
@@ -175,13 +178,14 @@ impl Console {
         Ok(brokers)
     }
 
-    /// What topics have in their open partitions, on all brokers, and their rates. It holds still for longer where it is to be an order.
+    /// Returns the size and throughput of each topic's open partitions on all brokers. With
+    /// `as_order`, the result is cached for longer.
     pub(super) async fn topic_rates(
         &self,
         caller: &Caller<'_>,
         as_order: bool,
     ) -> Result<Rc<TopicRates>, Refusal> {
-        // A first look has no rates, and is no order to hold on to.
+        // The first sample has no rates, so its order is not worth keeping stable.
         let most = |known: &TopicRates| {
             let has_rates = known.of.values().any(|(_, rates)| rates.is_some());
             match as_order && has_rates {

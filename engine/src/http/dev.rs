@@ -1,4 +1,4 @@
-//! What only `millrace dev` serves: its clock, which tests turn forward, and faults that they ask for.
+//! The endpoints of `millrace dev` that advance the clock and inject faults.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use crate::clock;
 use crate::faults::{self, Fault, Refused};
 use crate::shard::Switchboard;
 
-/// What its paths begin with.
+/// The path prefix of these endpoints.
 pub(super) const ROOT: &str = "/dev/";
 
-/// What is to become of the clock.
+/// The body of `POST /dev/clock`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClockAdvance {
     advance_ms: u64,
 }
 
-/// What is to go wrong.
+/// The body of `POST /dev/fault`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FaultRequest {
     request: Refused,
     topic: String,
-    /// Kafka's name of it.
+    /// The Kafka name of the error.
     error: String,
     #[serde(default = "once")]
     count: u32,
@@ -37,16 +37,16 @@ const fn once() -> u32 {
     1
 }
 
-/// The clock, as the broker has it.
+/// The state of the broker's clock.
 #[derive(Serialize)]
 struct Clock {
-    /// How far it is ahead of the machine's, or of the moment at which it was stopped.
+    /// Milliseconds ahead of the system clock, or of the time at which the clock was frozen.
     ahead_ms: u128,
     /// Milliseconds since 1970.
     now_ms: i64,
 }
 
-/// Answers what is asked below [`ROOT`].
+/// Handles a request under [`ROOT`].
 pub(super) async fn answer(switchboard: &Switchboard, asked: &Asked) -> Reply {
     match (asked.path.as_str(), asked.method == Method::POST) {
         ("/dev/clock", true) => advance(switchboard, &asked.body).await,
@@ -104,7 +104,7 @@ fn plant(body: &[u8]) -> Reply {
     }
 }
 
-/// The error with this name. Success is none.
+/// Returns the error code with this name, excluding `NONE`.
 fn error_named(name: &str) -> Option<ErrorCode> {
     let mut codes = (-1..=i16::from(u8::MAX)).map(ErrorCode::from_i16);
     codes.find(|code| code.name() == name && *code != ErrorCode::None)

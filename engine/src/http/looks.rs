@@ -1,21 +1,21 @@
-//! What somebody saw a few seconds ago. How much passes a second is found by looking twice, and nobody looks unless he is asked: there is
-//! no timer.
+//! Recent samples for computing rates. A rate is the difference between two samples, which are
+//! taken only on request; there is no timer.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Two looks are so far apart at least.
+/// Minimum interval between two stored samples.
 const APART: Duration = Duration::from_secs(1);
 
-/// A look that is older says nothing of now.
+/// Age at which a sample is discarded.
 const OLDEST: Duration = Duration::from_secs(30);
 
-/// Looks that are kept.
+/// Maximum number of stored samples.
 const KEPT: usize = 12;
 
-/// See the module's documentation.
+/// A short history of timestamped samples.
 #[derive(Debug)]
 pub(super) struct Looks<T>(RefCell<VecDeque<(Instant, Rc<T>)>>);
 
@@ -26,7 +26,8 @@ impl<T> Default for Looks<T> {
 }
 
 impl<T> Looks<T> {
-    /// Keeps a look, and gives an earlier one with its age: that of `window` ago, or the oldest there is.
+    /// Stores a sample and returns an earlier one with its age: the newest that is at least
+    /// `window` old, or else the oldest.
     pub(super) fn compare(
         &self,
         now: Instant,

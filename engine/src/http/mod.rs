@@ -1,15 +1,16 @@
-//! What people, probes and scrapers ask the broker over HTTP, served by shard 0.
+//! The HTTP server for the console, health probes and metrics scrapers. It runs on shard 0.
 //!
-//! [`PAGES`] is the list of pages for programs, and what `/` shows them. A browser is led from there to the console.
+//! [`PAGES`] lists the pages for programs and is shown at `/`. Browsers are redirected from there
+//! to the console.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `visitors` | who asks, and whether he may see a page |
-//! | `assets` | the files of the console |
-//! | `api` | what the console and scripts ask for, as JSON |
-//! | `console` | what the console remembers between two requests |
-//! | `dev` | what only `millrace dev` has |
-//! | `looks`, `sessions` | what passes a second; who has logged in |
+//! | `visitors` | authentication and authorization of pages |
+//! | `assets` | the console's static files |
+//! | `api` | the JSON API for the console and scripts |
+//! | `console` | the console's state between requests |
+//! | `dev` | the endpoints of `millrace dev` |
+//! | `looks`, `sessions` | samples for rates; login sessions |
 
 mod api;
 mod assets;
@@ -37,10 +38,10 @@ use crate::observe::{self, Shown, Unseen};
 use crate::shard::mesh::Message;
 use crate::shard::{Shard, Switchboard};
 
-/// A shard that has not answered for so long is stuck.
+/// Time after which a shard that does not respond is considered stuck.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Every page, and what it shows.
+/// The path and description of each page.
 const PAGES: &[(&str, &str)] = &[
     (
         "/metrics",
@@ -74,14 +75,14 @@ const PAGES: &[(&str, &str)] = &[
     ("/slow", "the slowest batches of the last ten minutes"),
 ];
 
-/// Serves HTTP for as long as the shard lives. In `millrace dev` there is a clock that can be turned.
+/// Serves HTTP until the shard stops. `dev` enables the endpoints of `millrace dev`.
 pub(crate) fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboard>>) {
     if let Ok(address) = listener.local_addr() {
         shard.serves_http(address);
     }
     let console = Console::new(shard);
     let limits = HttpLimits {
-        // Below these paths requests may change something.
+        // Mutating requests are accepted only under these paths.
         changing: match dev {
             Some(_) => &[api::ROOT, dev::ROOT],
             None => &[api::ROOT],
@@ -150,7 +151,7 @@ async fn reply(console: &Rc<Console>, asked: Asked) -> Reply {
     }
 }
 
-/// Leads a browser to the console, whatever a proxy puts before the path.
+/// Redirects to the console. The location is relative so that it works under any proxy prefix.
 fn to_console() -> Reply {
     let message = "the console is at ui/\n";
     Reply::text(StatusCode::FOUND, message)
@@ -158,7 +159,7 @@ fn to_console() -> Reply {
         .with("vary", "accept")
 }
 
-/// The pages for programs.
+/// Lists the pages for programs.
 fn index(shard: &Shard) -> Reply {
     let (broker, version) = (shard.broker(), env!("CARGO_PKG_VERSION"));
     let widest = PAGES.iter().map(|(path, _)| path.len()).max().unwrap_or(0);

@@ -1,4 +1,5 @@
-//! Who has logged in by the console. A browser keeps a name that nobody can guess, and the broker, in memory, whose it is.
+//! Console login sessions. The browser holds a random token, which the broker maps to a user in
+//! memory.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,24 +14,24 @@ use millrace_security::Principal;
 
 use crate::shard::Shard;
 
-/// Somebody who does nothing for so long is logged out.
+/// Idle timeout of a session.
 const IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// Everybody is after this time.
+/// Maximum lifetime of a session.
 const LONGEST: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// More push out who was idle for longest.
+/// Maximum number of sessions. A new one evicts the least recently used.
 const MAX_SESSIONS: usize = 200;
 
-/// Wrong passwords that an address has a minute.
+/// Failed logins allowed per address and minute.
 const WRONG_A_MINUTE: u32 = 5;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Addresses whose wrong passwords are counted at a time.
+/// Maximum number of addresses whose failed logins are tracked.
 const MAX_WRONG: usize = 1_000;
 
-/// See the module's documentation.
+/// The active sessions and the recent failed logins.
 #[derive(Default)]
 pub(super) struct Sessions {
     known: RefCell<HashMap<String, Session>>,
@@ -40,14 +41,14 @@ pub(super) struct Sessions {
 struct Session {
     user: Principal,
     name: String,
-    /// What the user logs in with. Another password ends the session.
+    /// The user's credentials at login. A password change ends the session.
     credentials: Vec<UserCredential>,
     begun: Instant,
     used: Instant,
 }
 
 impl Sessions {
-    /// Whether an address has to wait, for it has tried too many wrong passwords.
+    /// Returns whether an address is blocked after too many failed logins.
     pub(super) fn has_to_wait(&self, address: IpAddr) -> bool {
         let wrong = self.wrong.borrow();
         let tried = wrong.get(&address);
@@ -56,7 +57,7 @@ impl Sessions {
         })
     }
 
-    /// A password was wrong.
+    /// Records a failed login.
     pub(super) fn was_wrong(&self, address: IpAddr) {
         let mut wrong = self.wrong.borrow_mut();
         wrong.retain(|_, (since, _)| millrace_runtime::elapsed(*since) < MINUTE);
@@ -66,10 +67,10 @@ impl Sessions {
         }
     }
 
-    /// Remembers who has logged in. Gives the name for his browser.
+    /// Creates a session and returns its token.
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// The operating system failed to provide random bytes.
     pub(super) fn begin(&self, shard: &Shard, name: &str, user: Principal) -> io::Result<String> {
         let token = hex(&[random_bits()?, random_bits()?].concat());
         let now = millrace_runtime::now();
@@ -91,7 +92,7 @@ impl Sessions {
         Ok(token)
     }
 
-    /// Whose session it is.
+    /// Returns the user of a valid session and resets its idle timeout.
     pub(super) fn user(&self, shard: &Shard, token: &str) -> Option<Principal> {
         let mut known = self.known.borrow_mut();
         let session = known.get_mut(token)?;

@@ -1,8 +1,8 @@
-//! Who may see a page.
+//! Authentication and authorization of HTTP pages.
 //!
-//! `/healthz`, `/readyz` and the list of pages are everybody's. The others name topics and clients: where clients have to log in, they are
-//! for users who may describe the cluster and say their password (RFC 7617), and on the broker's own machine for everybody, unless
-//! `security = required` says that nobody is trusted for that.
+//! `/healthz`, `/readyz` and the index are public. The other pages expose topic and client names.
+//! If clients must authenticate, these pages require Basic authentication (RFC 7617) and the
+//! Describe permission on the cluster. Loopback clients are exempt unless `security = required`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,24 +23,24 @@ use crate::operations::logins::{self, NoLogin};
 use crate::operations::{Caller, Protocol, Rights, Who};
 use crate::shard::Shard;
 
-/// Pages that name no topic and no client. So are the files of the console.
+/// Public pages, which expose no topic or client names. The console's static files are public too.
 const FOR_EVERYBODY: [&str; 4] = ["/", "/ui", "/healthz", "/readyz"];
 
-/// What the log calls the way by which they come.
+/// The listener name used in the log.
 const LISTENER: &str = "HTTP";
 
-/// Headers that a proxy adds: who comes through one is not where the proxy is.
+/// Headers added by proxies. A request with one of them is not considered local.
 const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
-/// Who asks.
+/// An HTTP client.
 #[derive(Clone)]
 pub(super) struct Visitor {
-    /// Who he has proved to be.
+    /// The authenticated user, if any.
     pub(super) user: Option<Principal>,
     pub(super) address: IpAddr,
-    /// What holds for him, where clients have to log in.
+    /// The access rules, if they are enforced.
     pub(super) rules: Option<Arc<Rules>>,
-    /// Whether he sits at the broker's own machine.
+    /// Whether the client connects from loopback and not through a proxy.
     pub(super) is_near: bool,
 }
 
@@ -72,10 +72,10 @@ impl Visitor {
     }
 }
 
-/// Refuses who may not see the page.
+/// Checks that the client may access the requested page.
 ///
 /// # Errors
-/// What the client is told.
+/// Access is denied. The error is the response to send.
 pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
     if shard.access().rules().is_none() {
         return Ok(());
@@ -118,15 +118,15 @@ pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
     may.map_err(|refusal| Reply::text(StatusCode::FORBIDDEN, refusal.message + "\n"))
 }
 
-/// Why nobody knows who somebody is.
+/// The reason authentication failed.
 pub(super) enum Stranger {
-    /// What he says is wrong.
+    /// The credentials were rejected.
     Refused(&'static str),
-    /// Nobody can tell at present.
+    /// The credentials cannot be checked at the moment.
     Unjudged,
 }
 
-/// The user whose name and password stand in a header (RFC 7617).
+/// Authenticates the credentials in an `Authorization` header (RFC 7617).
 pub(super) async fn by_password(
     shard: &Shard,
     address: IpAddr,
@@ -139,7 +139,7 @@ pub(super) async fn by_password(
     log_in(shard, address, (&name, &password), "Basic").await
 }
 
-/// The user of this name, if the password is his.
+/// Authenticates a user by name and password.
 pub(super) async fn log_in(
     shard: &Shard,
     address: IpAddr,
@@ -174,7 +174,7 @@ fn unknown(message: &str) -> Reply {
     Reply::text(StatusCode::UNAUTHORIZED, format!("{message}\n"))
 }
 
-/// `Basic`, and `user:password` in base64.
+/// Parses `Basic` followed by `user:password` in base64.
 fn credentials(authorization: &Secret) -> Option<(String, Secret)> {
     let (scheme, encoded) = authorization.expose().split_at_checked(6)?;
     if !scheme.eq_ignore_ascii_case(b"basic ") {
@@ -192,7 +192,7 @@ mod tests {
     fn a_name_and_a_password_are_read() {
         let read = |text: &str| credentials(&Secret::from(text.to_owned()));
         let secret = |text: &str| Secret::from(text.to_owned());
-        // alice:a:b, as text of which only the first colon counts.
+        // Decodes to `alice:a:b`. Only the first colon is a separator.
         let expected = Some(("alice".to_owned(), secret("a:b")));
         assert_eq!(read("Basic YWxpY2U6YTpi"), expected);
         assert_eq!(read("basic  YWxpY2U6YTpi"), expected);

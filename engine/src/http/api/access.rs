@@ -1,4 +1,4 @@
-//! `GET access`: who has to log in, which users there are, and who may do what.
+//! `GET access`: the authentication mode, the users and the access rules.
 
 use millrace_console::answers::{Access, Rule, User};
 use millrace_console::sentences;
@@ -8,10 +8,10 @@ use millrace_security::sasl::Mechanism;
 use super::{Answer, Request, json};
 use crate::operations::{rules, users};
 
-/// Rules that are told, and users.
+/// Maximum number of users, and of rules, in a response.
 const MAX_TOLD: usize = 1_000;
 
-/// All rules.
+/// A filter that matches all rules.
 const EVERY: AclFilter = AclFilter {
     resource: None,
     name: None,

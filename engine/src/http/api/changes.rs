@@ -1,4 +1,5 @@
-//! What changes something: topics, records, and where groups go on. Each answers with the command that does the same.
+//! Endpoints that modify topics, produce records and change groups. Each response includes the
+//! equivalent `millctl` command.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ struct Alter {
     partitions: Option<u32>,
     #[serde(default)]
     configs: BTreeMap<String, Value>,
-    /// What the caller believes that settings are.
+    /// The values that the client last saw, used to detect concurrent changes.
     #[serde(default)]
     seen: BTreeMap<String, String>,
 }
@@ -89,7 +90,7 @@ fn done(request: &Request<'_>, command: Option<String>) -> Done {
     }
 }
 
-/// A setting's value as text; none for its default.
+/// Converts JSON setting values to text. `null` resets a setting to its default.
 fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
     let setting = |(name, value): (String, Value)| {
         let value = match value {
@@ -129,7 +130,7 @@ pub(super) async fn create(request: &Request<'_>) -> Answer {
     Ok(json(&done(request, Some(command))))
 }
 
-/// The topic of this name, if it is still the one that the caller has seen.
+/// Returns the topic with this name if it still has the ID that the client saw.
 fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Problem> {
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     match topic.id.to_string() == id {
@@ -140,7 +141,7 @@ fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Pro
     }
 }
 
-/// Refuses who does not know what he would overwrite.
+/// Rejects the request if a setting has changed since the client read it.
 fn check_seen(
     request: &Request<'_>,
     topic: &ClusterTopic,
@@ -171,7 +172,8 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
     }
     let command = commands::alter_topic(name, alter.partitions, &changes);
     let resource = Resource::of(shard, Subject::Topic(name.to_owned()));
-    // Both are tried first, so that none is made alone.
+    // Validate the partition count first, so that an invalid one does not leave only the settings
+    // changed.
     if let Some(total) = alter.partitions {
         topics::grow(shard, &caller, (name, total), None, Intent::Rehearse).await?;
     }
@@ -198,7 +200,7 @@ pub(super) async fn delete(request: &Request<'_>, name: &str) -> Answer {
     Ok(json(&done(request, Some(commands::delete_topic(name)))))
 }
 
-/// Bytes that were sent as text or as hexadecimal digits.
+/// Decodes bytes sent either as text or as hexadecimal.
 fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Problem> {
     match (text, hex) {
         (None, None) => Ok(None),
@@ -237,7 +239,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
         }
         (Some(partition), _) => partition,
         (None, Some(key)) => partition_of_key(key, count),
-        // Any will do, and one that this broker leads can be had here.
+        // Any partition is acceptable, so prefer one that this broker leads.
         (None, None) => {
             let here = Some(request.shard.broker());
             let own = topic.partitions.iter().position(|it| it.leader == here);
@@ -271,7 +273,8 @@ pub(super) async fn delete_group(request: &Request<'_>) -> Answer {
     Ok(json(&done(request, Some(commands::delete_group(group)))))
 }
 
-/// Where a group is sent to, and the flag of `millctl` that says so.
+/// Parses the target of an offset reset. Returns the position and the equivalent `millctl` flag and
+/// value.
 fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Problem> {
     let text = match to {
         Value::String(text) => text.clone(),
@@ -314,7 +317,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     let neighbours = &request.console.neighbours;
     let reading = match neighbours.group(&caller, group).await {
         Ok((reading, ..)) => Some(reading),
-        // Committing makes it.
+        // Committing offsets creates the group.
         Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => None,
         Err(refusal) => return Err(refusal.into()),
     };
@@ -345,7 +348,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
     let (mut rows, mut pace) = (Vec::with_capacity(partitions.len()), shard.pace());
     for ((partition, found), end) in partitions.iter().zip(found).zip(ends) {
-        // Nothing is so new: the end.
+        // If no record is as recent as the timestamp, use the end offset.
         let end = end?.unwrap_or(Offset::ZERO);
         let to = found?.unwrap_or(end);
         if to > end {
@@ -371,7 +374,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         for row in &mut rows {
             pace.step().await;
             let from = From::At(Offset(row.to.0));
-            // What cannot be shown is no reason against the plan.
+            // The record is only a preview, so a failed read does not fail the plan.
             let next = next_record(
                 request,
                 log(row.partition),
@@ -410,7 +413,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     }))
 }
 
-/// Tells a plan from others: what is there, and what becomes of it.
+/// Returns a checksum that identifies a reset plan by its current and target offsets.
 fn fingerprint(group: &str, rows: &[ResetRow]) -> String {
     let mut text = group.to_owned();
     for row in rows {

@@ -1,4 +1,4 @@
-//! `GET cluster`: what stands on the first page.
+//! `GET cluster`: the data for the console's overview page.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::observe::{self, Glance};
 use crate::operations;
 use crate::shard::Shard;
 
-/// Troubles that are told. Who has more begins with these.
+/// Maximum number of problems in a response. The most severe are kept.
 const MAX_TROUBLES: usize = 50;
 
 pub(super) async fn answer(request: &Request<'_>) -> Answer {
@@ -104,17 +104,19 @@ const fn state(state: BrokerState) -> &'static str {
     }
 }
 
-/// Whether a broker that should answer does not. One of another release is there all the same.
+/// Returns whether a broker is unreachable. A broker that runs a different release counts as
+/// reachable.
 fn is_silent(heard: &Brokers, broker: BrokerId) -> bool {
     let mut unheard = heard.unheard.iter();
     unheard.any(|it| it.broker == broker && it.is_away)
 }
 
-/// What has passed through some brokers since somebody looked last; none at the first look.
+/// Returns the throughput of the selected brokers since an earlier sample, or `None` if there is
+/// only one sample.
 fn rates(heard: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
     let (age, earlier) = heard.earlier.as_ref()?;
     let seconds = age.as_secs_f64();
-    // One that has started anew counts from nothing.
+    // Subtraction saturates because a restarted broker's counters start from zero.
     let pairs = heard.now.iter().filter(|(id, _)| wanted(**id));
     let pairs = pairs.filter_map(|(id, now)| Some((now, earlier.get(id)?)));
     let pairs: Vec<(&AboutBroker, &AboutBroker)> = pairs.collect();
@@ -133,7 +135,7 @@ fn rates(heard: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
     })
 }
 
-/// How long producers of all brokers have waited since then.
+/// Returns the produce acknowledgement latency over all brokers since the earlier sample.
 fn acknowledged(heard: &Brokers) -> Option<Acknowledged> {
     let (_, earlier) = heard.earlier.as_ref()?;
     let mut all = Counts::default();
@@ -148,7 +150,7 @@ fn acknowledged(heard: &Brokers) -> Option<Acknowledged> {
     })
 }
 
-/// Names the brokers whose part is missing.
+/// Lists the brokers whose data is missing from a response.
 pub(super) fn missing(shard: &Shard, unheard: &[Unheard]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
     let mut all: BTreeMap<BrokerId, Missing> = BTreeMap::new();
@@ -165,7 +167,7 @@ pub(super) fn missing(shard: &Shard, unheard: &[Unheard]) -> Vec<Missing> {
     all.into_values().collect()
 }
 
-/// `GET changes`: what was changed lately on all brokers, and by whom.
+/// `GET changes`: the recent changes on all brokers and the users who made them.
 pub(super) async fn changes(request: &Request<'_>) -> Answer {
     let (shard, neighbours, caller) =
         (request.shard, &request.console.neighbours, request.caller());
@@ -207,7 +209,7 @@ fn told_change(broker: BrokerId, change: Change) -> millrace_console::answers::C
     }
 }
 
-/// The worst first.
+/// Returns the cluster's problems, most severe first.
 fn all_troubles(brokers: &[Broker], glance: &Glance, heard: &Brokers) -> Vec<Trouble> {
     let gone = brokers.iter().filter(|broker| !broker.answers);
     let gone = gone.map(|broker| Trouble {

@@ -1,4 +1,4 @@
-//! `GET groups` and `GET group`: who keeps up, the worst first.
+//! `GET groups` and `GET group`: consumer groups and their lag, worst first.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -24,45 +24,45 @@ use crate::neighbours::Unheard;
 use crate::operations::progress::{Place, Reading};
 use crate::shard::pace::{Pace, beside, discard};
 
-/// What was gathered of all groups is so old at most.
+/// Maximum age of the cached list of groups.
 const AGE: Duration = Duration::from_secs(2);
 
-/// Two looks at a partition are so far apart at least.
+/// Minimum interval between two stored lag samples of a partition.
 const APART_MS: i64 = 1_500;
 
-/// A look that is older says nothing of now.
+/// Age at which a lag sample is discarded.
 const OLDEST_MS: i64 = 60_000;
 
-/// Partitions of groups whose looks are kept.
+/// Maximum number of group partitions for which samples are stored.
 const MAX_KEPT: usize = 5_000;
 
-/// A group, a topic and a partition.
+/// A group, topic and partition.
 type Key = (String, String, u32);
 
-/// What the console has seen of groups.
+/// The console's lag samples and cached list of groups.
 #[derive(Default)]
 pub(in crate::http) struct SeenGroups {
     looks: RefCell<HashMap<Key, VecDeque<Look>>>,
-    /// When outdated looks were last removed.
+    /// The time at which outdated samples were last removed.
     swept_ms: Cell<i64>,
     all: RefCell<Option<Told>>,
 }
 
-/// All groups, as somebody was told of them.
+/// The list of groups, cached for one user.
 struct Told {
     whom: Option<Principal>,
     since: Instant,
     groups: Rc<AllGroups>,
 }
 
-/// The groups of a cluster, and the brokers that have told of none.
+/// The groups of a cluster, and the brokers that did not report theirs.
 pub(super) struct AllGroups {
     readings: Vec<Reading>,
     unheard: Vec<Unheard>,
 }
 
 impl AllGroups {
-    /// Frees the groups beside the shard, unless a request still uses them.
+    /// Frees the groups off the shard's thread, unless a request still uses them.
     fn discard(self: Rc<Self>) {
         if let Some(Self { readings, .. }) = Rc::into_inner(self) {
             let places: usize = readings.iter().map(|it| it.places.len()).sum();
@@ -72,7 +72,7 @@ impl AllGroups {
 }
 
 impl SeenGroups {
-    /// Notes how a group stands with a partition, and gives the last looks.
+    /// Records a lag sample for a group's partition and returns the recent samples.
     fn look(&self, group: &str, place: &Place, now: i64) -> Vec<Look> {
         let Some(end) = place.end else {
             return Vec::new();
@@ -113,7 +113,7 @@ impl SeenGroups {
     }
 }
 
-/// All groups.
+/// Returns all groups visible to the user, from the cache if it is fresh.
 async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     let (seen, user) = (&request.console.groups, &request.visitor.user);
     if let Some(told) = &*seen.all.borrow()
@@ -138,7 +138,7 @@ async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     Ok(all)
 }
 
-/// Groups that have committed something for a topic or read it.
+/// Returns the groups that consume a topic or have committed offsets for it.
 pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Refusal> {
     let all = all(request).await?;
     let (mut names, mut pace) = (Vec::new(), request.shard.pace());
@@ -151,7 +151,8 @@ pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<S
     Ok(names)
 }
 
-/// Groups that have committed something for a partition, and whether that is behind a record.
+/// Returns the groups with a committed offset for a partition, and whether each has consumed the
+/// record at `offset`.
 pub(super) async fn read_by(
     request: &Request<'_>,
     (topic, partition): (&str, u32),
@@ -200,7 +201,8 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
     }))
 }
 
-/// The rows that follow the group `after`, the worst first, and how many come before them.
+/// Sorts the rows worst first and returns the page after the group `after`, with the index of its
+/// first row.
 fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<Group>) {
     let late = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
     rows.sort_by(|a, b| (late(a), &a.group).cmp(&(late(b), &b.group)));
@@ -229,7 +231,7 @@ async fn row(request: &Request<'_>, group: &Reading, now: i64, pace: &mut Pace<'
     }
 }
 
-/// The group that a request names.
+/// Returns the group ID from the query string.
 pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
     let name = request.query.value("id");
     name.ok_or_else(|| Problem::query("which group? `?id=billing`"))
@@ -252,7 +254,8 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
     Ok(Reply::new(StatusCode::OK, "application/json", text.await))
 }
 
-/// A group with the last looks at each of its partitions, the worst first.
+/// Builds the description of a group from the recent lag samples of its partitions, worst partition
+/// first.
 fn described(
     group: Reading,
     looks: Vec<Vec<Look>>,

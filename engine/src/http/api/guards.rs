@@ -1,8 +1,10 @@
-//! What keeps other pages of a browser from using the API in its name.
+//! Protection against cross-site request forgery and DNS rebinding.
 //!
-//! A page from elsewhere can make a browser send requests here, but reads no answer, for no header ever allows it to. So what only reads
-//! needs a check of `Host` alone: a foreign name that is pointed at this machine would make its pages ours. What changes something needs a
-//! header and a type that no foreign page can send unasked, and an `Origin` that is this address.
+//! A foreign page can make a browser send requests here but cannot read the responses, because no
+//! CORS header allows it. Reads therefore need only a `Host` check, which stops a foreign name that
+//! resolves to this host from making its pages same-origin. Mutating requests also need a custom
+//! header and a content type that a foreign page cannot send without a preflight, and an `Origin`
+//! that matches this broker.
 
 use std::net::IpAddr;
 
@@ -13,10 +15,10 @@ use millrace_net::http::Asked;
 use super::problem::Problem;
 use crate::shard::Shard;
 
-/// The header that a change has.
+/// The header required on mutating requests.
 const TOKEN: &str = "x-millrace";
 
-/// Refuses what may come from a foreign page.
+/// Rejects requests that may come from a foreign page.
 pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     check_host(shard, asked)?;
     if [Method::GET, Method::HEAD].contains(&asked.method) {
@@ -35,10 +37,10 @@ pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     check_origin(shard, asked)
 }
 
-/// Refuses what a page of another address has a browser ask for.
+/// Rejects cross-origin browser requests.
 ///
 /// # Errors
-/// `Origin` is there, and not this broker.
+/// `Origin` is present and is not this broker.
 pub(in crate::http) fn check_origin(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     if asked.has_header("origin") && !is_own_origin(shard, asked) {
         let message = "the request comes from a page of another address";
@@ -47,10 +49,10 @@ pub(in crate::http) fn check_origin(shard: &Shard, asked: &Asked) -> Result<(), 
     Ok(())
 }
 
-/// Refuses names that are not known to be this broker's.
+/// Rejects host names that are not known to belong to this broker.
 ///
 /// # Errors
-/// `Host` is no address, not `localhost`, and none of `console.hosts`.
+/// `Host` is not an IP address, `localhost`, or a name in `console.hosts`.
 pub(in crate::http) fn check_host(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     let host = name_of(asked.header("host").unwrap_or_default());
     match is_address(host) || is_named(shard, host) {
@@ -72,7 +74,7 @@ fn is_own_origin(shard: &Shard, asked: &Asked) -> bool {
     let Some((_, authority)) = origin.split_once("://") else {
         return false;
     };
-    // A proxy may exchange `Host`, and then the name has to be known.
+    // A proxy may rewrite `Host`, in which case the origin must be in `console.hosts`.
     asked
         .header("host")
         .is_some_and(|host| host.eq_ignore_ascii_case(authority))
@@ -90,7 +92,7 @@ fn is_address(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok()
 }
 
-/// A host without its port.
+/// Strips the port from a host.
 fn name_of(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,

@@ -1,4 +1,4 @@
-//! `GET latency`, `slow`, `cores` and `connections`: where the time of batches and of cores goes.
+//! `GET latency`, `slow`, `cores` and `connections`: batch latency and CPU usage.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,26 +24,28 @@ use crate::neighbours::Unheard;
 use crate::observe::{self, Unseen};
 use crate::operations::topics;
 
-/// Who looks for the first time waits so long for something to compare with.
+/// Time that the first request waits to obtain a second sample to compare with.
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 
-/// Brokers that are asked at a time.
+/// Maximum number of brokers queried concurrently.
 const AT_A_TIME: usize = 32;
 
-/// How long cores are watched.
+/// The window over which CPU usage is measured.
 const CORES: Duration = Duration::from_secs(2);
 
-/// The shortest window. Longer ones the broker keeps itself.
+/// The shortest latency window, computed from the console's samples. Brokers maintain the longer
+/// ones.
 const TEN_SECONDS: Duration = Duration::from_secs(10);
 
-/// Refuses who may not look at the cluster.
+/// Requires the Describe permission on the cluster.
 fn check(request: &Request<'_>) -> Result<(), Problem> {
     let caller = request.caller();
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     Ok(())
 }
 
-/// What brokers tell of themselves at a path: the one that `broker` names, or all that answer.
+/// Fetches the diagnostic page at `path` from the broker in the `broker` parameter, or else from
+/// all brokers.
 async fn observed<T: DeserializeOwned>(
     request: &Request<'_>,
     path: &str,
@@ -60,7 +62,7 @@ async fn observed<T: DeserializeOwned>(
             false => None,
         }
     };
-    // Some answers take a second, so all are made at the same time.
+    // Some pages take a second to produce, so fetch them concurrently.
     let (told, own) = zip(join::all(asked, AT_A_TIME), own).await;
     let (mut all, mut unheard) = (BTreeMap::new(), Vec::new());
     for (broker, told) in told {
@@ -103,7 +105,7 @@ fn problem(unseen: Unseen) -> Problem {
     Problem::new(status, code, message)
 }
 
-/// The latencies of all that were asked together.
+/// Fetches the latency documents of the selected brokers and merges them.
 async fn document(request: &Request<'_>, path: &str) -> Result<(Document, Vec<Unheard>), Problem> {
     let (told, unheard) = observed(request, path).await?;
     Ok((sum(told.into_values()), unheard))
@@ -117,7 +119,8 @@ fn sum(documents: impl Iterator<Item = Document>) -> Document {
     sum.unwrap_or_default()
 }
 
-/// `GET slow`, `GET connections`: the lists of all brokers as one, each row with its broker.
+/// `GET slow` and `GET connections`: merges the lists of all brokers and adds the broker ID to each
+/// row.
 pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> Answer {
     check(request)?;
     let (told, unheard) = observed::<Map<String, Value>>(request, path).await?;
@@ -135,7 +138,7 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
         }
         whole.extend(told);
     }
-    // Of slow batches the slowest comes first, wherever it was.
+    // Order slow batches by latency across all brokers.
     let slowness = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
     rows.sort_by(|one, other| slowness(other).total_cmp(&slowness(one)));
     whole.insert(list.to_owned(), rows.into());
@@ -147,7 +150,8 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
     Ok(json(&whole))
 }
 
-/// What has passed since `window` ago on each broker, or since the oldest look. Waits for one if there is none.
+/// Returns each broker's activity over the last `window`, or since the oldest sample. Waits for a
+/// second sample if there is no earlier one.
 async fn lately(
     request: &Request<'_>,
     window: Duration,

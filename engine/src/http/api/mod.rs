@@ -1,21 +1,22 @@
-//! The API of the console: `docs/api.md` is its contract.
+//! The console's HTTP API, specified in `docs/api.md`.
 //!
-//! | file | what is asked for |
+//! | file | purpose |
 //! | --- | --- |
-//! | `guards` | nothing: it refuses what a foreign page has sent |
-//! | `session` | who asks, to log in and out |
-//! | `cluster` | the cluster, its troubles, and what was changed lately |
+//! | `guards` | rejects requests from foreign pages |
+//! | `session` | authentication, login and logout |
+//! | `cluster` | the cluster, its problems and recent changes |
 //! | `access` | users and access rules |
 //! | `topics` | topics, their settings and partitions |
-//! | `records` | records, the newest first or forward; one; its value |
-//! | `search` | records as they are found, or as they come |
-//! | `timeline` | how many records came when |
-//! | `groups` | groups, and how far they have come |
-//! | `latency` | where the time of batches and cores goes |
-//! | `changes` | what changes topics, records and groups |
-//! | `problem` | why a request is refused, as JSON |
+//! | `records` | record listings, single records and their values |
+//! | `search` | streams of search results and of new records |
+//! | `timeline` | record counts over time |
+//! | `groups` | consumer groups and their lag |
+//! | `latency` | batch latency and CPU usage |
+//! | `changes` | changes to topics, records and groups |
+//! | `problem` | JSON error responses |
 //!
-//! Handlers translate: what a request means and who may do it is decided in [`crate::operations`].
+//! Handlers only translate requests. [`crate::operations`] implements their semantics and
+//! authorization.
 
 mod access;
 mod changes;
@@ -49,18 +50,18 @@ pub(super) use groups::SeenGroups;
 pub(super) use guards::{check_host, check_origin};
 use problem::Problem;
 
-/// What the paths of the API begin with.
+/// The path prefix of the API.
 pub(super) const ROOT: &str = "/api/v1/";
 
-/// Rows of a list, unless another number is asked for.
+/// Default number of rows in a list.
 const DEFAULT_LIMIT: usize = 100;
 
-/// More rows are never told.
+/// Maximum number of rows in a list.
 const MAX_LIMIT: usize = 500;
 
 type Answer = Result<Reply, Problem>;
 
-/// A request of somebody who is known.
+/// An API request together with its client's identity.
 struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
@@ -74,19 +75,19 @@ impl Request<'_> {
         self.visitor.caller(self.shard)
     }
 
-    /// Rows that are wanted.
+    /// Returns the requested number of rows, clamped to the allowed range.
     fn limit(&self) -> Result<usize, Problem> {
         let limit = self.query.number("limit").map_err(Problem::query)?;
         Ok(limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT))
     }
 }
 
-/// What somebody is told whose request was not read to its end.
+/// Builds the error response for a request that could not be read completely.
 pub(super) fn refusal(status: StatusCode, message: String) -> Reply {
     Problem::new(status, ErrorCode::InvalidRequest, message).into()
 }
 
-/// Answers a request below [`ROOT`].
+/// Handles a request under [`ROOT`].
 pub(super) async fn answer(console: &Rc<Console>, asked: Asked) -> Reply {
     let reply = match respond(console, &asked).await {
         Ok(reply) => reply,
@@ -159,7 +160,7 @@ async fn respond(console: &Rc<Console>, asked: &Asked) -> Answer {
     }
 }
 
-/// How a search is understood.
+/// Parses the search query and returns its terms or its syntax error.
 fn understood(request: &Request<'_>) -> Understood {
     match query::Query::parse(request.query.value("q").unwrap_or_default()) {
         Ok(query) => Understood {
@@ -182,7 +183,7 @@ fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
     Reply::new(status, "application/json", text)
 }
 
-/// The body of a request.
+/// Parses the request body as JSON.
 fn body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
     serde_json::from_slice(&request.asked.body)
         .map_err(|error| Problem::query(format!("the body is not what is wanted: {error}")))

@@ -1,4 +1,4 @@
-//! Why a request is refused: a status for programs, Kafka's name, and words for a person.
+//! API error responses.
 
 use hyper::StatusCode;
 use millrace_console::answers::{Failed, Problem as Told};
@@ -8,7 +8,7 @@ use millrace_replication::Refusal;
 
 use super::json_with;
 
-/// See the module's documentation.
+/// An API error: an HTTP status, a Kafka error name and a human-readable message.
 #[derive(Debug)]
 pub(in crate::http) struct Problem {
     status: StatusCode,
@@ -32,12 +32,12 @@ impl Problem {
         }
     }
 
-    /// The request itself is wrong.
+    /// Creates the error for a malformed request.
     pub(super) fn query(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
     }
 
-    /// What is asked for is another by now.
+    /// Creates the error for a resource that has changed since the client read it.
     pub(super) fn changed(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, ErrorCode::InvalidRequest, message)
     }
@@ -95,7 +95,7 @@ impl Problem {
         self.status
     }
 
-    /// For a page.
+    /// Formats the error as plain text.
     pub(in crate::http) fn text(&self) -> String {
         let hint = self.told.hint.map(|hint| format!("; {hint}"));
         format!("{}{}\n", self.told.message, hint.unwrap_or_default())
@@ -117,7 +117,7 @@ impl From<Problem> for Reply {
             },
         );
         match problem.status {
-            // Another scheme than `Basic` keeps a browser from asking for a password in a window of its own.
+            // A scheme other than `Basic` keeps the browser from showing its own password dialog.
             StatusCode::UNAUTHORIZED => reply.with("www-authenticate", "Session"),
             _ => reply,
         }
@@ -134,7 +134,7 @@ fn status(code: ErrorCode) -> StatusCode {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => StatusCode::FORBIDDEN,
-        // The broker that would know is of another release, and has a console of its own.
+        // The responsible broker runs a different release and has its own console.
         ErrorCode::UnsupportedVersion => StatusCode::MISDIRECTED_REQUEST,
         ErrorCode::ThrottlingQuotaExceeded => StatusCode::TOO_MANY_REQUESTS,
         ErrorCode::UnknownServerError | ErrorCode::KafkaStorageError => {
@@ -145,7 +145,7 @@ fn status(code: ErrorCode) -> StatusCode {
     }
 }
 
-/// What a person can do.
+/// Returns advice for the user on how to resolve an error.
 const fn hint(code: ErrorCode) -> Option<&'static str> {
     match code {
         ErrorCode::TopicAlreadyExists => Some("choose another name, or alter that topic"),

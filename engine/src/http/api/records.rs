@@ -1,4 +1,5 @@
-//! `GET topics/NAME/records`: the newest of all partitions, or forward from somewhere; one of them; its value as a file.
+//! `GET topics/NAME/records`: lists records backward from the newest or forward from a position,
+//! and returns single records and their values.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -24,56 +25,57 @@ use crate::join;
 use crate::operations::browse::{From, RecordRange, Stretch, Way};
 use crate::operations::topics;
 
-/// The type of a file that no browser opens.
+/// A content type that browsers download instead of rendering.
 const OCTETS: &str = "application/octet-stream";
 
-/// Partitions that are read side by side. Of more, those that were written last are read back, and the first ones forward.
+/// Maximum number of partitions merged in a forward read. A backward read of more starts with the
+/// most recently written.
 const SIDE_BY_SIDE: usize = 64;
 
-/// Partitions whose logs are opened for a look at their ends.
+/// Maximum number of partitions whose logs are opened to read their start and end offsets.
 const MAX_OPENED: usize = 512;
 
-/// Records that are read of a partition at a time, if so many are wanted.
+/// Minimum number of records read from a partition at a time, unless the request's limit is lower.
 const LEAST_AHEAD: usize = 8;
 
-/// Bytes of logs that one request reads, but for the batch that goes beyond.
+/// Maximum log bytes read per request. The last batch may exceed it.
 const MAX_READ: u64 = 16 << 20;
 
-/// About how many bytes an answer has, but for the record that goes beyond.
+/// Approximate maximum response size in bytes. The last record may exceed it.
 const MAX_TOLD: usize = 2 << 20;
 
-/// Partitions whose ends are asked for at a time.
+/// Maximum number of partitions whose offsets are queried concurrently.
 const AT_A_TIME: usize = 32;
 
-/// What a place to go on from begins with that goes forward.
+/// The prefix of a forward cursor.
 const FORWARD: char = 'f';
 
-/// A partition that is being read.
+/// The read state of one partition.
 pub(super) struct Head {
     pub(super) log: LogId,
     pub(super) from: From,
-    /// What was read and is not told yet.
+    /// Records that have been read but not yet returned.
     pub(super) records: VecDeque<Record>,
     pub(super) is_end: bool,
     pub(super) is_touched: bool,
-    /// Whether it is read before others.
+    /// Whether a search reads this partition before the others.
     pub(super) comes_first: bool,
-    /// About the time of the next record that is read on the way back.
+    /// The approximate timestamp of the next record when reading backward.
     pub(super) latest: i64,
-    /// How much of it was read, from 0 to 1.
+    /// The fraction of the partition read so far, from 0 to 1.
     pub(super) part: f64,
 }
 
-/// Where to begin, and which way to go.
+/// The start positions and direction of a read.
 pub(super) struct Course {
     way: Way,
-    /// Partitions that are not named here begin at `others`.
+    /// Start offsets by partition. Partitions not listed start at `others`.
     places: Vec<(u32, Offset)>,
     others: Option<From>,
 }
 
 impl Course {
-    /// All partitions, from the same place.
+    /// Starts all partitions from the same position.
     pub(super) const fn everywhere(way: Way, from: From) -> Self {
         Self {
             way,
@@ -97,7 +99,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
     let (mut told, mut looked_at) = (Vec::new(), LookedAt::default());
     let mut cost = 0;
     while told.len() < limit && cost < MAX_TOLD {
-        // What is not read yet may come first.
+        // A partition with nothing buffered may hold the next record, so read it first.
         let unread = heads.iter().position(|head| match course.way {
             Way::Forward => head.records.is_empty() && !head.is_end,
             Way::Back => false,
@@ -149,12 +151,12 @@ impl Head {
         let left = stretch.next.0.saturating_sub(stretch.floor.0) as f64;
         self.part = match self.is_end || whole == 0.0 {
             true => 1.0,
-            // Each stretch has read a part of what was left.
+            // Each read covers a fraction of what remained.
             false => 1.0 - (1.0 - self.part) * left / whole,
         };
     }
 
-    /// Where to go on, behind what was told.
+    /// Returns the offset from which to resume after the records returned so far.
     fn place(&self, way: Way) -> Option<Offset> {
         let next = self.records.front().map(|next| Offset(next.offset.0));
         match (next, way, self.from) {
@@ -166,7 +168,7 @@ impl Head {
     }
 }
 
-/// The partition with the record that comes next.
+/// Returns the index of the partition that holds the next record in time order.
 fn foremost(heads: &[Head], way: Way) -> Option<usize> {
     let waiting = heads.iter().enumerate();
     let waiting = waiting.filter(|(_, head)| !head.records.is_empty() || !head.is_end);
@@ -178,7 +180,8 @@ fn foremost(heads: &[Head], way: Way) -> Option<usize> {
     found.map(|(at, _)| at)
 }
 
-/// The partitions to read, the ends of all, and what has to be asked of others.
+/// Returns the partitions to read, their start and end offsets, and the partitions that are left
+/// out or unavailable.
 pub(super) async fn begin(
     request: &Request<'_>,
     topic: &ClusterTopic,
@@ -299,7 +302,7 @@ fn unknown_place(from: &str) -> Problem {
     ))
 }
 
-/// Places as [`cursor`] writes them.
+/// Parses a cursor written by [`cursor`].
 pub(super) fn going_on(text: &str) -> Option<Course> {
     let (way, text) = match text.strip_prefix(FORWARD) {
         Some(text) => (Way::Forward, text),
@@ -323,7 +326,8 @@ pub(super) fn going_on(text: &str) -> Option<Course> {
     })
 }
 
-/// From where to go on: `3:91204117,0:17`, and a star for other partitions that are yet to be begun. `None` if all is told.
+/// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
+/// partitions not started yet. Returns `None` if all records have been returned.
 pub(super) fn cursor(heads: &[Head], way: Way) -> Option<String> {
     if heads
         .iter()
@@ -331,12 +335,13 @@ pub(super) fn cursor(heads: &[Head], way: Way) -> Option<String> {
     {
         return None;
     }
-    // Of very many partitions those are named that have given something.
+    // With many partitions, list only those that have been read.
     let is_named = |head: &&Head| heads.len() <= SIDE_BY_SIDE || head.is_touched;
     let places = heads.iter().filter(is_named).filter_map(|head| {
         let place = head.place(way)?;
         let is_told = head.is_end && head.records.is_empty();
-        // One that is read to its start has nothing left, but would begin anew if it were not named.
+        // A partition read back to its start must stay listed, or it would be read again from the
+        // end.
         (!is_told || way == Way::Back).then(|| format!("{}:{place}", head.log.partition))
     });
     let mut places: Vec<String> = places.collect();
@@ -350,7 +355,7 @@ pub(super) fn cursor(heads: &[Head], way: Way) -> Option<String> {
     })
 }
 
-/// The log of a partition, and an offset in it, as a path names them.
+/// Resolves the topic, partition and offset of a request path to a log and an offset.
 fn place(
     request: &Request<'_>,
     name: &str,
@@ -379,7 +384,7 @@ fn place(
     Ok((log, Offset(offset)))
 }
 
-/// The first record from a place on, in one direction.
+/// Returns the first record from a position in the given direction.
 pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
@@ -460,7 +465,8 @@ pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -
         .with("content-security-policy", "sandbox; default-src 'none'"))
 }
 
-/// A value of another broker, piece by piece. Where one does not come, the file ends before its length, and browsers say so.
+/// Streams a value from another broker in chunks. If a chunk fails, the body ends before its
+/// `Content-Length`, which browsers report as an error.
 fn streamed(request: &Request<'_>, place: (LogId, Offset), (first, len): (Bytes, usize)) -> Reply {
     let (console, visitor) = (Rc::clone(request.console), request.visitor.clone());
     let pieces = unfold(
@@ -489,8 +495,8 @@ fn streamed(request: &Request<'_>, place: (LogId, Offset), (first, len): (Bytes,
     Reply::streamed(OCTETS, pieces).with("content-length", len.to_string())
 }
 
-/// The part of so many bytes that a `Range` means (RFC 9110). None where it means nothing that is understood; an error where the
-/// part is not there.
+/// Resolves a `Range` header (RFC 9110) against a body of `len` bytes. Returns `None` if the header
+/// is not supported, and an error if the range is unsatisfiable.
 fn part(range: &str, len: usize) -> Option<Result<std::ops::Range<usize>, ()>> {
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
     if last.contains(',') {

@@ -1,10 +1,14 @@
-//! `GET topics/NAME/search` and `follow`: records as they are found, or as they come, as server-sent events.
+//! `GET topics/NAME/search` and `follow`: streams matching records, or new records, as server-sent
+//! events.
 //!
-//! A search goes back through all partitions side by side: the next piece is read of the one that has come back least far, so everything
-//! newer than a certain time has been read, and that is told. With a key, the partitions where a producer would have put it come first.
-//! It reads a piece at a time, gives way to producers as a follower does that catches up, and ends when the browser is gone.
+//! A search reads all partitions backward in step: it always continues with the partition that has
+//! the newest unread records. All records newer than some timestamp have therefore been searched,
+//! and progress events report that timestamp. If the query has a key, the partitions that producers
+//! would choose for it are searched first. A search reads in chunks, yields to producers as a
+//! catching-up follower does, and stops when the browser disconnects.
 //!
-//! Where a search is, the browser knows and not the broker: each piece of progress has that as its id.
+//! The broker does not keep the position of a search: each progress event carries the cursor as its
+//! event ID.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -34,31 +38,31 @@ use crate::http::visitors::Visitor;
 use crate::operations::browse::{From, RecordRange, Way};
 use crate::operations::topics;
 
-/// Hits of one search.
+/// Maximum number of matches per search.
 const MAX_HITS: u64 = 500;
 
-/// Bytes of logs that one search reads.
+/// Maximum log bytes read per search.
 const MAX_BYTES: u64 = 8 << 30;
 
-/// How long one search takes.
+/// Maximum duration of a search.
 const MAX_TIME: Duration = Duration::from_secs(60);
 
-/// Bytes that are read before others are heard.
+/// Bytes read before yielding to other work.
 const PIECE: u64 = 2 << 20;
 
-/// How often progress is told.
+/// Interval between progress events.
 const TELLING: Duration = Duration::from_millis(250);
 
-/// How often a follower looks for what has come.
+/// Polling interval of `follow`.
 const LOOKING: Duration = Duration::from_millis(250);
 
-/// Records that a follower is shown a second.
+/// Maximum number of records per second sent by `follow`.
 const SHOWN: usize = 50;
 
-/// A connection that is silent for a minute is closed.
+/// Keep-alive interval. A connection that is idle for a minute is closed.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 
-/// What both are about.
+/// State common to `search` and `follow`.
 struct Watch {
     console: Rc<Console>,
     visitor: Visitor,
@@ -66,7 +70,7 @@ struct Watch {
     query: Arc<Query>,
     missing: Vec<Missing>,
     told: Instant,
-    /// Its place among those who may read at a time.
+    /// The permit that limits the number of concurrent streams.
     _turn: Permit,
 }
 
@@ -75,7 +79,7 @@ struct Search {
     since: Option<Timestamp>,
     begun: Instant,
     progress: Progress,
-    /// Events that are to be sent.
+    /// Events waiting to be sent.
     events: VecDeque<Bytes>,
     is_over: bool,
 }
@@ -84,12 +88,12 @@ struct Follow {
     watch: Watch,
     told: Following,
     is_first: bool,
-    /// Records that may be shown now.
+    /// Number of records that the rate limit currently allows.
     allowance: f64,
     looked: Instant,
 }
 
-/// An event as browsers read it. JSON has no line breaks.
+/// Formats a server-sent event. The JSON has no line breaks, so one `data` line suffices.
 fn event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
     let data = serde_json::to_string(data).expect("answers have names as keys");
     let id = id.map_or_else(String::new, |id| format!("id: {id}\n"));
@@ -109,7 +113,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
             Some(Timestamp(since))
         }
     };
-    // A browser that was cut off says where it was.
+    // A reconnecting browser sends its last cursor.
     let cursor = request.asked.header("last-event-id");
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let course = match cursor {
@@ -159,7 +163,7 @@ async fn watch(request: &Request<'_>, name: &str, course: &Course) -> Result<Wat
 }
 
 impl Search {
-    /// The next event; none behind the last.
+    /// Returns the next event, or `None` after the last.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -172,7 +176,7 @@ impl Search {
         }
     }
 
-    /// Reads a piece.
+    /// Reads the next chunk, or ends the search if it is complete or has reached a limit.
     async fn go_on(&mut self) {
         let is_late = millrace_runtime::elapsed(self.begun) >= MAX_TIME;
         let over = match self.nearest() {
@@ -224,7 +228,8 @@ impl Search {
         }
     }
 
-    /// The partition that has come back least far; those where the key is likely first.
+    /// Returns the partition with the newest unread records, preferring those likely to contain the
+    /// key.
     fn nearest(&self) -> Option<usize> {
         let heads = self.watch.heads.iter().enumerate();
         let open = heads.filter(|(_, head)| !head.is_end);
@@ -235,7 +240,7 @@ impl Search {
     fn tell_progress(&mut self) {
         let heads = &self.watch.heads;
         let open = heads.iter().filter(|head| !head.is_end);
-        // Of one that was not begun yet, nothing is known but its newest time.
+        // For a partition not started yet, this is its newest timestamp.
         self.progress.back_to_ms = open.map(|head| head.latest).max();
         let parts: f64 = heads.iter().map(|head| head.part).sum();
         self.progress.part = parts / heads.len().max(1) as f64;
@@ -281,10 +286,10 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> Answer {
 }
 
 impl Follow {
-    /// What has come since the last look, as soon as something has.
+    /// Waits for new records or the keep-alive interval and returns the resulting events.
     async fn next(&mut self) -> Bytes {
         loop {
-            // The first look tells that it has begun.
+            // The first poll responds immediately to show that the stream has started.
             let is_first = std::mem::take(&mut self.is_first);
             if !is_first {
                 sleep(LOOKING).await;
@@ -327,7 +332,7 @@ impl Follow {
             let stretch = neighbours.read(&caller, head.log, wanted).await?;
             self.told.records += stretch.next.0.saturating_sub(stretch.begun.0);
             if !stretch.is_end {
-                // More comes than can be shown: it is counted and passed over.
+                // Records arrive faster than they can be sent: count and skip the rest.
                 let end = neighbours.ends(&caller, head.log).await?.high_watermark;
                 self.told.records += end.0.saturating_sub(stretch.next.0);
                 head.from = From::At(end);

@@ -1,4 +1,4 @@
-//! Who asks: by a session's cookie, by a password in the request, or nobody in particular.
+//! Identifies API clients by session cookie, by Basic authentication, or as anonymous.
 
 use hyper::StatusCode;
 use millrace_console::answers::Session;
@@ -15,10 +15,10 @@ use crate::http::console::Console;
 use crate::http::visitors::{self, Stranger, Visitor};
 use crate::shard::Shard;
 
-/// What the log calls a login by the console.
+/// The mechanism name logged for console logins.
 const MECHANISM: &str = "Console";
 
-/// Letters of the cluster's id that are in the name of a cookie.
+/// Number of characters of the cluster ID in the cookie name.
 const ID_LETTERS: usize = 8;
 
 #[derive(Deserialize)]
@@ -28,7 +28,7 @@ struct Login {
     password: String,
 }
 
-/// Finds out who asks.
+/// Identifies the client of a request.
 pub(super) async fn visitor(console: &Console, asked: &Asked) -> Result<Visitor, Problem> {
     let shard = &console.shard;
     let Some(address) = asked.from else {
@@ -60,7 +60,7 @@ fn stranger(stranger: Stranger) -> Problem {
     }
 }
 
-/// Refuses who has not logged in where clients have to.
+/// Rejects anonymous clients while access rules are enforced.
 pub(super) fn check_login(request: &Request<'_>) -> Result<(), Problem> {
     let visitor = request.visitor;
     match visitor.rules.is_some() && visitor.user.is_none() {
@@ -69,7 +69,7 @@ pub(super) fn check_login(request: &Request<'_>) -> Result<(), Problem> {
     }
 }
 
-/// Refuses who may change nothing, whatever it is.
+/// Rejects clients that are not allowed to make any changes.
 pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
     match why_not(request.visitor) {
         None => Ok(()),
@@ -161,7 +161,8 @@ pub(super) fn end(request: &Request<'_>) -> Reply {
     json(&session(request.shard, &nobody)).with("set-cookie", cookie)
 }
 
-/// Browsers send cookies to every port of a host, so the name tells this broker from others.
+/// Returns the cookie name. It identifies this broker because browsers send cookies to every port
+/// of a host.
 fn cookie_name(shard: &Shard) -> String {
     let id = shard.cluster_id().chars();
     let id: String = id
@@ -171,7 +172,8 @@ fn cookie_name(shard: &Shard) -> String {
     format!("millrace-{id}-{}", shard.broker())
 }
 
-/// Without a path it is sent to where the API is, whatever a proxy puts before that.
+/// Builds the session cookie. It has no `Path`, so that it applies to the API under any proxy
+/// prefix.
 fn cookie(request: &Request<'_>, token: &str) -> String {
     let name = cookie_name(request.shard);
     let is_private = request.asked.header("x-forwarded-proto") == Some("https");

@@ -1,4 +1,4 @@
-//! `GET topics/NAME/timeline`: how many records came when.
+//! `GET topics/NAME/timeline`: record counts over time.
 
 use millrace_console::answers::{Missing, Timeline};
 use millrace_console::time;
@@ -8,14 +8,14 @@ use super::{Answer, Request, cluster, json};
 use crate::clock;
 use crate::operations::topics;
 
-/// Bars, unless another number is asked for, and at most.
+/// Default number of bars.
 const BARS: usize = 60;
 const MAX_BARS: usize = 240;
 
-/// Partitions that are looked at.
+/// Maximum number of partitions included.
 const MAX_PARTITIONS: usize = 64;
 
-/// What is told unless somebody asks for another time.
+/// Default time range.
 const USUAL_MS: i64 = 10 * 60_000;
 
 pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
@@ -40,7 +40,7 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
     let logs: Vec<_> = logs.collect();
     let left = logs.len().saturating_sub(MAX_PARTITIONS);
     let logs = logs.into_iter().take(MAX_PARTITIONS).collect();
-    // One more than there are bars: where the last one ends.
+    // One more boundary than bars, for the end of the last bar.
     let times: Vec<i64> = (0..)
         .take(bars + 1)
         .map(|bar: i64| from + bar * step)

@@ -1,4 +1,4 @@
-//! `GET topics`: lists, one with its settings, and its partitions.
+//! `GET topics`: the list of topics, one topic with its settings, and its partitions.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -19,7 +19,7 @@ use crate::operations::listing::{self, TopicFilter};
 use crate::operations::{topic_settings, topics};
 use crate::shard::{Shard, partition_count, topic_settings_of};
 
-/// What topics are sorted by.
+/// The sort key of the topic list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     Name,
@@ -77,7 +77,7 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
     }))
 }
 
-/// Topics of which acknowledged records cannot be read.
+/// Returns the topics that have unreadable acknowledged records.
 async fn damaged(request: &Request<'_>) -> Result<HashSet<String>, Problem> {
     let heard = request.console.all_brokers(&request.caller()).await?;
     let troubles = heard.now.values().flat_map(|it| &it.troubles);
@@ -116,7 +116,7 @@ fn row(
     }
 }
 
-/// The worst that is wrong with any of its partitions.
+/// Returns the worst state among the topic's partitions.
 fn state(cluster: &Cluster, topic: &ClusterTopic) -> &'static str {
     let (least, mut counts) = (cluster.min_in_sync(topic), PartitionCounts::default());
     for (_, partition) in topic.logs() {
@@ -216,10 +216,10 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> Answer {
     }))
 }
 
-/// Partitions as the metadata has them.
+/// A partition's state in the metadata.
 type Known = millrace_replication::cluster::Partition;
 
-/// The brokers that were not heard, as far as they lead partitions of these topics.
+/// Returns the brokers that did not respond and lead partitions of these topics.
 fn unheard<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a ClusterTopic>,
@@ -229,7 +229,7 @@ fn unheard<'a>(
     led_by(shard, partitions, unheard)
 }
 
-/// The same of these partitions.
+/// Returns the brokers that did not respond and lead any of these partitions.
 fn led_by<'a>(
     shard: &Shard,
     partitions: impl Iterator<Item = &'a Known>,
