@@ -1,8 +1,8 @@
-//! Structured logs on standard error, and the levels of the parts that they come from.
+//! Structured logging to standard error, with per-module levels.
 //!
-//! `tracing` has one subscriber for the whole process, and so there is one set of levels: it is kept here, for SIGHUP, which
-//! reads `log.level` again, and for Kafka's tools, to which each module is a logger with a level of its own. What these set
-//! holds until the process ends, or `log.level` is another.
+//! `tracing` has one subscriber per process, so the levels are global. SIGHUP reloads `log.level`,
+//! and Kafka admin tools can set the level of each module as a logger. Levels set by these tools
+//! last until the process exits or `log.level` changes.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -15,10 +15,10 @@ use crate::signals;
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
-/// Crates of others that log.
+/// Third-party crates that log.
 const OTHER_CRATES: [&str; 3] = ["quinn", "quinn_proto", "rustls"];
 
-/// This crate, where it lists its modules, and where the other crates of the broker.
+/// The name of this crate. Its `lib.rs` and manifest, below, supply the names of the other loggers.
 const OWN_CRATE: &str = env!("CARGO_CRATE_NAME");
 const OWN_MODULES: &str = include_str!("lib.rs");
 const MANIFEST: &str = include_str!("../Cargo.toml");
@@ -30,7 +30,7 @@ struct Log {
 
 struct Levels {
     configured: LogLevel,
-    /// Set while the process runs, by module or [`ROOT_LOGGER`].
+    /// Levels set at run time, by module or [`ROOT_LOGGER`].
     own: BTreeMap<String, &'static str>,
 }
 
@@ -41,7 +41,7 @@ impl Levels {
 }
 
 impl Log {
-    /// No panic is possible where it is held.
+    /// Locks the levels and ignores poisoning, because no holder can panic.
     fn levels(&self) -> MutexGuard<'_, Levels> {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -52,15 +52,15 @@ impl Log {
     }
 }
 
-/// Starts logging as the configuration says: `log.level`, or where nobody sets it `RUST_LOG`.
+/// Starts logging at the level in `log.level`, or in `RUST_LOG` if that key is not set.
 ///
 /// # Panics
-/// If logging was started before in this process.
+/// If logging has already been started in this process.
 pub fn start(effective: &Effective) {
     let configured = level(effective);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(configured.filter())
-        // It would say so on standard error, too, and panic where nobody reads that any more.
+        // Internal errors also go to standard error, and printing them panics if it is closed.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
     let exchange: Box<dyn Fn(EnvFilter) -> bool + Send + Sync> = match effective.config.log_format {
@@ -90,7 +90,8 @@ fn install(subscriber: impl tracing::Subscriber + Send + Sync) {
     tracing::subscriber::set_global_default(subscriber).expect("logging is started once");
 }
 
-/// The format in which a fatal signal is logged. That report bypasses `tracing`, which locks and allocates.
+/// Returns the format in which a fatal signal is logged. That report bypasses `tracing`, which
+/// locks and allocates.
 pub(crate) fn crash_format(effective: &Effective) -> signals::Format {
     match effective.config.log_format {
         LogFormat::Text => signals::Format::Text,
@@ -98,7 +99,7 @@ pub(crate) fn crash_format(effective: &Effective) -> signals::Format {
     }
 }
 
-/// Logs from now on as this configuration says, if it says something new.
+/// Applies the configured log level if it has changed, which clears the levels set at run time.
 pub(crate) fn configure(effective: &Effective) {
     let Some(log) = LOG.get() else { return };
     let mut levels = log.levels();
@@ -110,7 +111,7 @@ pub(crate) fn configure(effective: &Effective) {
     }
 }
 
-/// The process ends: what goes wrong from now on is of no interest.
+/// Disables logging because the process is exiting.
 pub(crate) fn end() {
     if let Some(log) = LOG.get() {
         (log.exchange)(EnvFilter::new("off"));
@@ -127,10 +128,10 @@ fn level(effective: &Effective) -> LogLevel {
     )
 }
 
-/// Why the level of a logger is not changed.
+/// The reason a logger's level cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoggerError {
-    /// The program around the broker logs in its own way.
+    /// The broker is embedded in a program that has its own logging.
     #[error("the log of this process is not the broker's to change")]
     NotOurs,
     /// No module of the broker has this name.
@@ -138,21 +139,21 @@ pub(crate) enum LoggerError {
         "there is no logger `{0}`: they are called as the modules in the log are, with dots, as millrace_engine.kafka"
     )]
     Unknown(String),
-    /// That is no level.
+    /// The level is invalid.
     #[error("{logger}={level}: a level is one of {}", KAFKAS_LEVELS.join(", "))]
     Level {
         /// The logger.
         logger: String,
-        /// What it was to have.
+        /// The requested level.
         level: String,
     },
-    /// All others fall back to the one of `root`.
+    /// The level of `root` cannot be removed, because all other loggers inherit it.
     #[error("the level of `{ROOT_LOGGER}` can be changed, not taken away")]
     Root,
 }
 
-/// Every logger with its level, as Kafka's tools write them: these take no colon in a name, so modules are told with dots.
-/// None where the log is not the broker's own.
+/// Returns every logger and its level. Module paths use dots, because Kafka tools do not accept
+/// colons in names. Returns an empty list if the broker does not own the process's logging.
 pub(crate) fn loggers() -> Vec<(String, String)> {
     let Some(log) = LOG.get() else {
         return Vec::new();
@@ -185,11 +186,11 @@ fn known_loggers() -> impl Iterator<Item = String> {
     crates.map(str::to_owned).chain(parts).chain(modules)
 }
 
-/// Gives loggers other levels, or with `None` those back that the configuration has for them: all of them or none. With
-/// `is_trial` it only judges.
+/// Sets logger levels atomically. `None` restores the configured level. With `is_trial`, only
+/// validates the changes.
 ///
 /// # Errors
-/// The first that cannot be changed so.
+/// The error of the first invalid change.
 pub(crate) fn change_loggers(
     changes: &[(&str, Option<&str>)],
     is_trial: bool,
@@ -217,7 +218,7 @@ fn judge(logger: &str, level: Option<&str>) -> Result<(String, Option<&'static s
         true => ROOT_LOGGER,
         false => &module,
     };
-    // Modules inside of those that are listed can have levels, too.
+    // Submodules of the listed modules are valid loggers too.
     let is_inside = |known: &str| {
         let inner = name.strip_prefix(known);
         let has_inner = known != ROOT_LOGGER;

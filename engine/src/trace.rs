@@ -1,11 +1,11 @@
-//! How far the time of one batch is accounted for, carried with it from stage to stage.
+//! The per-stage latencies of one batch, carried along with it.
 
 use millrace_latency::Stage;
 
-/// The stages that lie behind a batch when its fate is told: all before [`Stage::Ack`].
+/// Number of stages completed when a batch's outcome is known: all before [`Stage::Ack`].
 const TRACED: usize = Stage::Ack as usize;
 
-/// The size of a batch and how long it spent in each stage before its acknowledgement.
+/// The size of a batch and the time it spent in each stage before its acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Trace {
     /// Bytes that the producer sent.
@@ -14,7 +14,7 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// A batch of so many bytes that took `receive_nanos` to arrive.
+    /// Starts the trace of a batch of `len` bytes that took `receive_nanos` to arrive.
     pub(crate) fn begin(len: usize, receive_nanos: u64) -> Self {
         let mut trace = Self {
             len: u32::try_from(len).unwrap_or(u32::MAX),
@@ -24,17 +24,17 @@ impl Trace {
         trace
     }
 
-    /// It has spent so long in a stage before the acknowledgement.
+    /// Sets the time spent in a stage before the acknowledgement.
     pub(crate) fn set(&mut self, stage: Stage, nanos: u64) {
         self.nanos[stage as usize] = nanos;
     }
 
-    /// How long it was in a stage; zero for those to come.
+    /// Returns the time spent in a stage, or zero if it has not been reached.
     pub(crate) fn nanos(&self, stage: Stage) -> u64 {
         self.nanos.get(stage as usize).copied().unwrap_or(0)
     }
 
-    /// All that is accounted for.
+    /// Returns the sum over all recorded stages.
     pub(crate) fn total(&self) -> u64 {
         self.nanos
             .iter()

@@ -1,9 +1,9 @@
-//! Notices a shard that does not yield, and says what it does instead.
+//! Detects a shard that does not yield and reports the running task.
 //!
-//! A thread of its own looks at the task watch of each shard a few times in the time that a task may run, which is
-//! `shard.stall.ms`. A turn that is odd and has not changed for so long is a stall: it is counted, and logged
-//! with the name of the work and the log that it is about, once when it is noticed and once when it is over. So
-//! a stall that ends between two looks may go unseen, if it is not much longer than the bound.
+//! A dedicated thread polls each shard's task watch several times per `shard.stall.ms`. A turn
+//! counter that is odd and unchanged for that long indicates a stall. The stall is counted and
+//! logged with the task's name and log, once when it is detected and once when it ends. A stall
+//! only slightly longer than the limit may end between two polls and go undetected.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,39 +11,39 @@ use std::time::{Duration, Instant};
 use millrace_model::ShardId;
 use millrace_net::task_watch::{Doing, TaskWatch};
 
-/// Looks in the time that a task may run.
+/// Number of polls per stall limit.
 const LOOKS: u32 = 4;
 
-/// The shortest pause between two looks, whatever the bound: the watchdog must not be work itself.
+/// Minimum polling interval, so that the watchdog does not itself cause load.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 
-/// The thread that watches; it ends with this.
+/// A handle to the watchdog thread. Dropping it stops the thread.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
-    /// Dropped to end the thread.
+    /// Dropped to stop the thread.
     _stop: flume::Sender<()>,
 }
 
-/// What the watchdog has seen.
+/// An event reported by the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
-    /// A task has run for so long, and still runs.
+    /// A task has been running for this long without yielding.
     Stalled(ShardId, Doing, Duration),
-    /// The one before has yielded, after about so long.
+    /// The stalled task yielded after approximately this long.
     WentOn(ShardId, Doing, Duration),
 }
 
-/// What is known of a shard from earlier looks.
+/// A shard's state from earlier polls.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     turn: u64,
     since: Instant,
-    /// What it did when it was found to have stalled.
+    /// The task that was running when the stall was detected.
     stalled: Option<Doing>,
 }
 
 impl Watchdog {
-    /// Watches these shards, the first of which is shard 0, and gives `tell` what it sees.
+    /// Starts watching the shards, given in ID order, and passes events to `tell`.
     pub(crate) fn start(
         task_watches: Vec<Arc<TaskWatch>>,
         bound: Duration,
@@ -53,7 +53,7 @@ impl Watchdog {
         let pause = (bound / LOOKS).max(SHORTEST_PAUSE);
         let watch = move || {
             let mut known: Vec<Option<Known>> = vec![None; task_watches.len()];
-            // Nothing is ever sent: the channel ends with the watchdog.
+            // Nothing is ever sent: the channel disconnects when the watchdog is dropped.
             while stopped.recv_timeout(pause) == Err(flume::RecvTimeoutError::Timeout) {
                 let now = Instant::now();
                 for ((shard, task_watch), known) in (0..).zip(&task_watches).zip(&mut known) {
@@ -64,13 +64,14 @@ impl Watchdog {
             }
         };
         let thread = std::thread::Builder::new().name("watchdog".to_owned());
-        // Not joined: it ends within a pause, and touches nothing that goes before.
+        // The thread is not joined: it exits within one interval and borrows nothing from the
+        // broker.
         thread.spawn(watch)?;
         Ok(Self { _stop: stop })
     }
 }
 
-/// Looks at a shard.
+/// Polls one shard.
 fn look(
     shard: ShardId,
     task_watch: &TaskWatch,
@@ -101,7 +102,7 @@ fn look(
         .map(|doing| Sight::WentOn(shard, doing, lasted))
 }
 
-/// Logs what the watchdog has seen.
+/// Logs a watchdog event.
 pub(crate) fn log(sight: Sight) {
     let field = tracing::field::display;
     match sight {
@@ -136,10 +137,10 @@ mod tests {
         partition: PartitionId(3),
     };
 
-    /// Longer than anything takes that is not broken.
+    /// A timeout that only a broken run reaches.
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// A shard on which a task sits in a system call until the watchdog has noticed, and a second one that
+    /// One shard blocks in a system call until the watchdog reports it, while a second shard
     /// sleeps.
     #[test]
     fn a_task_that_does_not_yield_is_named() {

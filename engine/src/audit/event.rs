@@ -1,4 +1,4 @@
-//! The schema of the audit file: one JSON object a line. `docs/security.md` has the table of its fields.
+//! The schema of the audit file: one JSON object per line. `docs/security.md` lists the fields.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -7,27 +7,27 @@ use millrace_latency::words::utc;
 use millrace_model::{BrokerId, Timestamp};
 use serde::Serialize;
 
-/// Characters of a text that a stranger may have chosen.
+/// Maximum length, in characters, of a client-controlled string.
 const MAX_CHARS: usize = 256;
 
-/// What a line is about.
+/// The type of an audit event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// Somebody has logged in, or was refused.
+    /// A login succeeded or failed.
     Login,
-    /// Somebody has no right to what he has asked for.
+    /// An operation was denied.
     Refusal,
-    /// Something is otherwise than before.
+    /// A resource was changed.
     Change,
-    /// Lines are missing.
+    /// Events were lost.
     Lost,
 }
 
-/// Who has done or tried something, and from where.
+/// The principal and connection that caused an event.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Origin<'a> {
-    /// As `User:alice`. None where nobody has said a name.
+    /// For example `User:alice`. `None` if the client gave no name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,7 +38,7 @@ pub(crate) struct Origin<'a> {
     pub(crate) client_id: Option<Cow<'a, str>>,
 }
 
-/// What a line says beside its time and its broker.
+/// The fields of an audit line, except for the time and the broker ID.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Event<'a> {
     pub(crate) event: Kind,
@@ -62,7 +62,7 @@ pub(crate) struct Event<'a> {
     pub(crate) times: Option<u64>,
 }
 
-/// Whether somebody gets what he wants.
+/// Returns the value of the `decision` field.
 pub(super) const fn decision(is_allowed: bool) -> &'static str {
     match is_allowed {
         true => "allowed",
@@ -86,7 +86,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The line, with its end.
+    /// Formats the event as a JSON line, including the newline.
     pub(super) fn line(&self, at: Timestamp, broker: BrokerId) -> String {
         #[derive(Serialize)]
         struct Line<'a> {
@@ -104,13 +104,13 @@ impl<'a> Event<'a> {
     }
 }
 
-/// The beginning of a text, which may be as long as a request.
+/// Truncates a client-controlled string, which can be as long as a request.
 pub(crate) fn short(text: &str) -> Cow<'_, str> {
     let end = text.char_indices().nth(MAX_CHARS);
     Cow::Borrowed(end.map_or(text, |(end, _)| &text[..end]))
 }
 
-/// As RFC 3339 has it, in UTC.
+/// Formats a timestamp as RFC 3339, in UTC.
 fn time(Timestamp(ms): Timestamp) -> String {
     let ms = u64::try_from(ms).unwrap_or(0);
     let (seconds, ms) = (ms / 1_000, ms % 1_000);

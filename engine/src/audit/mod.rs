@@ -1,9 +1,10 @@
-//! Who has tried what, and who has changed what: in the log, in the metrics, and in a file for those who ask later.
+//! Records logins, denied operations and changes in the log, the metrics and the audit file.
 //!
-//! Clients that are refused come again at once, some for ever. So the same refusal has one line a minute in the log, which says how often
-//! it came; in the file (`trail`) each has its own. The last changes are kept for people who ask (`recent`).
+//! Rejected clients retry immediately, some indefinitely. The log therefore gets one line per
+//! minute for a repeated rejection, with a count, while the audit file (`trail`) gets a line for
+//! each. The most recent changes are also kept in memory (`recent`).
 //!
-//! **Invariant:** no event has a secret in it.
+//! **Invariant:** no event contains a secret.
 
 mod event;
 mod recent;
@@ -25,13 +26,13 @@ pub(crate) use event::{Origin, short};
 pub(crate) use recent::Change;
 pub(crate) use trail::Trail;
 
-/// Between two lines about the same.
+/// Minimum interval between two log lines for the same rejection.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Refusals that are told apart; with more of them some are told again.
+/// Maximum number of distinct rejections tracked. Above it, some are logged again early.
 const MAX_KNOWN: usize = 1_000;
 
-/// See the module's documentation. A shard has its own.
+/// A shard's recorder of audit events.
 #[derive(Debug)]
 pub(crate) struct Audit {
     metrics: ShardMetrics,
@@ -39,17 +40,17 @@ pub(crate) struct Audit {
     known: RefCell<Repeated>,
 }
 
-/// Somebody who wants to log in.
+/// A login attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt<'a> {
-    /// The name that was given, if any was.
+    /// The user name, if the client gave one.
     pub(crate) user: Option<&'a str>,
     pub(crate) address: IpAddr,
     pub(crate) protocol: &'static str,
     pub(crate) mechanism: &'static str,
 }
 
-/// What somebody has no right to.
+/// An operation that was denied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Denied<'a> {
     pub(crate) operation: &'static str,
@@ -57,10 +58,10 @@ pub(crate) struct Denied<'a> {
     pub(crate) name: &'a str,
 }
 
-/// Something that was changed.
+/// The description of a change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deed {
-    /// For the log.
+    /// The log message.
     pub(crate) told: &'static str,
     pub(crate) operation: &'static str,
     pub(crate) resource: &'static str,
@@ -75,17 +76,18 @@ impl Audit {
         }
     }
 
-    /// Events that the file lacks; none where there is no file.
+    /// Returns the number of events missing from the audit file, or `None` if no file is
+    /// configured.
     pub(crate) fn lost(&self) -> Option<u64> {
         self.trail.lost()
     }
 
-    /// What was changed through this broker lately, the newest first.
+    /// Returns the recent changes made through this broker, newest first.
     pub(crate) fn lately(&self) -> Vec<Change> {
         self.trail.recent.all()
     }
 
-    /// Somebody has logged in.
+    /// Records a successful login.
     pub(crate) fn logged_in(&self, attempt: Attempt<'_>) {
         let Attempt {
             user,
@@ -98,7 +100,7 @@ impl Audit {
         self.login(attempt, None);
     }
 
-    /// Somebody is not let in.
+    /// Records a failed login.
     pub(crate) fn login_refused(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
         let (user, address) = (
             short(attempt.user.unwrap_or_default()),
@@ -131,7 +133,8 @@ impl Audit {
         });
     }
 
-    /// Somebody has no right to what he has asked for. `told` says so for the log, and `rule` what decides.
+    /// Records a denied operation. `told` is the reason for the log, and `rule` describes the
+    /// deciding access rule.
     pub(crate) fn refused(
         &self,
         by: &(impl fmt::Display + ?Sized),
@@ -157,7 +160,7 @@ impl Audit {
         }
     }
 
-    /// Somebody has changed something.
+    /// Records a change.
     pub(crate) fn changed(
         &self,
         by: &(impl fmt::Display + ?Sized),
@@ -176,7 +179,7 @@ impl Audit {
 }
 
 impl Trail {
-    /// The same where no shard does it, and the log says it otherwise.
+    /// Records a change without logging it. Can be called outside a shard.
     pub(crate) fn changed(&self, origin: Origin<'_>, deed: Deed, what: &dyn fmt::Display) {
         self.recent
             .note(clock::timestamp(), &origin, deed, &what.to_string());
@@ -200,12 +203,13 @@ impl Default for Audit {
     }
 }
 
-/// When each refusal was last told, and how often it came since.
+/// For each rejection, the time it was last logged and the number of occurrences since.
 #[derive(Debug, Default)]
 struct Repeated(HashMap<String, (Instant, u64)>);
 
 impl Repeated {
-    /// How often this has come since it was last told, if it is to be told again now.
+    /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last
+    /// one.
     fn note(&mut self, what: String, now: Instant) -> Option<u64> {
         if self.0.len() >= MAX_KNOWN {
             self.0.clear();

@@ -1,4 +1,4 @@
-//! The last changes, for people who ask who did what. They are in memory: for what was longer ago there is the audit file.
+//! An in-memory list of the most recent changes. Older changes are only in the audit file.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -9,24 +9,24 @@ use serde::{Deserialize, Serialize};
 use super::trail::lock;
 use super::{Deed, Origin, short};
 
-/// Changes that are kept.
+/// Number of changes retained.
 const KEPT: usize = 50;
 
-/// Something that was changed, and by whom.
+/// A change and the principal that made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) at_ms: i64,
-    /// As `User:alice`; none where no client has done it.
+    /// For example `User:alice`. `None` if the change was not made by a client.
     pub(crate) principal: Option<String>,
     pub(crate) address: Option<String>,
-    /// A sentence without the name of what was changed.
+    /// A description of the change, without the resource name.
     pub(crate) told: String,
     pub(crate) operation: String,
     pub(crate) resource: String,
     pub(crate) name: String,
 }
 
-/// See the module's documentation. The shards of a broker share one.
+/// The most recent changes, shared by all shards of a broker.
 #[derive(Debug, Default)]
 pub(super) struct Recent(Mutex<VecDeque<Change>>);
 
@@ -48,7 +48,7 @@ impl Recent {
         all.push_back(change);
     }
 
-    /// The newest first.
+    /// Returns all retained changes, newest first.
     pub(super) fn all(&self) -> Vec<Change> {
         lock(&self.0).iter().rev().cloned().collect()
     }

@@ -1,10 +1,11 @@
-//! The audit file, written by a thread beside the shards.
+//! The audit file, written by a dedicated thread.
 //!
-//! A shard hands a line over and goes on, whatever the file does. Lines that find no room in the queue, and those that cannot be
-//! written, are lost. They are counted, and the file says how many they were as soon as it takes lines again.
+//! A shard queues a line and never waits for the file. Lines are lost if the queue is full or a
+//! write fails. Lost lines are counted, and the count is written to the file as soon as a write
+//! succeeds.
 //!
-//! Strangers decide how many logins and refusals there are, so these have a bounded part of the queue and of the disk: a flood of them
-//! hides no change.
+//! Untrusted clients control the number of logins and denials, so these events get a bounded share
+//! of the queue and the disk. A flood of them cannot displace change events.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,28 +21,29 @@ use super::event::{Event, Kind, Origin};
 use super::recent::Recent;
 use crate::clock;
 
-/// Lines that wait to be written.
+/// Capacity of the write queue, in lines.
 const MAX_QUEUED: usize = 8_192;
 
-/// Room in the queue that changes have for themselves.
+/// Queue capacity reserved for change events.
 const FOR_CHANGES: usize = MAX_QUEUED / 8;
 
-/// Lines in one write.
+/// Maximum number of lines per write.
 const MAX_WRITTEN: usize = 1_000;
 
-/// Logins and refusals that are written at once: all clients of a large broker come back after a restart.
+/// Burst limit for login and denial events. It allows for all clients of a large broker
+/// reconnecting after a restart.
 const BURST: f64 = 10_000.0;
 
-/// Logins and refusals a second in the long run: some GB a day at most.
+/// Sustained limit for login and denial events per second, which is at most a few GB per day.
 const A_SECOND: f64 = 100.0;
 
-/// How long the end of the broker waits for the last lines.
+/// Maximum time that shutdown waits for queued lines to be written.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Who may read the file: its owner and his group.
+/// File mode: readable by the owner and the group.
 const MODE: u32 = 0o640;
 
-/// See the module's documentation. The shards of a broker share one.
+/// The handle to the audit file, shared by all shards of a broker.
 #[derive(Debug, Default)]
 pub(crate) struct Trail {
     broker: BrokerId,
@@ -53,15 +55,15 @@ pub(crate) struct Trail {
 #[derive(Debug)]
 struct Writer {
     orders: flume::Sender<Order>,
-    /// Ends with the thread.
+    /// Disconnects when the writer thread exits.
     ended: flume::Receiver<()>,
 }
 
-/// What the thread has in common with the shards.
+/// State shared between the writer thread and the shards.
 #[derive(Debug, Default)]
 struct Shared {
     lost: AtomicU64,
-    /// The file that is to be opened, the same one again if its name is.
+    /// The path to open before the next write. The current path causes a reopen.
     next: Mutex<Option<PathBuf>>,
 }
 
@@ -71,7 +73,7 @@ enum Order {
     Open,
 }
 
-/// Nobody panics while holding one: they guard assignments.
+/// Locks a mutex and ignores poisoning: these mutexes guard only assignments, which do not panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -84,20 +86,21 @@ impl Trail {
         }
     }
 
-    /// Writes into this file from now on, and opens it anew if it is the one that is written into: it may have been moved away.
+    /// Switches to the given file. Reopens it if it is the current one, because it may have been
+    /// rotated.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The writer thread cannot be spawned.
     pub(crate) fn follow(&self, path: Option<&Path>) -> io::Result<()> {
         let mut writer = lock(&self.writer);
         let Some(path) = path else {
-            // The thread writes what it has, and ends.
+            // The thread writes the queued lines and exits.
             *writer = None;
             return Ok(());
         };
         *lock(&self.shared.next) = Some(path.to_owned());
         if let Some(writer) = &*writer {
-            // One that is busy opens the file before it writes again.
+            // If the queue is full, the thread still opens the file before its next write.
             let _ = writer.orders.try_send(Order::Open);
             return Ok(());
         }
@@ -114,18 +117,18 @@ impl Trail {
         Ok(())
     }
 
-    /// Whether events are written at all.
+    /// Returns whether an audit file is configured.
     pub(crate) fn is_kept(&self) -> bool {
         lock(&self.writer).is_some()
     }
 
-    /// Lines that were lost since the start; none where there is no file.
+    /// Returns the number of lines lost since startup, or `None` if no file is configured.
     pub(crate) fn lost(&self) -> Option<u64> {
         let lost = self.shared.lost.load(Ordering::Relaxed);
         self.is_kept().then_some(lost)
     }
 
-    /// Hands an event over. Never waits for the file.
+    /// Queues an event. Never waits for the file.
     pub(crate) fn record(&self, event: &Event<'_>) {
         let orders = lock(&self.writer).as_ref().map(|it| it.orders.clone());
         let Some(orders) = orders else {
@@ -139,30 +142,30 @@ impl Trail {
         }
     }
 
-    /// Ends the thread, and waits a moment for its last lines.
+    /// Stops the writer thread and waits briefly for queued lines to be written.
     pub(crate) fn close(&self) {
         let writer = lock(&self.writer).take();
         if let Some(Writer { orders, ended }) = writer {
             drop(orders);
-            // Nothing is ever sent: the channel ends with the thread.
+            // Nothing is ever sent: the channel disconnects when the thread exits.
             let _ = ended.recv_timeout(FAREWELL);
         }
     }
 }
 
-/// Who writes the file.
+/// The state of the writer thread.
 struct Scribe {
     broker: BrokerId,
     shared: Arc<Shared>,
     path: PathBuf,
     file: Option<File>,
-    /// Lost lines that the file tells of.
+    /// Number of lost lines already reported in the file.
     told: u64,
     has_failed: bool,
     allowance: Allowance,
 }
 
-/// What strangers may have written.
+/// A token bucket that limits login and denial events.
 struct Allowance {
     left: f64,
     at: Instant,
@@ -243,13 +246,13 @@ impl Scribe {
                 if !std::mem::replace(&mut self.has_failed, true) {
                     tracing::error!(%file, %error, "the audit file cannot be written, and its events are lost");
                 }
-                // The next try begins with opening it.
+                // Reopen the file on the next attempt.
                 self.file = None;
             }
         }
     }
 
-    /// Appends all of it or nothing.
+    /// Appends the whole text or nothing.
     fn append(&mut self, text: &str) -> io::Result<()> {
         let file = match self.file.take() {
             Some(file) => file,
@@ -263,7 +266,7 @@ impl Scribe {
         let before = file.metadata()?.len();
         let written = file.write_all(text.as_bytes());
         if written.is_err() {
-            // What is no file has no length, and keeps what it got.
+            // A pipe or device cannot be truncated and keeps the partial write.
             let _ = file.set_len(before);
         }
         written
@@ -281,7 +284,7 @@ mod tests {
         }
     }
 
-    /// The names of the events in a file, and how many are lost between them.
+    /// Returns the event names in a file, interleaved with the counts of lost events.
     fn read(path: &Path) -> Vec<String> {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let told = |line: &str| {
@@ -351,13 +354,13 @@ mod tests {
         assert_eq!([taken(0), taken(1), taken(3)], [10_000, 100, 200]);
     }
 
-    /// A pipe that nobody reads stands for a disk that hangs.
+    /// A pipe without a reader simulates a hung disk.
     #[test]
     fn a_file_that_takes_nothing_holds_nobody_up() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
         let name = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).unwrap();
-        // SAFETY: the name is a string that ends with a zero and lives through the call.
+        // SAFETY: `name` is NUL-terminated and outlives the call.
         assert_eq!(unsafe { libc::mkfifo(name.as_ptr(), 0o600) }, 0);
         let trail = Trail::new(BrokerId(0));
         trail.follow(Some(&path)).unwrap();
@@ -366,7 +369,7 @@ mod tests {
         }
         let lost = trail.lost().unwrap();
         assert!(lost >= MAX_QUEUED as u64, "{lost}");
-        // Changes have room of their own.
+        // Change events have reserved queue capacity.
         trail.record(&change("a"));
         assert_eq!(trail.lost(), Some(lost));
     }

@@ -1,6 +1,6 @@
-//! The broker as a whole: its cluster as its own copy of the metadata has it, its disk, its certificates.
+//! Broker-wide metrics: the cluster according to the local metadata, the disk and the certificates.
 //!
-//! Nobody counts any of this. It is looked up when somebody asks, so it costs an idle broker nothing.
+//! These values are computed at scrape time, so they cost an idle broker nothing.
 
 use millrace_replication::cluster::DiskFault;
 
@@ -8,99 +8,100 @@ use super::exposition::{Kind, Page};
 use super::process::{self, ProcessReport};
 use super::{Counter, Gauge, ShardSnapshot, Unit};
 
-/// See the module's documentation. What is not known is left out of the text: a missing series is the truth, a zero would
-/// not be.
+/// The broker-wide values for one scrape. Unknown values are omitted from the output, because a
+/// zero would be misleading.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BrokerReport {
-    /// What its shards run on.
+    /// The I/O backend of the shards.
     pub io: String,
-    /// Whether it takes work, as `/readyz` says.
+    /// Whether the broker is ready, as reported by `/readyz`.
     pub is_ready: bool,
-    /// The cluster; nothing before the broker has joined it.
+    /// The cluster state, or `None` before the broker has joined.
     pub cluster: Option<ClusterReport>,
-    /// The quorum that keeps the metadata; nothing while the broker stops.
+    /// The state of the metadata quorum, or `None` during shutdown.
     pub metadata: Option<MetadataReport>,
-    /// Where the data directory lies.
+    /// The file system of the data directory.
     pub file_system: Option<FileSystemReport>,
     /// The certificates in use.
     pub certificates: Vec<CertificateEnd>,
-    /// Events that the audit file lacks; nothing where there is no file.
+    /// Number of events missing from the audit file, or `None` if no file is configured.
     pub lost_audit_events: Option<u64>,
-    /// The process.
+    /// Process metrics.
     pub process: ProcessReport,
 }
 
-/// A cluster's brokers and partitions.
+/// Counts of a cluster's brokers and partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterReport {
-    /// The registered brokers.
+    /// The registered brokers, by state.
     pub brokers: Vec<BrokersInState>,
     /// All partitions.
     pub partitions: u32,
-    /// Those without a leader.
+    /// Partitions without a leader.
     pub leaderless: u32,
-    /// Those with fewer replicas in sync than replicas.
+    /// Partitions with a replica that is out of sync.
     pub under_replicated: u32,
-    /// Those with fewer replicas in sync than `min.insync.replicas`.
+    /// Partitions with fewer in-sync replicas than `min.insync.replicas`.
     pub under_min_in_sync: u32,
-    /// Those whose replicas move.
+    /// Partitions that are being reassigned.
     pub reassigning: u32,
-    /// Those that this broker leads.
+    /// Partitions that this broker leads.
     pub led_here: u32,
-    /// What the cluster has recorded about the disk of this broker.
+    /// The fault recorded in the metadata for this broker's disk, if any.
     pub disk_fault: Option<DiskFault>,
 }
 
-/// Brokers of one state.
+/// The number of brokers in one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokersInState {
     /// `active`, `fenced` or `shutting_down`.
     pub state: &'static str,
-    /// How many.
+    /// The number of brokers.
     pub brokers: u32,
 }
 
-/// The quorum as this broker sees it.
+/// This broker's view of the metadata quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataReport {
-    /// Who leads, if that is known.
+    /// The quorum leader, if known.
     pub leader: Option<u32>,
-    /// Whether this broker does.
+    /// Whether this broker is the leader.
     pub is_leader: bool,
-    /// How often the lead was open.
+    /// The current term.
     pub term: u64,
-    /// Entries that are committed and not applied here yet, as far as this broker knows.
+    /// Number of entries known to be committed but not yet applied here.
     pub lag: u64,
-    /// Of the broker that leads: how far the others are.
+    /// The lag of the other members. Reported only by the leader.
     pub members: Vec<MemberLag>,
-    /// Its journal has failed, and it takes no part until the broker starts again.
+    /// Whether the metadata log has failed, which excludes the broker from the quorum until it
+    /// restarts.
     pub has_failed: bool,
 }
 
-/// How far a member of the quorum is behind its leader.
+/// The lag of a quorum member behind the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberLag {
-    /// Which broker.
+    /// The broker ID.
     pub broker: u32,
-    /// Entries that it has not confirmed.
+    /// Number of entries that the member has not acknowledged.
     pub lag: u64,
 }
 
-/// Room on a file system, in bytes.
+/// The space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSystemReport {
-    /// All of it.
+    /// The total size.
     pub size: u64,
-    /// What the broker may still use.
+    /// The space available to the broker.
     pub free: u64,
 }
 
-/// How long a certificate is still good.
+/// The remaining validity of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateEnd {
     /// `server`, `authority` or `client_authority`.
     pub certificate: &'static str,
-    /// Seconds until its end; below zero when it has expired.
+    /// Seconds until expiry. Negative if the certificate has expired.
     pub seconds: i64,
 }
 
@@ -139,7 +140,7 @@ pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnap
     process::render(page, &report.process);
 }
 
-/// The same that each shard counts, in one metric with a label, as one asks for it.
+/// Writes the connection counts summed over all shards, labelled by protocol.
 fn connections(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Open connections of clients and other brokers, by protocol.";
     let mut open = page.family("open_connections", Kind::Gauge, Unit::Count, help);

@@ -1,19 +1,19 @@
-//! The two text formats of metrics, and which one a scraper wants.
+//! The two metrics text formats and their content negotiation.
 //!
-//! | format | who asks for it |
+//! | format | used for |
 //! | --- | --- |
-//! | OpenMetrics 1.0 | Prometheus, and everybody who names no format |
-//! | Prometheus text 0.0.4 | `Accept: text/plain`: agents and tools that know nothing else, and people with a browser |
+//! | OpenMetrics 1.0 | Prometheus, and clients that state no preference |
+//! | Prometheus text 0.0.4 | `Accept: text/plain`: agents and tools that support only this format, and browsers |
 //!
-//! They differ in little, but a parser of one refuses the other: the older has no type `info`, no `# UNIT` and no
-//! `# EOF`, and names a counter with its suffix. Whoever writes a metric here writes a [`Family`], and need not
-//! know which format it becomes.
+//! The formats differ little, but a parser for one rejects the other. The older format has no
+//! `info` type, `# UNIT` or `# EOF`, and includes the suffix in a counter's name. Callers write a
+//! [`Family`] and do not need to know the format.
 
 use std::fmt::{self, Display, Write as _};
 
 use super::Unit;
 
-/// What every metric of Millrace's own begins with. `process_` is left to what all programs have.
+/// The prefix of all Millrace metrics except the standard `process_` metrics.
 const PREFIX: &str = "millrace";
 
 /// A text format of metrics.
@@ -27,7 +27,7 @@ pub enum Exposition {
 }
 
 impl Exposition {
-    /// The HTTP content type.
+    /// Returns the HTTP content type.
     #[must_use]
     pub const fn content_type(self) -> &'static str {
         match self {
@@ -36,12 +36,12 @@ impl Exposition {
         }
     }
 
-    /// The format that the value of an `Accept` header prefers. Where it likes both alike, the one that it names; and
-    /// OpenMetrics where it names neither, or no format that there is.
+    /// Returns the format that an `Accept` header prefers. With equal weights, the more specific
+    /// match wins. The default is OpenMetrics.
     #[must_use]
     pub fn accepted(accept: &str) -> Self {
         let open_metrics = wish(accept, "application", &["openmetrics-text"], &["0.", "1."]);
-        // A browser shows plain text, and would save the other to a file.
+        // Browsers display plain text but would download OpenMetrics.
         let text = wish(accept, "text", &["plain", "html"], &["0.0.4", "1."]);
         match text > open_metrics {
             true => Self::Prometheus,
@@ -50,8 +50,8 @@ impl Exposition {
     }
 }
 
-/// How much a media type is wanted, in thousandths, and how exactly it is named. Of several ranges that match, the most
-/// exact counts (RFC 9110, section 12.5.1).
+/// Returns a media type's weight in thousandths and the specificity of the match. If several ranges
+/// match, the most specific applies (RFC 9110, section 12.5.1).
 fn wish(accept: &str, kind: &str, subtypes: &[&str], versions: &[&str]) -> (u16, u8) {
     let ranges = accept.split(',').filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);
@@ -83,7 +83,7 @@ fn wish(accept: &str, kind: &str, subtypes: &[&str], versions: &[&str]) -> (u16,
     best.map_or((0, 0), |(exactness, wanted)| (wanted, exactness))
 }
 
-/// A weight as it stands in a header. One that is none counts as if it were not there.
+/// Converts a `q` value to thousandths. An invalid value counts as 1.
 fn thousandths(value: &str) -> u16 {
     let weight = value
         .parse::<f32>()
@@ -92,20 +92,20 @@ fn thousandths(value: &str) -> u16 {
     (weight.unwrap_or(1.0).clamp(0.0, 1.0) * 1000.0).round() as u16
 }
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Only grows.
+    /// A value that only increases.
     Counter,
-    /// Rises and falls.
+    /// A value that can increase and decrease.
     Gauge,
-    /// Counts by bounds.
+    /// Counts of observations by bucket.
     Histogram,
-    /// Says something in its labels.
+    /// A constant whose labels carry the information.
     Info,
 }
 
-/// A page of metrics in the making.
+/// A metrics page being written.
 pub(super) struct Page {
     format: Exposition,
     out: String,
@@ -117,12 +117,12 @@ impl Page {
         Self { format, out }
     }
 
-    /// Begins a metric of Millrace's own; its name without prefix, unit and suffix.
+    /// Starts a Millrace metric. `name` excludes the prefix, unit and suffix.
     pub(super) fn family(&mut self, name: &str, kind: Kind, unit: Unit, help: &str) -> Family<'_> {
         self.common(&format!("{PREFIX}_{name}"), kind, unit, help)
     }
 
-    /// Begins a metric that other programs have by the same name.
+    /// Starts a metric with a standard name, without the Millrace prefix.
     pub(super) fn common(&mut self, name: &str, kind: Kind, unit: Unit, help: &str) -> Family<'_> {
         let unit = match unit {
             Unit::Count => "",
@@ -162,7 +162,7 @@ impl Page {
         Family { out, sample }
     }
 
-    /// The whole text.
+    /// Returns the complete page.
     pub(super) fn finish(mut self) -> String {
         if self.format == Exposition::OpenMetrics {
             self.out.push_str("# EOF\n");
@@ -171,24 +171,25 @@ impl Page {
     }
 }
 
-/// The samples of one metric.
+/// A writer for the samples of one metric.
 pub(super) struct Family<'a> {
     out: &'a mut String,
     sample: String,
 }
 
 impl Family<'_> {
-    /// The one sample of a metric without labels.
+    /// Writes the single sample of a metric without labels.
     pub(super) fn value(&mut self, value: impl Display) {
         line(self.out, format_args!("{} {value}", self.sample));
     }
 
-    /// A sample with these labels, as they are written. Text that users chose goes through [`escaped`] first.
+    /// Writes a sample with preformatted labels. User-supplied text must go through [`escaped`]
+    /// first.
     pub(super) fn sample(&mut self, labels: fmt::Arguments<'_>, value: impl Display) {
         self.part("", labels, value);
     }
 
-    /// A sample of a histogram, whose names end in `suffix`.
+    /// Writes a histogram sample whose name ends in `suffix`.
     pub(super) fn part(&mut self, suffix: &str, labels: fmt::Arguments<'_>, value: impl Display) {
         let sample = &self.sample;
         line(
@@ -198,7 +199,7 @@ impl Family<'_> {
     }
 }
 
-/// Text as it stands between the quotes of a label, so that nothing in it ends the label or the line.
+/// Escapes text for use as a label value.
 pub(super) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

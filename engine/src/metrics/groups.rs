@@ -1,26 +1,26 @@
-//! Consumer groups as metrics: how many there are in each state, and how far each has come.
+//! Consumer group metrics: the number of groups in each state, and their committed offsets and lag.
 //!
-//! Unlike everything else here these are not counted as they happen but gathered when somebody
-//! asks, and their labels are names that clients choose. So their number is bounded by whoever gathers
-//! ([`GroupsReport::omitted`] says what was left out), and names are escaped.
+//! These values are collected at scrape time, and their labels are names chosen by clients. The
+//! collector therefore limits their number ([`GroupsReport::omitted`] counts the rest), and the
+//! names are escaped.
 
 use super::Unit;
 use super::exposition::{Kind, Page, escaped};
 
-/// Groups of one protocol in one state.
+/// The number of groups with one protocol and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsInState {
     /// The protocol, for example `classic`.
     pub group_type: &'static str,
     /// The state, for example `Stable`.
     pub state: &'static str,
-    /// How many groups.
+    /// The number of groups.
     pub groups: u64,
-    /// Their members.
+    /// The total number of their members.
     pub members: u64,
 }
 
-/// How far a group has come in a partition.
+/// A group's position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupProgress {
     /// The group.
@@ -35,14 +35,14 @@ pub struct GroupProgress {
     pub end: Option<u64>,
 }
 
-/// All groups at one moment.
+/// A snapshot of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupsReport {
-    /// By protocol and state.
+    /// Counts by protocol and state.
     pub states: Vec<GroupsInState>,
-    /// By group, topic and partition.
+    /// Positions by group, topic and partition.
     pub progress: Vec<GroupProgress>,
-    /// Committed offsets that are not in `progress`, for there are too many.
+    /// Number of committed offsets left out of `progress` because of the size limit.
     pub omitted: u64,
 }
 

@@ -1,17 +1,16 @@
-//! What a shard counts and times, and how it is shown.
+//! Per-shard counters, gauges and latencies, and their export.
 //!
-//! A [`ShardMetrics`] belongs to one shard: plain cells, no atomics, so counting costs an
-//! addition. To be shown it is copied into a [`ShardSnapshot`], which may leave the shard.
-//! Taking a snapshot is one copy of memory; the walk over the histograms happens at
-//! the reader's.
+//! A [`ShardMetrics`] belongs to one shard and uses plain cells instead of atomics, so counting
+//! costs one addition. For export it is copied into a [`ShardSnapshot`], which can be sent to
+//! another thread. Taking a snapshot only copies memory; the reader does the histogram traversal.
 //!
-//! A [`Report`] is all that there is to tell: the snapshots of all shards, the groups, and a [`BrokerReport`] of the
-//! process, its disk and its cluster, which nobody counts and which is looked up when somebody asks. It becomes
-//! text in the format that the reader understands ([`Exposition`]).
+//! A [`Report`] combines the snapshots of all shards, the groups, and a [`BrokerReport`] of the
+//! process, disk and cluster, which is computed at scrape time. It is rendered in the format that
+//! the scraper accepts ([`Exposition`]).
 //!
-//! Latencies are recorded in HdrHistograms, so a quantile of any depth can be asked for and
-//! histograms of shards and runs can be added without loss. `stages` keeps them, also for the last
-//! minutes and by topic; `slow` keeps the slowest batches themselves.
+//! Latencies are recorded in HdrHistograms, which support any quantile and can be merged across
+//! shards and runs without loss. `stages` stores them, also by recent window and by topic, and
+//! `slow` stores the slowest individual batches.
 
 mod broker;
 mod exposition;
@@ -48,8 +47,8 @@ pub use table::{Counter, Gauge, Unit};
 pub use thread::thread_time;
 pub use transactions::{HeldBackPartition, TransactionsReport};
 
-/// Different error codes that refusals are counted by: every code there is, as no request
-/// can invent one.
+/// Upper bound on the number of distinct error codes counted. It covers all codes, and a request
+/// cannot introduce new ones.
 const MAX_REFUSAL_CODES: usize = 128;
 
 /// The metrics of one shard. Clones share the counts.
@@ -68,13 +67,13 @@ struct Inner {
     logins: RefCell<Vec<((&'static str, bool), u64)>>,
     refused_operations: RefCell<Vec<(&'static str, u64)>>,
     stages: StageRecorder,
-    /// From the first byte of a batch to its acknowledgement.
+    /// Latency from the first byte of a batch to its acknowledgement.
     acknowledged: RefCell<Latency>,
     slow: SlowBatches,
 }
 
 impl ShardMetrics {
-    /// Metrics of a shard, all zero.
+    /// Creates a shard's metrics with all values at zero.
     #[must_use]
     pub fn new(shard: ShardId) -> Self {
         let inner = Inner {
@@ -105,13 +104,13 @@ impl ShardMetrics {
         cell.set(cell.get().wrapping_add(amount));
     }
 
-    /// Brings a counter to the total that somebody else keeps. A total never falls.
+    /// Raises a counter to a total that is maintained elsewhere. The counter never decreases.
     pub fn reach(&self, counter: Counter, total: u64) {
         let cell = &self.inner.counters[counter as usize];
         cell.set(cell.get().max(total));
     }
 
-    /// States a gauge.
+    /// Sets a gauge.
     pub fn set(&self, gauge: Gauge, value: u64) {
         self.inner.gauges[gauge as usize].set(value);
     }
@@ -122,17 +121,17 @@ impl ShardMetrics {
         cell.set(cell.get() + by);
     }
 
-    /// Takes from a gauge.
+    /// Subtracts from a gauge.
     ///
     /// # Panics
-    /// If more is taken than was added: something is counted twice.
+    /// If the gauge would become negative, which indicates an accounting bug.
     pub fn lower(&self, gauge: Gauge, by: u64) {
         let cell = &self.inner.gauges[gauge as usize];
         let rest = cell.get().checked_sub(by);
         cell.set(rest.expect("a gauge is lowered by what it was raised by"));
     }
 
-    /// Counts an append that was refused.
+    /// Counts a rejected append.
     pub fn refused(&self, code: ErrorCode) {
         let mut refusals = self.inner.refusals.borrow_mut();
         match refusals.iter_mut().find(|(known, _)| *known == code) {
@@ -142,51 +141,52 @@ impl ShardMetrics {
         debug_assert!(refusals.len() <= MAX_REFUSAL_CODES, "a code is listed once");
     }
 
-    /// Counts a request of the Kafka protocol that was answered, by the name of its API.
+    /// Counts a completed Kafka request by API name.
     pub fn kafka_request(&self, api: &'static str) {
         count_of(&self.inner.kafka_requests, api);
     }
 
-    /// Counts a login by a mechanism, good or not.
+    /// Counts a successful or failed login by mechanism.
     pub fn login(&self, mechanism: &'static str, is_good: bool) {
         count_of(&self.inner.logins, (mechanism, is_good));
     }
 
-    /// Counts an operation on a kind of resource that somebody had no right to.
+    /// Counts a denied operation by resource type.
     pub fn refused_operation(&self, resource: &'static str) {
         count_of(&self.inner.refused_operations, resource);
     }
 
-    /// Records how long a batch of a topic was in a stage, in nanoseconds.
+    /// Records the time that a topic's batch spent in a stage, in nanoseconds.
     #[inline]
     pub fn record(&self, stage: Stage, topic: TopicId, nanos: u64) {
         self.inner.stages.record(stage, topic, nanos);
     }
 
-    /// Records that a batch was acknowledged after `total` nanoseconds, and keeps it if few of its minute took longer.
+    /// Records a batch acknowledged after `total` nanoseconds, and retains it if it is among the
+    /// slowest of the current minute.
     #[inline]
     pub(crate) fn offer_slow(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
         self.inner.acknowledged.borrow_mut().record(total, 1);
         self.inner.slow.offer(now, total, batch);
     }
 
-    /// How long batches took from their first byte to their acknowledgement, since the start.
+    /// Returns the latencies from first byte to acknowledgement since startup.
     pub(crate) fn acknowledged(&self) -> Counts {
         Counts::from(&*self.inner.acknowledged.borrow())
     }
 
-    /// The slowest batches of the last minutes, slowest first.
+    /// Returns the slowest batches of the last minutes, slowest first.
     pub(crate) fn slow(&self, now: Instant) -> Vec<SlowBatch> {
         self.inner.slow.kept(now)
     }
 
-    /// The latencies of a stage since the start.
+    /// Returns the latencies of a stage since startup.
     pub(crate) fn counts(&self, stage: Stage) -> Counts {
         self.inner.stages.counts(stage)
     }
 
-    /// What had been recorded when a window of this length began, and how long it is really; `None` if it goes
-    /// back to the start.
+    /// Returns the snapshot at the start of a window and the window's actual length, or `None` if
+    /// the window reaches back to startup.
     pub(crate) fn window_base(
         &self,
         window: Duration,
@@ -195,7 +195,7 @@ impl ShardMetrics {
         self.inner.stages.base(window, now)
     }
 
-    /// Records a topic on its own for [`WATCH_TIME`]. Gives how long it has been recorded.
+    /// Records a topic separately for [`WATCH_TIME`]. Returns how long it has been recorded so far.
     pub(crate) fn watch_topic(
         &self,
         topic: TopicId,
@@ -204,39 +204,39 @@ impl ShardMetrics {
         self.inner.stages.watch(topic, now)
     }
 
-    /// The latencies of a stage of a watched topic.
+    /// Returns the latencies of a stage for a watched topic.
     pub(crate) fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
         self.inner.stages.topic_counts(topic, stage)
     }
 
-    /// Waits until something was recorded since the last [`ShardMetrics::begin_copy`].
+    /// Waits until a value has been recorded since the last [`ShardMetrics::begin_copy`].
     pub(crate) async fn fresh(&self) {
         self.inner.stages.fresh().await;
     }
 
-    /// A copy of what was recorded is about to be made.
+    /// Marks the start of a latency snapshot.
     pub(crate) fn begin_copy(&self) {
         self.inner.stages.begin_copy();
     }
 
-    /// Keeps a copy of what was recorded, for windows that begin now.
+    /// Stores a latency snapshot as the base for windows that start now.
     pub(crate) fn turn_minute(&self, now: Instant, stages: [Counts; Stage::COUNT]) {
         self.inner.stages.turn_minute(now, stages);
     }
 
-    /// The present value of a counter.
+    /// Returns the current value of a counter.
     #[must_use]
     pub fn counter(&self, counter: Counter) -> u64 {
         self.inner.counters[counter as usize].get()
     }
 
-    /// The present value of a gauge.
+    /// Returns the current value of a gauge.
     #[must_use]
     pub fn gauge(&self, gauge: Gauge) -> u64 {
         self.inner.gauges[gauge as usize].get()
     }
 
-    /// A copy of all, which may go to another thread.
+    /// Returns a copy of all metrics that can be sent to another thread.
     #[must_use]
     pub fn snapshot(&self) -> ShardSnapshot {
         ShardSnapshot {
@@ -252,7 +252,7 @@ impl ShardMetrics {
     }
 }
 
-/// Adds one to the count of a thing, of which there are few.
+/// Increments the count for a key. The search is linear because there are few keys.
 fn count_of<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, what: T) {
     let mut counts = counts.borrow_mut();
     match counts.iter_mut().find(|(known, _)| *known == what) {
@@ -261,7 +261,7 @@ fn count_of<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, what: T) {
     }
 }
 
-/// The metrics of one shard at one moment.
+/// A snapshot of one shard's metrics.
 #[derive(Clone, Debug)]
 pub struct ShardSnapshot {
     shard: ShardId,
@@ -275,49 +275,49 @@ pub struct ShardSnapshot {
 }
 
 impl ShardSnapshot {
-    /// The shard.
+    /// Returns the shard's ID.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         self.shard
     }
 
-    /// The value of a counter.
+    /// Returns the value of a counter.
     #[must_use]
     pub fn counter(&self, counter: Counter) -> u64 {
         self.counters[counter as usize]
     }
 
-    /// The value of a gauge.
+    /// Returns the value of a gauge.
     #[must_use]
     pub fn gauge(&self, gauge: Gauge) -> u64 {
         self.gauges[gauge as usize]
     }
 
-    /// Refused appends by error code, in the order in which the codes first occurred.
+    /// Returns the rejected appends by error code, in order of first occurrence.
     #[must_use]
     pub fn refusals(&self) -> &[(ErrorCode, u64)] {
         &self.refusals
     }
 
-    /// Requests of the Kafka protocol by API, in the order in which these first occurred.
+    /// Returns the Kafka requests by API, in order of first occurrence.
     #[must_use]
     pub fn kafka_requests(&self) -> &[(&'static str, u64)] {
         &self.kafka_requests
     }
 
-    /// Logins by mechanism, and whether they were good.
+    /// Returns the logins by mechanism and success.
     #[must_use]
     pub fn logins(&self) -> &[((&'static str, bool), u64)] {
         &self.logins
     }
 
-    /// Operations that somebody had no right to, by the kind of resource.
+    /// Returns the denied operations by resource type.
     #[must_use]
     pub fn refused_operations(&self) -> &[(&'static str, u64)] {
         &self.refused_operations
     }
 
-    /// The latencies of a stage.
+    /// Returns the latencies of a stage.
     #[must_use]
     pub fn stage(&self, stage: Stage) -> &Latency {
         &self.stages[stage as usize]

@@ -1,6 +1,6 @@
-//! What the system says of this process: what it uses, and how much it may.
+//! Process metrics: resource usage and limits as reported by the operating system.
 //!
-//! The names are those that the client libraries of Prometheus agree on, so a dashboard for any program shows them.
+//! The names are those of the standard Prometheus client libraries, so generic dashboards work.
 
 use std::fs;
 use std::sync::OnceLock;
@@ -12,34 +12,34 @@ use super::Unit;
 use super::exposition::{Kind, Page};
 use super::thread::clock;
 
-/// The process at one moment. What the system does not say is left out.
+/// A snapshot of the process. Values that the system does not report are omitted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcessReport {
-    /// How long its threads have run.
+    /// Total CPU time of all threads.
     pub processor_time: Duration,
     /// Open files and sockets.
     pub open_files: Option<u64>,
-    /// More cannot be opened.
+    /// The limit on open files.
     pub open_files_limit: u64,
-    /// The rest, as `/proc/self/stat` has it.
+    /// Values from `/proc/self/stat`.
     pub usage: Option<Usage>,
 }
 
-/// What a process has of the machine.
+/// The resource usage of a process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Usage {
-    /// Memory that it has now, in bytes.
+    /// Resident memory, in bytes.
     pub resident: u64,
     /// Address space, in bytes.
     pub address_space: u64,
-    /// Threads.
+    /// Number of threads.
     pub threads: u64,
-    /// When it started, in seconds since 1970.
+    /// Start time, in seconds since 1970.
     pub started: f64,
 }
 
 impl ProcessReport {
-    /// The process that asks. Gives way while it counts thousands of files.
+    /// Collects the report for this process. Yields periodically while counting open files.
     pub(crate) async fn gather() -> Self {
         Self {
             processor_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),
@@ -50,7 +50,8 @@ impl ProcessReport {
     }
 }
 
-/// Files that are open. The directory's length says so since Linux 6.2; before that, one has to count.
+/// Returns the number of open files. Since Linux 6.2 it is the size of the directory; older kernels
+/// require counting the entries.
 async fn open_files() -> Option<u64> {
     const FILES: &str = "/proc/self/fd";
     match fs::metadata(FILES).ok()?.len() {
@@ -60,7 +61,7 @@ async fn open_files() -> Option<u64> {
                 count += 1;
                 stint.go_on().await;
             }
-            // One of them is the directory.
+            // Exclude the descriptor of the directory itself.
             Some(count.saturating_sub(1))
         }
         count => Some(count),
@@ -69,7 +70,7 @@ async fn open_files() -> Option<u64> {
 
 fn usage() -> Option<Usage> {
     let stat = Stat::parse(&fs::read_to_string("/proc/self/stat").ok()?)?;
-    // SAFETY: it only reads a number that the system has.
+    // SAFETY: `sysconf` only reads a system constant.
     let number = |name| u64::try_from(unsafe { libc::sysconf(name) }).ok();
     Some(Usage {
         resident: stat.resident_pages * number(libc::_SC_PAGESIZE)?,
@@ -79,8 +80,8 @@ fn usage() -> Option<Usage> {
     })
 }
 
-/// When the process started. Worked out once: it must not move when somebody sets the clock, for a change means a restart to
-/// whoever looks.
+/// Returns the process start time. It is computed once so that it does not change when the clock is
+/// set, because monitoring treats a change as a restart.
 fn started(ticks: u64, ticks_a_second: u64) -> Option<f64> {
     static STARTED: OnceLock<Option<f64>> = OnceLock::new();
     *STARTED.get_or_init(|| {
@@ -91,7 +92,7 @@ fn started(ticks: u64, ticks_a_second: u64) -> Option<f64> {
     })
 }
 
-/// What is read of `/proc/self/stat` (proc_pid_stat(5)).
+/// The fields used from `/proc/self/stat` (proc_pid_stat(5)).
 #[derive(Debug, PartialEq)]
 struct Stat {
     threads: u64,
@@ -101,11 +102,12 @@ struct Stat {
 }
 
 impl Stat {
-    /// The name of the program stands in parentheses and may hold anything, so what counts comes after the last one.
+    /// Parses the fields after the last `)`, because the parenthesized program name may contain any
+    /// character.
     fn parse(text: &str) -> Option<Self> {
         let (_, rest) = text.rsplit_once(')')?;
         let fields: Vec<&str> = rest.split_whitespace().collect();
-        // The first of these is the third of the line.
+        // `fields` starts at field 3 of the line.
         let field = |number: usize| fields.get(number - 3)?.parse().ok();
         Some(Self {
             threads: field(20)?,

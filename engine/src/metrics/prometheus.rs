@@ -1,8 +1,8 @@
-//! What there is to tell as text that Prometheus reads, in either of its formats.
+//! Renders all metrics in either Prometheus text format.
 //!
-//! Values of a shard carry the label `shard`; those of the broker as a whole, of its cluster and of groups do
-//! not. Histogram bounds are a fixed ladder: cumulative counts at a bound come from the HdrHistogram, so a value
-//! within 0.1 % of a bound may stand on its other side.
+//! Per-shard values have a `shard` label; broker, cluster and group values do not. Histogram
+//! buckets have fixed bounds. Their counts come from the HdrHistogram, so a value within 0.1 % of a
+//! bound may fall into the adjacent bucket.
 
 use super::broker::{self, BrokerReport};
 use super::exposition::{Family, Kind, Page};
@@ -37,12 +37,12 @@ const BOUNDS_NANOS: [u64; 22] = [
     10_000_000_000,
 ];
 
-/// Everything that the metrics say, at one moment.
+/// All metrics of one scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Report<'a> {
-    /// Every shard.
+    /// The snapshots of all shards.
     pub shards: &'a [ShardSnapshot],
-    /// The broker as a whole, and its cluster as it knows it.
+    /// The broker-wide and cluster values.
     pub broker: &'a BrokerReport,
     /// The consumer groups.
     pub groups: &'a GroupsReport,
@@ -51,7 +51,7 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// The report as text.
+    /// Renders the report as text.
     #[must_use]
     pub fn render(&self, format: Exposition) -> String {
         let mut page = Page::new(format);
@@ -159,7 +159,7 @@ fn histogram(family: &mut Family<'_>, labels: &str, latency: &Latency) {
     family.part("_sum", format_args!("{labels}"), seconds(latency.sum_nanos));
 }
 
-/// How many values lie at or below each bound, in one walk over the histogram.
+/// Returns the number of values at or below each bound, in one pass over the histogram.
 fn cumulative(latency: &Latency) -> [u64; BOUNDS_NANOS.len()] {
     let mut below = [0; BOUNDS_NANOS.len()];
     for value in latency.histogram.iter_recorded() {
@@ -175,7 +175,7 @@ fn cumulative(latency: &Latency) -> [u64; BOUNDS_NANOS.len()] {
     })
 }
 
-/// Nanoseconds as seconds, exactly, without trailing zeros but with a decimal point.
+/// Formats nanoseconds as exact seconds, with a decimal point and without trailing zeros.
 fn seconds(nanos: u64) -> String {
     let text = format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000);
     let short = text.trim_end_matches('0');

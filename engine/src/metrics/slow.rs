@@ -1,7 +1,8 @@
-//! The slowest batches of the last minutes, each with all its stages.
+//! The slowest batches of the last minutes, with their per-stage latencies.
 //!
-//! Of each minute the slowest [`KEPT_A_MINUTE`] are kept, for [`KEPT_MINUTES`]. One that is faster than all
-//! of these costs a comparison. Time is told by whoever offers, so an idle shard keeps what it has.
+//! The slowest [`KEPT_A_MINUTE`] batches of each minute are retained for [`KEPT_MINUTES`] minutes.
+//! A faster batch costs one comparison. The caller supplies the time, so an idle shard needs no
+//! timer and retains its entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,33 +14,33 @@ use millrace_model::{LogId, Timestamp};
 
 use crate::trace::Trace;
 
-/// Batches of one minute that are kept.
+/// Number of batches retained per minute.
 pub(crate) const KEPT_A_MINUTE: usize = 32;
 
-/// Minutes that are kept, the present one not counted.
+/// Number of minutes retained, in addition to the current one.
 pub(crate) const KEPT_MINUTES: usize = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A batch that took long.
+/// A slow batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlowBatch {
-    /// When its acknowledgement left.
+    /// The time its acknowledgement was sent.
     pub(crate) at: Timestamp,
-    /// Where it went.
+    /// The log it was appended to.
     pub(crate) log: LogId,
-    /// Who sent it.
+    /// The producer's address.
     pub(crate) peer: IpAddr,
     /// `native` or `kafka`.
     pub(crate) protocol: &'static str,
     /// The stages before the acknowledgement.
     pub(crate) trace: Trace,
-    /// How long the acknowledgement took.
+    /// The duration of the acknowledgement stage.
     pub(crate) ack_nanos: u64,
 }
 
 impl SlowBatch {
-    /// How long it was in a stage.
+    /// Returns the time spent in a stage.
     pub(crate) fn nanos(&self, stage: Stage) -> u64 {
         match stage {
             Stage::Ack => self.ack_nanos,
@@ -47,23 +48,24 @@ impl SlowBatch {
         }
     }
 
-    /// How long it took from its first byte to its acknowledgement.
+    /// Returns the time from the first byte to the acknowledgement.
     pub(crate) fn total(&self) -> u64 {
         self.trace.total().saturating_add(self.ack_nanos)
     }
 }
 
-/// See the module's documentation.
+/// A shard's slowest batches, by minute.
 #[derive(Debug, Default)]
 pub(super) struct SlowBatches {
-    /// Oldest first, the present one last, each with when it began and its batches, slowest first.
+    /// The start time and batches (slowest first) of each minute, oldest minute first.
     minutes: RefCell<VecDeque<(Instant, Vec<SlowBatch>)>>,
-    /// What is not slower is not kept.
+    /// The latency that a batch must exceed to be retained.
     bar: Cell<u64>,
 }
 
 impl SlowBatches {
-    /// Keeps a batch that took `total` nanoseconds if it is slow among those of its minute.
+    /// Retains a batch that took `total` nanoseconds if it is among the slowest of the current
+    /// minute.
     #[inline]
     pub(super) fn offer(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
         let mut minutes = self.minutes.borrow_mut();
@@ -87,7 +89,7 @@ impl SlowBatches {
         }
     }
 
-    /// What is kept of the last minutes, slowest first.
+    /// Returns the retained batches of the last minutes, slowest first.
     pub(super) fn kept(&self, now: Instant) -> Vec<SlowBatch> {
         let minutes = self.minutes.borrow();
         let oldest = MINUTE * u32::try_from(KEPT_MINUTES + 1).expect("few");

@@ -1,11 +1,11 @@
-//! The latencies of a shard by stage: since the start, of the last minutes, and of topics that somebody watches.
+//! A shard's latencies by stage: since startup, over recent windows, and for watched topics.
 //!
-//! A batch is recorded once a stage, into one histogram. The last minutes are told from copies of it that
-//! [`StageRecorder::turn_minute`] keeps, a minute apart while there is something to record; what lies between two
-//! copies is their difference. A copy has only the values that occur, some 20 KiB.
+//! Each stage has one histogram. [`StageRecorder::turn_minute`] stores a snapshot of them every
+//! minute while there is traffic, and a window is the difference from a snapshot. A snapshot
+//! contains only the values that occur, about 20 KiB.
 //!
-//! A topic is recorded beside that from when it is first asked for until nobody has asked for
-//! [`WATCH_TIME`]. Histograms of topics are coarser, and few.
+//! A topic is also recorded separately from the first query for it until [`WATCH_TIME`] after the
+//! last. Topic histograms are coarser and limited in number.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,19 +17,21 @@ use millrace_model::TopicId;
 
 use crate::notice::Notice;
 
-/// Topics that are watched at a time: each costs a shard some 200 KiB and each batch a comparison.
+/// Maximum number of watched topics. Each costs about 200 KiB per shard and one comparison per
+/// batch.
 pub(crate) const MAX_WATCHED_TOPICS: usize = 8;
 
-/// How long a topic is watched after it was last asked for.
+/// Time for which a topic stays watched after the last query.
 pub(crate) const WATCH_TIME: Duration = Duration::from_secs(10 * 60);
 
-/// Time between two copies.
+/// Interval between snapshots.
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 
-/// Copies that are kept: enough for the longest window, which may begin just after one was taken.
+/// Number of snapshots retained: enough for the longest window, even if it starts just after a
+/// snapshot.
 const MAX_MINUTES: usize = 11;
 
-/// Everything that a shard has recorded at one moment.
+/// A snapshot of a shard's cumulative latencies.
 #[derive(Debug)]
 pub(crate) struct Minute {
     at: Instant,
@@ -44,17 +46,17 @@ struct WatchedTopic {
     stages: [Latency; Stage::COUNT],
 }
 
-/// Why a topic is not watched: as many are as may be.
+/// The error for exceeding the maximum number of watched topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TooManyWatched;
 
-/// See the module's documentation.
+/// A shard's per-stage histograms, their snapshots and the watched topics.
 #[derive(Debug)]
 pub(super) struct StageRecorder {
     stages: RefCell<[Latency; Stage::COUNT]>,
     watched: RefCell<Vec<WatchedTopic>>,
     minutes: RefCell<VecDeque<Rc<Minute>>>,
-    /// Something was recorded since the last copy.
+    /// Whether a value has been recorded since the last snapshot.
     is_fresh: Cell<bool>,
     became_fresh: Notice,
 }
@@ -91,19 +93,19 @@ impl StageRecorder {
         Counts::from(&self.stages.borrow()[stage as usize])
     }
 
-    /// The copy that a window of this length begins at, and how long ago it was taken; `None` for a window
-    /// from the start.
+    /// Returns the snapshot at which a window starts and its age, or `None` if the window reaches
+    /// back to startup.
     pub(super) fn base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
         let minutes = self.minutes.borrow();
         let age = |minute: &Minute| now.saturating_duration_since(minute.at);
         let mut newest_first = minutes.iter().rev();
         let base = newest_first.find(|minute| age(minute) >= window)?;
-        // While nothing happens no copies are made, and the time does not count.
+        // No snapshots are taken while the shard is idle, and idle time does not count.
         let seconds = age(base).min(window + MINUTE);
         Some((Rc::clone(base), seconds))
     }
 
-    /// Waits until there is something to copy.
+    /// Waits until there are new values to snapshot.
     pub(super) async fn fresh(&self) {
         loop {
             let became_fresh = self.became_fresh.notified();
@@ -114,7 +116,7 @@ impl StageRecorder {
         }
     }
 
-    /// Keeps a copy, which the caller has made stage by stage, and forgets topics that nobody asks for.
+    /// Stores a snapshot that the caller has taken stage by stage, and drops expired topic watches.
     pub(super) fn turn_minute(&self, now: Instant, stages: [Counts; Stage::COUNT]) {
         let mut minutes = self.minutes.borrow_mut();
         if minutes.len() == MAX_MINUTES {
@@ -124,12 +126,12 @@ impl StageRecorder {
         self.forget_unwatched(now);
     }
 
-    /// What is recorded from now on is for the next copy.
+    /// Marks the start of a snapshot. Later values make the next snapshot due.
     pub(super) fn begin_copy(&self) {
         self.is_fresh.set(false);
     }
 
-    /// Records a topic for some time from now on. Gives how long it has been recorded.
+    /// Starts or extends the recording of a topic. Returns how long it has been recorded so far.
     pub(super) fn watch(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
         self.forget_unwatched(now);
         let mut watched = self.watched.borrow_mut();
@@ -150,7 +152,7 @@ impl StageRecorder {
         Ok(Duration::ZERO)
     }
 
-    /// The latencies of a watched topic; nothing for another.
+    /// Returns the latencies of a watched topic, or empty counts for any other.
     pub(super) fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
         let watched = self.watched.borrow();
         let known = watched.iter().find(|known| known.topic == topic);
@@ -165,7 +167,7 @@ impl StageRecorder {
 }
 
 impl Minute {
-    /// What was recorded of a stage until then.
+    /// Returns a stage's cumulative latencies at the time of the snapshot.
     pub(crate) fn stage(&self, stage: Stage) -> &Counts {
         &self.stages[stage as usize]
     }

@@ -1,10 +1,10 @@
-//! The table of what is counted: each row a name, a unit and a sentence, from which the
-//! Prometheus text is made.
+//! The table of counters and gauges. Each row has a help text, a name and a unit, from which the
+//! Prometheus output is generated.
 
-/// What a value counts, as OpenMetrics names units.
+/// The OpenMetrics unit of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Things; written without a unit.
+    /// A plain count, written without a unit.
     Count,
     /// Bytes.
     Bytes,
@@ -21,24 +21,24 @@ macro_rules! table {
         }
 
         impl $kind {
-            /// Every one, in the order of their values.
+            /// All variants, in discriminant order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
-            /// How many there are.
+            /// The number of variants.
             pub const COUNT: usize = Self::ALL.len();
 
-            /// The name in the text format, without prefix, unit and `_total`.
+            /// Returns the metric name, without prefix, unit and `_total`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// What it counts.
+            /// Returns the help text.
             #[must_use]
             pub const fn help(self) -> &'static str {
                 match self { $(Self::$name => $help,)* }
             }
 
-            /// Its unit.
+            /// Returns the unit.
             #[must_use]
             pub const fn unit(self) -> Unit {
                 match self { $(Self::$name => Unit::$unit,)* }
@@ -48,7 +48,7 @@ macro_rules! table {
 }
 
 table! {
-    /// What only grows.
+    /// A metric that only increases.
     Counter {
         "Bytes of frames that producers sent." BytesIn = "produced", Bytes;
         "Batches that were appended." BatchesIn = "produced_batches", Count;
@@ -123,7 +123,7 @@ table! {
 }
 
 table! {
-    /// What rises and falls.
+    /// A metric that can increase and decrease.
     Gauge {
         "Open connections." Connections = "connections", Count;
         "Open connections of the Kafka protocol." KafkaConnections = "kafka_connections", Count;

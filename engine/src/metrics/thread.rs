@@ -1,20 +1,20 @@
-//! The processor time of a thread.
+//! The CPU time of a thread.
 
 use std::time::Duration;
 
-/// How long the thread that calls has run so far, in user mode and in the kernel; nothing if the system does not say.
+/// Returns the calling thread's user and system CPU time, or zero if it is unavailable.
 #[must_use]
 pub fn thread_time() -> Duration {
     clock(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// What one of the system's clocks says; nothing if the system does not have it.
+/// Reads a system clock. Returns zero if the clock is unavailable.
 pub(super) fn clock(id: libc::clockid_t) -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: the pointer is to a whole, writable timespec that lives through the call.
+    // SAFETY: the pointer refers to a writable `timespec` that outlives the call.
     let told = unsafe { libc::clock_gettime(id, &raw mut time) };
     match (
         told,

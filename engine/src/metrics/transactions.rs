@@ -1,7 +1,7 @@
-//! Open transactions as metrics: which partitions have readers that wait for their end.
+//! Metrics for partitions in which an open transaction holds back `read_committed` consumers.
 //!
-//! Gathered when somebody asks. Partitions without an open transaction have no series, and the number of the others is bounded by
-//! whoever gathers.
+//! They are collected at scrape time. Partitions without an open transaction have no series, and
+//! the collector limits the number of the others.
 
 use super::Unit;
 use super::exposition::{Kind, Page, escaped};
@@ -17,14 +17,14 @@ pub struct HeldBackPartition {
     pub lag: u64,
 }
 
-/// Those that this broker leads.
+/// The partitions with an open transaction that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionsReport {
-    /// The longest wait first.
+    /// The partitions, oldest transaction first.
     pub held_back: Vec<HeldBackPartition>,
-    /// Partitions that are not in `held_back`, for there are too many.
+    /// Number of partitions left out of `held_back` because of the size limit.
     pub omitted: u64,
-    /// Partitions whose oldest transaction is open for longer than any may be.
+    /// Number of partitions whose oldest transaction has exceeded the maximum transaction timeout.
     pub late: u64,
 }
 

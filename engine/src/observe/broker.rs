@@ -1,4 +1,4 @@
-//! The metrics: those of every shard, of the groups, and of the broker as a whole.
+//! Collects the metrics of all shards, of the groups and of the broker.
 
 use std::rc::Rc;
 
@@ -18,13 +18,13 @@ use crate::metrics::{
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// About how many samples each shard has.
+/// Approximate number of samples per shard.
 const LINES_A_SHARD: usize = 500;
 
-/// The metrics of the broker as text.
+/// Returns the broker's metrics as text.
 ///
 /// # Errors
-/// A shard has ended.
+/// A shard has stopped.
 pub(crate) async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
     let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
     let shards = shard.on_all(of_one).await.into_iter();
@@ -46,12 +46,12 @@ pub(crate) async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<Str
 }
 
 async fn broker(shard: &Rc<Shard>) -> BrokerReport {
-    // Before it has joined, its copy of the metadata is that of yesterday.
+    // Until the broker has joined, its copy of the metadata is stale.
     let cluster = match shard.check_joined() {
         Ok(()) => Some(cluster(shard).await),
         Err(_) => None,
     };
-    // A controller that is gone has nothing to tell.
+    // A stopped controller has no status.
     let status = shard.controller().status().await.ok();
     let now = clock::timestamp().0 / 1000;
     let config = shard.config();
@@ -81,9 +81,9 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
     }
 }
 
-/// Counts brokers and partitions. Gives way to others while it walks over the partitions.
+/// Counts brokers and partitions. Yields periodically while iterating over the partitions.
 async fn cluster(shard: &Shard) -> ClusterReport {
-    // The parts of a copy are shared with the original.
+    // The clone is cheap because it shares its contents with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let (mut counts, mut led_here) = (PartitionCounts::default(), 0);
     let mut pace = shard.pace();

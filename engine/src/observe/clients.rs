@@ -1,4 +1,4 @@
-//! What clients say of their own work, beside how long the broker takes.
+//! `/clients`: the metrics that clients report, next to the broker's own latency.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit"];
 
-/// Clients that are told unless another number is asked for.
+/// Default number of clients listed.
 const DEFAULT_LIMIT: usize = 100;
 
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
@@ -33,7 +33,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
     })
 }
 
-/// What clients have told any shard lately.
+/// Collects the recent client reports from all shards.
 pub(crate) async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| {

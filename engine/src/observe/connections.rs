@@ -1,7 +1,7 @@
-//! Who is connected, and what they do.
+//! `/connections`: the open connections and their activity.
 //!
-//! Connections count what passes in cells of their own, without a clock and without a timer. How much passes *now* is
-//! found by looking twice, a second apart, when somebody asks.
+//! Each connection counts its traffic in plain cells, without a clock or timer. Current rates are
+//! computed on request from two samples taken one second apart.
 
 use millrace_runtime::collections::HashMap;
 use std::rc::Rc;
@@ -19,13 +19,13 @@ use crate::shard::services::Connected;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 
-/// Connections that are told unless another number is asked for: some hundred kilobytes.
+/// Default number of connections listed, which makes a response of a few hundred kilobytes.
 const DEFAULT_LIMIT: usize = 1000;
 
-/// More are never told: an answer in the native protocol has room for 4 MiB.
+/// Maximum number of connections listed. A native protocol response is limited to 4 MiB.
 const MAX_LIMIT: usize = 5000;
 
-/// How long what passes is watched.
+/// Interval between the two samples.
 const WATCHED: Duration = Duration::from_secs(1);
 
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
@@ -64,7 +64,7 @@ async fn gather(shard: &Rc<Shard>, asked: &[ShardId]) -> Result<Vec<Connected>, 
     Ok(all)
 }
 
-/// The connections that are there now, the busiest first, with how much passed since `before`.
+/// Lists the current connections, busiest first, with their rates since `before`.
 fn document(
     before: Vec<Connected>,
     now: Vec<Connected>,
@@ -78,7 +78,7 @@ fn document(
         .map(|it| (key(it), bytes(&it.entry)))
         .collect();
     let with_rates = now.into_iter().map(|connected| {
-        // All of a connection that was not there has passed since.
+        // For a new connection, all traffic falls within the interval.
         let (bytes_in, bytes_out) = before.get(&key(&connected)).copied().unwrap_or_default();
         let mut entry = connected.entry;
         let rate = |now: u64, before| now.saturating_sub(before) as f64 / seconds;

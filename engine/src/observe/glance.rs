@@ -1,4 +1,4 @@
-//! The cluster at a glance: which topics are ill, and what each broker holds.
+//! A summary of the cluster: unhealthy topics and the load on each broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,33 +10,33 @@ use millrace_wire::{PartitionCounts, Trouble};
 use super::count_partition;
 use crate::shard::Shard;
 
-/// A topic with partitions that are not well.
+/// A topic with unhealthy partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IllTopic {
     pub(crate) name: Arc<str>,
-    /// The worst that is wrong.
+    /// The most severe problem.
     pub(crate) trouble: Trouble,
-    /// Partitions that have it.
+    /// Number of partitions with that problem.
     pub(crate) count: u32,
-    /// All of them.
+    /// Total number of partitions.
     pub(crate) partitions: u32,
 }
 
-/// See the module's documentation.
+/// The unhealthy topics, per-broker replica counts and reassignments of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Glance {
     pub(crate) ill: Vec<IllTopic>,
-    /// Partitions that each broker leads, and replicas that it holds.
+    /// The number of leaders and of replicas on each broker.
     pub(crate) brokers: BTreeMap<BrokerId, (u32, u32)>,
-    /// Partitions that are on their way to other brokers, and the first of them.
+    /// Number of partitions being reassigned. `moves` lists the first of them.
     pub(crate) moving: usize,
     pub(crate) moves: Vec<Move>,
 }
 
-/// Moves that are named.
+/// Maximum number of reassignments listed.
 const NAMED: usize = 50;
 
-/// A partition on its way.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
     pub(crate) topic: Arc<str>,
@@ -45,7 +45,7 @@ pub(crate) struct Move {
     pub(crate) removing: Vec<BrokerId>,
 }
 
-/// Looks at every partition. Gives way to others meanwhile.
+/// Builds the summary from all partitions, yielding periodically.
 pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> Glance {
     let (mut glance, mut pace) = (Glance::default(), shard.pace());
     for topic in cluster.topics() {

@@ -1,9 +1,10 @@
-//! Whether the broker takes work, and which of its partitions are in trouble.
+//! `/readyz` and `/troubles`: the broker's readiness and its unhealthy partitions.
 //!
-//! **A broker is not ready** before it has joined its cluster, while it is fenced, while its disk hangs or its metadata is
-//! outdated, and when it shuts down: then it serves no clients, and a load balancer should choose another. Everything else is only *told*. One
-//! damaged partition of a thousand is no reason to take the other 999 from their clients; nor is a full disk, from which
-//! everything can still be read, and which those who read may help to empty.
+//! **A broker is not ready** before it has joined its cluster, while it is fenced, while its disk
+//! is hung or its metadata is outdated, and during shutdown. It serves no clients then, so a load
+//! balancer should choose another broker. Other problems are reported but do not affect readiness.
+//! One damaged partition does not justify taking the others offline, and a broker with a full disk
+//! can still serve consumers, which may help to free space.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,26 +21,26 @@ use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
 
-/// How partitions in trouble are told of.
+/// The output format of `/troubles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Text,
     Json,
-    /// What is wrong with each, and nothing else.
+    /// Only the message of each problem.
     Message,
 }
 
-/// Partitions that `/readyz` names. Whoever asks it wants a word, not a list.
+/// Maximum number of partitions listed by `/readyz`, whose response should stay short.
 const NAMED: usize = 10;
 
-/// Partitions that `/troubles` names unless another number is asked for.
+/// Default number of partitions listed by `/troubles`.
 const DEFAULT_LIMIT: usize = 1000;
 
-/// Probes have little patience, commonly a second. What a shard has not told by then is left out: `/healthz` is the page
-/// that finds a shard which is stuck.
+/// Timeout for collecting partition problems, because probes commonly wait only a second. After it
+/// the list is omitted; detecting a stuck shard is the job of `/healthz`.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why the broker takes no work, if so.
+/// Returns the reason the broker is not ready, if any.
 pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.draining().raised().is_some() {
         return Some("the broker is shutting down");
@@ -54,7 +55,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
     }
-    // One that is alone shuts nobody out.
+    // A standalone broker cannot be fenced.
     shard.peers()?;
     let cluster = shard.metadata().cluster();
     let state = cluster.broker(shard.broker()).map(|broker| broker.state);
@@ -66,7 +67,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     }
 }
 
-/// What `/readyz` says: in the first line whether the broker takes work, in further ones which partitions are in trouble.
+/// Returns the content of `/readyz`: the readiness, followed by the unhealthy partitions.
 pub(crate) async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument {
     let limit = match is_verbose {
         true => DEFAULT_LIMIT,
@@ -80,10 +81,11 @@ pub(crate) async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDo
     document(shard, troubles.unwrap_or_default(), limit)
 }
 
-/// What this broker has yet to copy before the next one may be restarted, if anything. Replicas that a reassignment only
-/// now brings here do not count: the others hold the partition without them.
+/// Returns a message if this broker has replicas that must catch up before the next broker may be
+/// restarted. Replicas being added by a reassignment are ignored, because the partition does not
+/// depend on them yet.
 pub(crate) async fn not_in_sync(shard: &Shard) -> Option<String> {
-    // The parts of a copy are shared with the original.
+    // The clone is cheap because it shares its contents with the original.
     let cluster = shard.metadata().cluster().clone();
     let this = shard.broker();
     let (mut missing, mut stint) = (0_u32, Stint::default());
@@ -136,7 +138,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
     }
 }
 
-/// Partitions of all shards that are damaged, offline, or lack space.
+/// Collects the partitions of all shards that are damaged, offline or out of space.
 pub(crate) async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| troubles_here(&shard);

@@ -1,4 +1,5 @@
-//! Which partitions have readers of committed records that wait for the end of a transaction, and whose it is.
+//! `/held-back`: the partitions in which an open transaction holds back `read_committed` consumers,
+//! and the producer of that transaction.
 
 use std::rc::Rc;
 
@@ -12,7 +13,7 @@ use crate::shard::pace::beside;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 
-/// Partitions that are named unless another number is asked for, in the metrics and here.
+/// Default number of partitions listed, and the limit for the metrics.
 const DEFAULT_LIMIT: usize = 1000;
 
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
@@ -35,7 +36,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
     })
 }
 
-/// The same as metrics.
+/// Returns the same data for the metrics.
 pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refusal> {
     let all = of_all_shards(shard).await?;
     let late = all.iter().filter(|entry| entry.is_late).count() as u64;
@@ -55,7 +56,7 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refu
     })
 }
 
-/// The longest wait first.
+/// Collects the partitions from all shards, oldest transaction first.
 async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| held_back_here(&shard).await;

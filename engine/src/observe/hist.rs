@@ -1,4 +1,5 @@
-//! Latencies by stage, of all shards or one, of all topics or one, since the start or of the last minutes.
+//! `/hist`: latencies by stage, for all shards or one, for all topics or one, since startup or over
+//! recent minutes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,20 +16,20 @@ use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "window", "shard", "stage", "topic", "per"];
 
-/// How latencies are written.
+/// The output format.
 #[derive(Clone, Copy)]
 enum Format {
     /// A table.
     Text,
     /// [`Document`].
     Json,
-    /// HdrHistogram's, of one stage.
+    /// HdrHistogram's text format, for a single stage.
     Hgrm,
     /// A page with charts.
     Html,
 }
 
-/// A stretch of time up to now.
+/// A time window that ends now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Window {
     Start,
@@ -42,7 +43,7 @@ const WINDOWS: &[(&str, Window)] = &[
     ("10m", Window::Minutes(10)),
 ];
 
-/// What each shard is asked for.
+/// The query sent to each shard.
 #[derive(Clone)]
 struct HistogramQuery {
     windows: Vec<Window>,
@@ -50,7 +51,7 @@ struct HistogramQuery {
     topic: Option<TopicId>,
 }
 
-/// What a shard has: one entry for each window, and when it began.
+/// One shard's result: its uptime, the latencies of each window, and its counters.
 struct Part {
     uptime: Duration,
     windows: Vec<(Duration, Vec<StageCounts>)>,
@@ -99,7 +100,8 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
     }
 }
 
-/// People see the last minute beside all.
+/// Returns the requested windows. Text and HTML output default to both the total and the last
+/// minute.
 fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, Unseen> {
     let window = query.one_of("window", WINDOWS)?;
     if query.value("topic").is_some() && window != Window::Start {
@@ -133,7 +135,7 @@ fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, Unseen> {
     topic.map(|topic| Some(topic.id)).ok_or_else(missing)
 }
 
-/// Gathers on the shard itself, with a pause after each walk over a histogram.
+/// Collects a shard's result on that shard. May yield after each histogram.
 async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, Unseen> {
     let (metrics, now) = (shard.metrics(), millrace_runtime::now());
     let watched = match wanted.topic {
@@ -185,7 +187,7 @@ fn too_many(_: TooManyWatched) -> Unseen {
     ))
 }
 
-/// What the shard has counted, without its latencies.
+/// Returns the shard's counters and gauges, without latencies.
 fn counted(shard: &Shard) -> ShardDocument {
     let metrics = shard.metrics();
     let counters = Counter::ALL.iter();
@@ -200,7 +202,7 @@ fn counted(shard: &Shard) -> ShardDocument {
     }
 }
 
-/// One document for each window, of all parts.
+/// Merges the shards' results into one document per window.
 fn documents(
     parts: &[Part],
     wanted: &HistogramQuery,

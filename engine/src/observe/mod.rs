@@ -1,22 +1,23 @@
-//! What the broker tells of itself and its own work.
+//! The broker's diagnostic pages.
 //!
-//! The same paths with the same queries are served over HTTP and in the native protocol, so
-//! `millctl` needs no second way to a broker. Every shard gathers what is its own, stage by stage with a
-//! pause between, and whichever was asked adds it up.
+//! The same paths and queries are served over HTTP and the native protocol, so `millctl` needs only
+//! its native connection. Each shard collects its own data, yielding between stages, and the shard
+//! that received the request merges the results.
 //!
-//! | path | query | answer |
+//! | path | query | response |
 //! | --- | --- | --- |
 //! | `/hist` | `format` (text, json, hgrm, html), `window` (start, 1m, 5m, 10m), `shard`, `stage`, `topic`, `per=shard` | latencies by stage |
 //! | `/slow` | `format` (text, json), `shard`, `limit` | the slowest batches of the last ten minutes |
-//! | `/connections` | `format` (text, json), `shard`, `limit` | who is connected, and what they do |
-//! | `/clients` | `format` (text, json), `limit` | what clients say of their own work |
-//! | `/troubles` | `format` (text, json, message), `limit`, `topic`, `partition` | partitions that are damaged, read-only, offline or without space |
-//! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions whose readers of committed records wait for the end of a transaction |
+//! | `/connections` | `format` (text, json), `shard`, `limit` | open connections and their activity |
+//! | `/clients` | `format` (text, json), `limit` | metrics reported by clients |
+//! | `/troubles` | `format` (text, json, message), `limit`, `topic`, `partition` | partitions that are damaged, read-only, offline or out of space |
+//! | `/held-back` | `format` (text, json), `limit`, `topic` | partitions where an open transaction holds back `read_committed` consumers |
 //! | `/console` | | the address of the console |
 //!
-//! Metrics ([`metrics`]) and readiness ([`readiness`]) have requests and paths of their own.
+//! Metrics ([`metrics`]) and readiness ([`readiness`]) have their own requests and paths.
 //!
-//! A topic is recorded on its own from the first question about it until ten minutes after the last.
+//! A topic's latencies are recorded separately from the first query for it until ten minutes after
+//! the last.
 
 mod broker;
 mod clients;
@@ -45,33 +46,33 @@ pub(crate) use health::{not_in_sync, readiness, troubles};
 pub(crate) use partitions::count_partition;
 pub(crate) use traffic::traffic;
 
-/// Something to show.
+/// A rendered page.
 #[derive(Debug)]
 pub(crate) struct Shown {
-    /// Its media type.
+    /// The media type.
     pub(crate) content_type: &'static str,
-    /// It.
+    /// The content.
     pub(crate) text: String,
 }
 
-/// Why there is nothing to show.
+/// The reason a page cannot be produced.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unseen {
-    /// There is nothing at this path.
+    /// The path is unknown.
     #[error(
         "nothing is told at `{0}`, but at /hist, /slow, /connections, /clients, /troubles and /held-back"
     )]
     Path(String),
-    /// The query cannot be understood.
+    /// The query is invalid.
     #[error("{0}")]
     Query(String),
-    /// What is asked about does not exist.
+    /// The requested resource does not exist.
     #[error("{0}")]
     Missing(String),
-    /// As many topics are watched as may be.
+    /// The maximum number of topics is already being watched.
     #[error("{0}")]
     Busy(String),
-    /// A shard did not answer.
+    /// A shard did not respond.
     #[error("{}", .0.message)]
     Shard(#[from] Refusal),
 }
@@ -80,7 +81,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// Answers a question. `asked` is a path, with a query or without.
+/// Renders a page. `asked` is a path with an optional query.
 pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Shown, Unseen> {
     let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
     match path {
@@ -97,7 +98,7 @@ pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Shown, Unse
     }
 }
 
-/// Where the console is, for `millctl`, which has not come by way of it.
+/// Returns the console's address for `millctl`, which connects over the native protocol.
 async fn console(shard: &Rc<Shard>) -> Result<String, Unseen> {
     let serving = async |shard: Rc<Shard>| shard.http();
     let address = shard.on(ShardId(0), serving).await?;
@@ -105,7 +106,8 @@ async fn console(shard: &Rc<Shard>) -> Result<String, Unseen> {
     address.map(|it| it.to_string()).ok_or_else(none)
 }
 
-/// The topic whose troubles alone are asked for, in words: so a client learns why its records are refused.
+/// Returns the topic if the request asks only for that topic's problem messages. Clients use this
+/// to learn why their records are rejected.
 pub(crate) fn topic_in_trouble(asked: &str) -> Option<&str> {
     let query = Query::parse(asked.strip_prefix("/troubles?")?, health::KEYS).ok()?;
     query
@@ -113,7 +115,7 @@ pub(crate) fn topic_in_trouble(asked: &str) -> Option<&str> {
         .filter(|_| query.value("format") == Some("message"))
 }
 
-/// The shards that a question is about: one, or all.
+/// Returns the shard selected by the query, or all shards.
 fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, Unseen> {
     let Some(text) = query.value("shard") else {
         return Ok(shard.all_shards().collect());

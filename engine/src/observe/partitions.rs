@@ -1,15 +1,16 @@
-//! How many partitions are well, and what is wrong with the others.
+//! Counts partitions by health.
 
 use millrace_replication::cluster::Partition;
 use millrace_wire::{PartitionCounts, Trouble};
 
-/// Adds a partition to the counts. Gives its worst trouble.
+/// Adds a partition to the counts and returns its most severe problem. `least` is
+/// `min.insync.replicas`.
 pub(crate) fn count_partition(
     partition: &Partition,
     least: usize,
     counts: &mut PartitionCounts,
 ) -> Option<Trouble> {
-    // A partition cannot have more in sync than it has replicas.
+    // The required ISR size cannot exceed the number of replicas.
     let least = least.min(partition.target().len());
     let is_leaderless = partition.leader.is_none();
     let is_under_min = partition.in_sync.len() < least;

@@ -1,19 +1,20 @@
-//! The query of a path: pairs of names that the path knows, each at most once.
+//! Query strings of the diagnostic pages. Each parameter must be known to the page and may occur
+//! once.
 
 use super::Unseen;
 
-/// A query, parsed.
+/// A parsed query string.
 #[derive(Debug)]
 pub(super) struct Query<'a> {
     pairs: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Query<'a> {
-    /// Parses what stands behind the question mark. Nothing that can be asked for needs an escape, so
-    /// there are none.
+    /// Parses the text after the `?`. Percent-encoding is not supported, because no valid value
+    /// needs it.
     ///
     /// # Errors
-    /// A name that is not one of `known`, or stands twice.
+    /// A parameter is not in `known` or occurs twice.
     pub(super) fn parse(text: &'a str, known: &[&str]) -> Result<Self, Unseen> {
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
@@ -30,7 +31,7 @@ impl<'a> Query<'a> {
         Ok(Self { pairs })
     }
 
-    /// The value of a name, if it stands there.
+    /// Returns the value of a parameter, if present.
     pub(super) fn value(&self, name: &str) -> Option<&'a str> {
         let mut pairs = self.pairs.iter();
         pairs
@@ -38,10 +39,10 @@ impl<'a> Query<'a> {
             .map(|(_, value)| *value)
     }
 
-    /// The value of `limit`, or this if it does not stand there.
+    /// Returns the `limit` parameter, or `default` if it is absent.
     ///
     /// # Errors
-    /// It is no number.
+    /// The value is not a number.
     pub(super) fn limit(&self, default: usize) -> Result<usize, Unseen> {
         match self.value("limit") {
             None => Ok(default),
@@ -51,10 +52,10 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The value of a name as one of these, or the first of them if it does not stand there.
+    /// Maps a parameter to one of the given choices. The first choice is the default.
     ///
     /// # Errors
-    /// It stands there with another value.
+    /// The value is not one of the choices.
     pub(super) fn one_of<T: Copy>(&self, name: &str, all: &[(&str, T)]) -> Result<T, Unseen> {
         let Some(value) = self.value(name) else {
             return Ok(all[0].1);

@@ -1,4 +1,4 @@
-//! The slowest batches of the last minutes, each with all its stages.
+//! `/slow`: the slowest batches of the last minutes, with their per-stage latencies.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 
-/// Batches that are shown unless another number is asked for.
+/// Default number of batches listed.
 const DEFAULT_LIMIT: usize = 50;
 
 pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
@@ -32,7 +32,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
     })
 }
 
-/// What this shard has kept.
+/// Returns the slow batches that this shard has retained.
 fn kept(shard: &Shard) -> Vec<SlowEntry> {
     let kept = shard.metrics().slow(millrace_runtime::now());
     let cluster = shard.metadata().cluster();

@@ -1,4 +1,4 @@
-//! What passes through the broker, for those who look twice and want to know how much it is a second.
+//! Cumulative broker traffic. Callers compute rates from two samples.
 
 use std::rc::Rc;
 
@@ -8,21 +8,21 @@ use millrace_replication::Refusal;
 use crate::metrics::Counter;
 use crate::shard::Shard;
 
-/// What has passed since the start.
+/// The traffic since startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traffic {
     pub(crate) in_bytes: u64,
     pub(crate) in_records: u64,
     pub(crate) out_bytes: u64,
     pub(crate) out_records: u64,
-    /// How long batches took from their first byte to their acknowledgement.
+    /// Latencies from the first byte of a batch to its acknowledgement.
     pub(crate) acknowledged: Counts,
 }
 
-/// The traffic of all shards.
+/// Sums the traffic of all shards.
 ///
 /// # Errors
-/// A shard has ended.
+/// A shard has stopped.
 pub(crate) async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Refusal> {
     let mut all = Traffic::default();
     let here = async |shard: Rc<Shard>| {

@@ -1,4 +1,5 @@
-//! Metrics in the words of OpenTelemetry, made of the text that Prometheus reads. So every metric has one place where it is written.
+//! Converts the Prometheus text output to OpenTelemetry metrics, so that each metric is defined in
+//! only one place.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::sender::attributes_of;
 
-/// Sums count from the start of the broker on.
+/// OTLP's cumulative aggregation temporality: sums count from broker startup.
 const CUMULATIVE: u8 = 2;
 
-/// The metrics of a page. `times` are the start of the broker and now.
+/// Converts a metrics page. `times` holds the broker's start time and the current time.
 pub(super) fn of_text(page: &str, times: &(String, String)) -> Vec<Value> {
     let (mut metrics, mut family, mut help) = (Vec::new(), Family::default(), "");
     for line in page.lines() {
         if let Some(said) = line.strip_prefix("# HELP ") {
-            // It stands before the type.
+            // `# HELP` precedes `# TYPE`.
             help = said.split_once(' ').map_or("", |(_, text)| text);
         } else if let Some(said) = line.strip_prefix("# TYPE ") {
             let (name, kind) = said.split_once(' ').unwrap_or((said, ""));
@@ -34,7 +35,7 @@ pub(super) fn of_text(page: &str, times: &(String, String)) -> Vec<Value> {
     metrics
 }
 
-/// What a client has told, as it told it.
+/// Converts the metrics that a client reported, without changing them.
 pub(super) fn of_client(client: &ClientEntry, now: &str) -> Vec<Value> {
     let metrics = client.metrics.iter().map(|metric| {
         let attributes = attributes_of(metric.attributes.iter().cloned());
@@ -45,7 +46,7 @@ pub(super) fn of_client(client: &ClientEntry, now: &str) -> Vec<Value> {
     metrics.collect()
 }
 
-/// Who it is.
+/// Returns the resource attributes that identify a client.
 pub(super) fn resource_of(client: &ClientEntry) -> Vec<Value> {
     let known = |name: &Option<String>| name.clone().unwrap_or_default();
     attributes_of([
@@ -58,7 +59,7 @@ pub(super) fn resource_of(client: &ClientEntry) -> Vec<Value> {
     ])
 }
 
-/// A line with a value.
+/// One sample line.
 struct Sample<'a> {
     name: &'a str,
     labels: Vec<(String, String)>,
@@ -89,7 +90,7 @@ impl<'a> Sample<'a> {
     }
 }
 
-/// The value up to the closing quote, and what follows that.
+/// Returns the unescaped value up to the closing quote, and the text after it.
 fn unquoted(text: &str) -> Option<(String, &str)> {
     let (mut value, mut is_escaped) = (String::new(), false);
     for (at, character) in text.char_indices() {
@@ -106,7 +107,7 @@ fn unquoted(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// A metric with all of its values.
+/// A metric and all its samples.
 #[derive(Default)]
 struct Family {
     name: String,
@@ -118,7 +119,7 @@ struct Family {
 
 #[derive(Default)]
 struct Histogram {
-    /// Upper bounds, and how many values are below each.
+    /// Upper bounds and their cumulative counts.
     buckets: Vec<(f64, f64)>,
     sum: f64,
     count: f64,
@@ -195,7 +196,7 @@ impl Family {
     }
 }
 
-/// A whole number, as the format has it: in quotes.
+/// Formats an integer as a string, as OTLP JSON requires.
 fn count(value: f64) -> Value {
     Value::String(format!("{:.0}", value.max(0.0)))
 }

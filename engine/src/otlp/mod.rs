@@ -1,7 +1,9 @@
-//! Sends metrics and the slowest batches to a collector of OpenTelemetry, where `otlp.endpoint` names one.
+//! Exports metrics and the slowest batches to the OpenTelemetry collector at `otlp.endpoint`, if
+//! set.
 //!
-//! Shard 0 gathers what `/metrics`, `/slow` and `/clients` tell, every `otlp.interval.ms`; all else happens on a thread beside the
-//! shards. A collector that is away costs nothing but what it misses: nothing waits for it, and nothing is kept for it.
+//! Every `otlp.interval.ms`, shard 0 collects the data of `/metrics`, `/slow` and `/clients`.
+//! Conversion and sending run on a blocking thread. An unavailable collector only misses data: no
+//! request waits for it, and nothing is buffered.
 
 mod metrics;
 mod sender;
@@ -18,10 +20,10 @@ use crate::observe;
 use crate::shard::Shard;
 use sender::Sender;
 
-/// The slowest batches that are looked at each time.
+/// The query for the slow batches considered in each export.
 const SLOW_BATCHES: &str = "/slow?format=json&limit=100";
 
-/// Sends for as long as the shard lives, if a collector is configured.
+/// Starts the export task, if a collector is configured. It runs until the shard stops.
 pub(crate) fn run(shard: &Rc<Shard>) {
     let config = shard.config();
     let Some(endpoint) = config.otlp_endpoint.0.clone() else {
@@ -34,7 +36,7 @@ pub(crate) fn run(shard: &Rc<Shard>) {
         loop {
             sleep(interval).await;
             let Ok(gathered) = gather(&sending).await else {
-                // A shard has ended, and with it the broker.
+                // A shard has stopped, so the broker is shutting down.
                 return;
             };
             sender = blocking(move || {
@@ -46,9 +48,9 @@ pub(crate) fn run(shard: &Rc<Shard>) {
     });
 }
 
-/// What there is to tell at a moment.
+/// The data for one export.
 struct Gathered {
-    /// As Prometheus reads it.
+    /// The metrics in Prometheus text format.
     metrics: String,
     slow: SlowDocument,
     clients: Vec<millrace_latency::ClientEntry>,

@@ -1,4 +1,4 @@
-//! The requests to the collector. They block.
+//! Blocking requests to the collector.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,20 +9,20 @@ use ureq::Agent;
 use super::{Gathered, metrics, spans};
 use crate::tls_client;
 
-/// From the name's look-up to the last byte.
+/// Timeout of a request, from name resolution to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a collector takes metrics and traces below its address.
+/// The path for metrics, relative to the collector's address.
 const METRICS: &str = "v1/metrics";
 const TRACES: &str = "v1/traces";
 
-/// See the module's documentation.
+/// A blocking OTLP/HTTP client for one collector.
 pub(super) struct Sender {
     agent: Agent,
     endpoint: String,
     resource: Value,
     started: SystemTime,
-    /// When the last batch was acknowledged that has been sent, in milliseconds since 1970.
+    /// The acknowledgement time of the newest exported batch, in milliseconds since 1970.
     told_until_ms: i64,
     has_failed: bool,
 }
@@ -74,7 +74,7 @@ impl Sender {
                 Ok(())
             }
         });
-        // Said once, not every interval.
+        // Log only when the state changes, not on every interval.
         match &told {
             Ok(()) if self.has_failed => tracing::info!(
                 endpoint = self.endpoint,
@@ -90,7 +90,7 @@ impl Sender {
         self.has_failed = told.is_err();
     }
 
-    /// What this broker says of itself.
+    /// Wraps metrics or spans in this broker's resource and scope.
     fn scoped(&self, scopes: &str, what: &str, all: Vec<Value>) -> Value {
         let scope = json!({ "scope": { "name": "millrace" }, what: all });
         json!({ "resource": self.resource, scopes: [scope] })
@@ -104,7 +104,7 @@ impl Sender {
     }
 }
 
-/// Nanoseconds since 1970, as the format has them: a number in quotes.
+/// Formats a time as a string of nanoseconds since 1970, as OTLP JSON requires.
 fn nanos(time: SystemTime) -> String {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_nanos().to_string()

@@ -1,4 +1,4 @@
-//! The way of a slow batch as a trace: one span for the whole, and one for each stage.
+//! Converts a slow batch to a trace, with a root span and one child span per stage.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::sender::attributes_of;
 
-/// The broker answers a request.
+/// The span kind of the root span.
 const SERVER: u8 = 2;
 
-/// A part of that.
+/// The span kind of a stage.
 const INTERNAL: u8 = 1;
 
 pub(super) fn of(batch: &SlowEntry) -> Vec<Value> {
@@ -24,7 +24,7 @@ pub(super) fn of(batch: &SlowEntry) -> Vec<Value> {
         "{at_ms} {topic} {partition} {} {}",
         batch.shard, batch.total_us
     );
-    // The same batch has the same ids, whoever sends it again.
+    // IDs are derived from the batch, so a repeated export produces the same IDs.
     let id = |number: usize| {
         let mut hasher = DefaultHasher::new();
         (&place, number).hash(&mut hasher);
