@@ -1,14 +1,14 @@
-//! Whether the data directory can be used, and by whom.
+//! Checks that this process can use the data directory.
 
 use std::path::{Path, PathBuf};
 
 use super::{DirectIo, Facts, Finding, error, warning};
 use crate::config::{Config, DiskMode};
 
-/// Below this much free space a person should know.
+/// Free space below which a warning is reported.
 const LOW_SPACE: u64 = 1 << 30;
 
-/// What systemd empties when a service with `PrivateTmp` stops, and what no container outlives.
+/// Directories that are lost when a container or a systemd service with `PrivateTmp` stops.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
@@ -25,7 +25,7 @@ pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>)
     }
 }
 
-/// Whether its file system does what `disk.mode` says.
+/// Checks that the file system supports the configured `disk.mode`.
 fn mode(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     let path = config.data_dir.display();
     if let (DirectIo::Refused(reason), DiskMode::Direct) = (&facts.direct_io, config.disk_mode) {
@@ -42,7 +42,8 @@ fn mode(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The first reason why no broker may run on this directory: each hides those that follow.
+/// Returns the first reason the directory cannot be used. An earlier problem makes the later checks
+/// unreliable.
 fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
     let path = directory.display();
     let (user, group) = facts.user;
@@ -83,14 +84,15 @@ fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
     ))
 }
 
-/// The directory for the state of this service, if it is configured to keep it where nothing is kept.
+/// Returns the service's state directory if the data directory is temporary and the state directory
+/// is not.
 fn state_kept_instead<'a>(facts: &'a Facts, directory: &Path) -> Option<&'a PathBuf> {
     let is_temporary = |path: &Path| TEMPORARY.iter().any(|parent| path.starts_with(parent));
     let state = facts.state_directory.as_ref()?;
     (is_temporary(directory) && !is_temporary(state)).then_some(state)
 }
 
-/// What makes a directory writable, or what else to do, for this reason of the system.
+/// Suggests a fix for the operating system error that made the directory unwritable.
 fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
     let is = |errno: i32| reason.contains(&format!("(os error {errno})"));
     let (user, group) = facts.user;
@@ -115,7 +117,7 @@ fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
     }
 }
 
-/// Where that is done for a volume: in a container there is no `sudo`.
+/// Returns an extra hint for container volumes, because containers have no `sudo`.
 fn of_volume(facts: &Facts) -> &'static str {
     match facts.state_directory {
         Some(_) => " (a container's volume: where it is on the host, or by fsGroup in Kubernetes)",
@@ -157,7 +159,7 @@ mod tests {
             facts.state_directory = Some("/var/lib/millrace".into());
         });
         assert_one(&in_a_container, Severity::Error, &["volume", "fsGroup"]);
-        // It is also why nobody can say whether another broker holds the directory.
+        // The same permissions also prevent checking whether another broker holds the lock.
         let left_by_root = found(|facts| {
             facts.kept_from_us = Some("./data/lock".into());
             facts.held = Some("cannot open ./data/lock".to_owned());

@@ -1,4 +1,4 @@
-//! Looks at the machine. Nothing here decides anything.
+//! Collects facts about the host without evaluating them.
 
 use std::ffi::CString;
 use std::fs::{self, OpenOptions};
@@ -16,38 +16,38 @@ use crate::config::{Config, Listener};
 use crate::data_dir::DataDir;
 use crate::file_system::space;
 
-/// What the machine offers.
+/// The host's capabilities and limits.
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// Release of the kernel.
+    /// The kernel release.
     pub kernel: String,
     /// Cores that this process may use.
     pub cores: usize,
-    /// Why io_uring cannot be used, if it cannot.
+    /// The reason io_uring is unavailable, if it is.
     pub io_uring: Option<Lacking>,
-    /// The sysctl `kernel.io_uring_disabled`, where there is one.
+    /// The sysctl `kernel.io_uring_disabled`, if it exists.
     pub io_uring_disabled: Option<u64>,
-    /// Bytes that may be locked in memory.
+    /// The limit on locked memory, in bytes.
     pub locked_memory: RLimit,
-    /// Files that may be open.
+    /// The limit on open files.
     pub open_files: RLimit,
-    /// User and group that this process acts as.
+    /// The effective user and group IDs.
     pub user: (u32, u32),
-    /// Where the service that this process is keeps its state, as systemd and the image say it.
+    /// The service's state directory, as set by systemd or the container image.
     pub state_directory: Option<PathBuf>,
-    /// Why the data directory cannot be written, if it cannot.
+    /// The reason the data directory is not writable, if it is not.
     pub unwritable: Option<String>,
-    /// A file of the broker in it that another user keeps from this process.
+    /// A broker file in the data directory that this process lacks permission to access.
     pub kept_from_us: Option<PathBuf>,
-    /// Which other broker holds it, as a sentence, if one does.
+    /// A message that identifies the broker holding the directory's lock, if any.
     pub held: Option<String>,
-    /// Whether it is a directory of Apache Kafka.
+    /// Whether the directory contains Apache Kafka data.
     pub is_of_kafka: bool,
-    /// Whether its file system does direct I/O.
+    /// Whether the file system supports direct I/O.
     pub direct_io: DirectIo,
-    /// Bytes free for this user in its file system.
+    /// Bytes available to this user in the file system.
     pub free_bytes: Option<u64>,
-    /// Addresses that cannot be listened on.
+    /// Listener addresses that cannot be bound.
     pub ports: Vec<PortInUse>,
     /// The sysctl `net.core.rmem_max`.
     pub rmem_max: Option<u64>,
@@ -55,40 +55,40 @@ pub struct Facts {
     pub wmem_max: Option<u64>,
 }
 
-/// Whether a file can be written and read past the page cache, in blocks of 4 KiB.
+/// The result of writing and reading a 4 KiB block with direct I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirectIo {
-    /// It can.
+    /// Direct I/O works.
     Works,
-    /// It cannot, and why.
+    /// Direct I/O failed, with the reason.
     Refused(String),
-    /// Unknown: the directory cannot be written at all.
+    /// Not known, because the directory is not writable.
     Unknown,
 }
 
-/// An address that cannot be listened on.
+/// A listener address that cannot be bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortInUse {
-    /// The key of the listener.
+    /// The listener's configuration key.
     pub listener: &'static str,
-    /// Its address.
+    /// The configured address.
     pub address: SocketAddr,
-    /// Why not.
+    /// The bind error.
     pub reason: String,
 }
 
 /// A resource limit of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RLimit {
-    /// What is in force.
+    /// The limit in effect.
     pub soft: u64,
-    /// Up to where this process may raise it.
+    /// The maximum to which the process may raise the soft limit.
     pub hard: u64,
 }
 
 impl Facts {
-    /// Looks at the machine, for a broker with this configuration. Makes the data directory
-    /// if it is missing.
+    /// Inspects the host for a broker with this configuration. Creates the data directory if it is
+    /// missing.
     #[must_use]
     pub fn gather(config: &Config) -> Self {
         let unwritable = make_writable(&config.data_dir)
@@ -125,15 +125,15 @@ impl Facts {
     }
 }
 
-/// Files that Kafka has in its directories, one of them from the first start on.
+/// Files that identify a Kafka log directory. At least one exists after Kafka's first start.
 const KAFKAS_FILES: [&str; 3] = [
     "bootstrap.checkpoint",
     "recovery-point-offset-checkpoint",
     "log-start-offset-checkpoint",
 ];
 
-/// Raises the soft limits on open files and locked memory to the hard ones, for this
-/// process. What cannot be raised stays, and [`super::judge`] tells whether it is enough.
+/// Raises this process's soft limits on open files and locked memory to the hard limits. Failures
+/// are ignored, because [`super::judge`] checks whether the limits suffice.
 pub fn raise_limits() {
     for resource in [libc::RLIMIT_NOFILE, libc::RLIMIT_MEMLOCK] {
         let RLimit { hard, .. } = resource_limit(resource);
@@ -141,7 +141,7 @@ pub fn raise_limits() {
             rlim_cur: hard,
             rlim_max: hard,
         };
-        // SAFETY: the pointer is to a whole rlimit that lives through the call.
+        // SAFETY: the pointer refers to an initialized `rlimit` that outlives the call.
         unsafe { libc::setrlimit(resource, &raised) };
     }
 }
@@ -151,7 +151,7 @@ pub(super) fn resource_limit(resource: libc::__rlimit_resource_t) -> RLimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: the pointer is to a whole, writable rlimit that lives through the call.
+    // SAFETY: the pointer refers to a writable `rlimit` that outlives the call.
     unsafe { libc::getrlimit(resource, &mut limit) };
     RLimit {
         soft: limit.rlim_cur,
@@ -164,30 +164,30 @@ fn available_cores() -> usize {
 }
 
 fn user() -> (u32, u32) {
-    // SAFETY: neither takes anything, and neither can fail.
+    // SAFETY: both functions take no arguments and cannot fail.
     unsafe { (libc::geteuid(), libc::getegid()) }
 }
 
-/// The first of the directories in `STATE_DIRECTORY`, which has colons between several.
+/// Returns the first entry of the colon-separated `STATE_DIRECTORY` variable.
 fn state_directory() -> Option<PathBuf> {
     let stated = std::env::var("STATE_DIRECTORY").ok()?;
     let first = stated.split(':').next()?;
     (!first.is_empty()).then(|| PathBuf::from(first))
 }
 
-/// What a broker makes in its directory and writes in every life.
+/// Entries of the data directory that the broker writes on every run.
 const WRITTEN: [&str; 4] = ["lock", "meta.properties", "metadata", "logs"];
 
-/// What it makes once and then only reads.
+/// Entries that the broker creates once and then only reads.
 const READ: [&str; 3] = ["tls", "tls/cert.pem", "tls/key.pem"];
 
-/// Finds what a broker has left that ran as another user: mostly somebody's first try as root.
+/// Finds a file left by a broker that ran as another user, typically a first attempt as root.
 fn kept_from_us(directory: &Path) -> Option<PathBuf> {
     let written = WRITTEN.map(|name| (name, libc::R_OK | libc::W_OK));
     let read = READ.map(|name| (name, libc::R_OK));
     let refuses = |(name, access): &(&str, libc::c_int)| {
         let path = CString::new(directory.join(name).into_os_string().into_vec()).ok()?;
-        // SAFETY: the pointer is to a whole text that lives through the call.
+        // SAFETY: the pointer refers to a NUL-terminated string that outlives the call.
         let answer =
             unsafe { libc::faccessat(libc::AT_FDCWD, path.as_ptr(), *access, libc::AT_EACCESS) };
         let is_refused =
@@ -239,9 +239,11 @@ fn write_and_read_block(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Tries each address. Not with SO_REUSEPORT, as the broker's own sockets have it: with it,
-/// a second broker of the same user would succeed and take half of the datagrams. And with
-/// patience: after a kill the kernel holds the sockets of the old broker for a moment.
+/// Tries to bind each listener address.
+///
+/// Unlike the broker's sockets, these do not set SO_REUSEPORT: with it, a second broker of the same
+/// user would bind successfully and receive half of the datagrams. Binding is retried, because the
+/// kernel briefly keeps the sockets of a killed broker.
 fn ports_in_use(config: &Config) -> Vec<PortInUse> {
     let quic = (
         config.quic,

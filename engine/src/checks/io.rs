@@ -1,24 +1,24 @@
-//! What the shards run on: io_uring where the machine lets them, or the portable runtime, which needs nothing.
+//! Selects the shards' runtime: io_uring if the host allows it, otherwise the portable runtime.
 
 use millrace_runtime::{Kind, Lacking};
 
 use super::{Facts, Finding, error, facts, warning};
 use crate::config::{Config, Io};
 
-/// How a container comes to have io_uring without giving up its filter.
+/// Instructions for allowing io_uring in a container without disabling its seccomp filter.
 const LET_IO_URING_IN: &str = "in a container: millrace check --seccomp >millrace-seccomp.json, then \
      docker run --security-opt seccomp=millrace-seccomp.json";
 
-/// What the executors' rings need of locked memory.
+/// Locked memory required by the executors' rings.
 const MIN_LOCKED_MEMORY: u64 = 512 << 10;
 
-/// Why io_uring cannot be used, and what helps.
+/// The reason io_uring is unavailable, and the fix.
 struct Obstacle {
     problem: String,
     fix: String,
 }
 
-/// What a broker with this configuration runs on, here and now.
+/// Returns the runtime that a broker with this configuration would use on this host.
 #[must_use]
 pub fn runtime(config: &Config) -> Kind {
     let locked = facts::resource_limit(libc::RLIMIT_MEMLOCK).soft;

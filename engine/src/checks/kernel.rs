@@ -1,8 +1,9 @@
-//! What the kernel reports about the resources of the process: its CPU quota, the limit and the free memory of the machine and
-//! of its control groups, and the time spent waiting for memory.
+//! Reads the process's resources from the kernel: the CPU quota, the total and free memory of the
+//! host and of its control groups, and the time stalled on memory.
 //!
-//! Containers show all kinds of parts of this: a group without its path, a limit of `max`, the names of version 1 or files that are
-//! missing. What is missing limits nothing. Everything is read anew each time, for limits change while a process runs.
+//! Containers expose this in varying forms: a cgroup without its path, a limit of `max`, cgroup v1
+//! names, or missing files. A missing value means no limit. Nothing is cached, because limits can
+//! change at run time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,44 +11,44 @@ use std::time::Duration;
 
 use crate::config::{MemoryLimit, Resources};
 
-/// For tests: a directory with files as the kernel has them in `/proc` and `/sys`.
+/// For tests: the variable that names a directory with substitutes for `/proc` and `/sys`.
 const ROOT_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
 
-/// Where groups of version 2 are mounted; the second where version 1 stands beside it.
+/// Mount points of cgroup v2. The second is used when v1 is also mounted.
 const UNIFIED: [&str; 2] = ["sys/fs/cgroup", "sys/fs/cgroup/unified"];
 
-/// Where groups of version 1 are mounted, each controller under its name.
+/// Mount point of cgroup v1, with one subdirectory per controller.
 const LEGACY: &str = "sys/fs/cgroup";
 
-/// Who limits memory.
+/// The source of a memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limiter {
-    /// There is no more.
+    /// The host's physical memory.
     Machine,
     /// A control group, such as that of a container.
     Group,
 }
 
-/// What a process can get.
+/// The memory available to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Room {
-    /// Bytes that are free, or that the kernel would make so without harm.
+    /// Bytes that are free or that the kernel can reclaim cheaply.
     pub(crate) free: u64,
-    /// Bytes that there are in all.
+    /// Total bytes.
     pub(crate) total: u64,
-    /// Who says so.
+    /// The source of the limit.
     pub(crate) limiter: Limiter,
 }
 
-/// Reads what the kernel says.
+/// A reader of the kernel's resource files.
 #[derive(Debug)]
 pub(crate) struct Kernel {
-    /// `/`, but in tests.
+    /// `/`, except in tests.
     root: PathBuf,
 }
 
 impl Kernel {
-    /// The kernel that runs this process.
+    /// Returns a reader for the running kernel.
     pub(crate) fn this() -> Self {
         let root = std::env::var_os(ROOT_VARIABLE);
         Self::new(root.as_deref().unwrap_or("/".as_ref()).as_ref())
@@ -58,7 +59,8 @@ impl Kernel {
         Self { root }
     }
 
-    /// The tightest limits of the machine and of all groups, for a process whose affinity mask has `cores`.
+    /// Returns the tightest limits of the host and all cgroups, for a process with `cores` cores in
+    /// its affinity mask.
     pub(crate) fn resources(&self, cores: usize) -> Resources {
         let unified = self.unified_groups().filter_map(|it| quota_of_unified(&it));
         let legacy = self.legacy_groups("cpu");
@@ -75,7 +77,8 @@ impl Kernel {
         }
     }
 
-    /// The least room that the machine and each group leave. `None`: the machine does not say.
+    /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
+    /// does not report its memory.
     pub(crate) fn room(&self) -> Option<Room> {
         let machine = self.machine()?;
         let unified = self
@@ -84,7 +87,7 @@ impl Kernel {
         let legacy = self
             .legacy_groups("memory")
             .filter_map(|group| room_of_legacy(&group));
-        // A limit above the machine's memory leaves more than there is, and so does not count.
+        // A cgroup limit above the host's memory overstates the free memory and is ignored.
         let least = unified.chain(legacy).min_by_key(|group| group.free);
         Some(match least {
             Some(group) if group.free < machine.free => group,
@@ -92,8 +95,8 @@ impl Kernel {
         })
     }
 
-    /// How long somebody on the machine or in the own group has waited for memory so far. A kernel that does not count it says
-    /// nothing.
+    /// Returns the cumulative memory stall time of the host plus that of the process's cgroup. Zero
+    /// if the kernel does not track it.
     pub(crate) fn waited(&self) -> Duration {
         let own = self.unified_groups().next();
         let own = own.map(|group| group.join("memory.pressure"));
@@ -115,14 +118,14 @@ impl Kernel {
             kib.checked_mul(1024)
         };
         Some(Room {
-            // Some emulations of the file lack the first.
+            // Some emulations of `/proc/meminfo` lack `MemAvailable`.
             free: bytes("MemAvailable").or_else(|| bytes("MemFree"))?,
             total: bytes("MemTotal")?,
             limiter: Limiter::Machine,
         })
     }
 
-    /// The own group of version 2 and those above it.
+    /// Returns the process's v2 cgroup and its ancestors.
     fn unified_groups(&self) -> impl Iterator<Item = PathBuf> {
         let path = self.own_group(str::is_empty);
         let mounts = UNIFIED.map(|mount| self.root.join(mount));
@@ -139,7 +142,8 @@ impl Kernel {
         upwards(&self.root.join(LEGACY).join(controller), path.as_deref()).into_iter()
     }
 
-    /// The path of the own group in the hierarchy of such controllers.
+    /// Returns the path of the process's cgroup in the hierarchy whose controllers match
+    /// `is_wanted`.
     fn own_group(&self, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
         let groups = text(&self.root.join("proc/self/cgroup"))?;
         groups.lines().find_map(|line| {
@@ -150,8 +154,8 @@ impl Kernel {
     }
 }
 
-/// A group's directory and those above it, up to the mount. A container may see its own group as the mount and have a path that leads
-/// nowhere there.
+/// Returns a cgroup's directory and its ancestors up to the mount point. In a container, the mount
+/// point may be the cgroup itself, and `path` may not exist under it.
 fn upwards(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
     let path = path.unwrap_or_default().trim_start_matches('/');
     let own = match path.split('/').any(|part| part == "..") {
@@ -164,14 +168,14 @@ fn upwards(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The CPU quota of a group of version 2 in thousandths of a core, if it has one.
+/// Returns the CPU quota of a v2 cgroup in millicores, if it has one.
 fn quota_of_unified(group: &Path) -> Option<u64> {
     let text = text(&group.join("cpu.max"))?;
     let (quota, period) = text.trim().split_once(' ')?;
     millicores(quota.parse().ok()?, period.parse().ok()?)
 }
 
-/// The same in version 1, where -1 stands for no quota.
+/// Returns the CPU quota of a v1 cgroup in millicores. A quota of -1 means no limit.
 fn quota_of_legacy(group: &Path) -> Option<u64> {
     let quota = number(&group.join("cpu.cfs_quota_us"))?;
     millicores(quota, number(&group.join("cpu.cfs_period_us"))?)
@@ -181,31 +185,31 @@ fn millicores(quota: u64, period: u64) -> Option<u64> {
     quota.saturating_mul(1000).checked_div(period)
 }
 
-/// The memory limit of a group of version 2, if it has one.
+/// Returns the memory limit of a v2 cgroup, if it has one.
 fn limit_of_unified(group: &Path) -> Option<u64> {
-    // Above the lower one its members are held up, above the other they are killed.
+    // Processes are throttled above `memory.high` and killed above `memory.max`.
     let limits = ["memory.high", "memory.max"].map(|name| number(&group.join(name)));
     limits.into_iter().flatten().min()
 }
 
-/// The same in version 1, where a huge number stands for no limit.
+/// Returns the memory limit of a v1 cgroup. A huge value means no limit.
 fn limit_of_legacy(group: &Path) -> Option<u64> {
     const UNLIMITED: u64 = 1 << 60;
-    // The second includes the groups above, which a container does not see.
+    // The hierarchical limit includes ancestor cgroups, which a container cannot see.
     let own = number(&group.join("memory.limit_in_bytes"));
     let limits = [own, statistic(group, "hierarchical_memory_limit")];
     let lowest = limits.into_iter().flatten().min();
     lowest.filter(|limit| *limit < UNLIMITED)
 }
 
-/// The room in a group of version 2, if it has a limit.
+/// Returns the available memory of a v2 cgroup, if it has a limit.
 fn room_of_unified(group: &Path) -> Option<Room> {
     let limit = limit_of_unified(group)?;
     let used = number(&group.join("memory.current"))?;
     Some(below(limit, used, cached(group, "inactive_file")))
 }
 
-/// The same in version 1.
+/// Returns the available memory of a v1 cgroup, if it has a limit.
 fn room_of_legacy(group: &Path) -> Option<Room> {
     let limit = limit_of_legacy(group)?;
     let used = number(&group.join("memory.usage_in_bytes"))?;
@@ -220,7 +224,7 @@ fn below(limit: u64, used: u64, cached: u64) -> Room {
     }
 }
 
-/// What a group holds of files that nobody has used lately, which goes first.
+/// Returns a cgroup's inactive page cache, which the kernel reclaims first.
 fn cached(group: &Path, name: &str) -> u64 {
     statistic(group, name).unwrap_or(0)
 }
@@ -232,7 +236,7 @@ fn statistic(group: &Path, name: &str) -> Option<u64> {
     })
 }
 
-/// The time behind `total=` in the line `some`.
+/// Parses the `total=` field of the `some` line.
 fn total_wait(pressure: &str) -> Option<Duration> {
     let some = pressure.lines().find(|line| line.starts_with("some "))?;
     let total = some
@@ -256,7 +260,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// A machine with 8 GiB, 6 of which are free, and these files.
+    /// Creates a fake host with 8 GiB of memory, 6 GiB available, and these files.
     fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Kernel) {
         let root = tempfile::tempdir().unwrap();
         let info = "MemTotal:        8388608 kB\nMemFree:         1048576 kB\nMemAvailable:    6291456 kB\n";
@@ -314,7 +318,7 @@ mod tests {
         let (root, kernel) = machine(&files);
         assert_eq!(kernel.room(), room(2 * GIB, 4 * GIB, Limiter::Group));
         assert_eq!(kernel.waited(), Duration::from_millis(2));
-        // It is made smaller while the process runs.
+        // The limit is lowered at run time.
         let limit = root.path().join("sys/fs/cgroup/a/b/memory.max");
         fs::write(limit, "1073741824").unwrap();
         assert_eq!(kernel.room(), room(GIB, GIB, Limiter::Group));

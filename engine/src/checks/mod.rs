@@ -1,10 +1,9 @@
-//! What the broker needs of its machine, checked before it serves.
+//! Startup checks of the broker's requirements on the host.
 //!
-//! [`Facts::gather`] looks, [`judge`] decides: the first touches the system and takes a few
-//! milliseconds, the second is pure. Each [`Finding`] says what is missing and the command
-//! that fixes it. An error stops the start; a warning costs speed or comfort, and the broker
-//! serves all the same. A disk that is nearly full is a warning, because consumers and
-//! deletions must go on.
+//! [`Facts::gather`] inspects the system, which takes a few milliseconds, and the pure function
+//! [`judge`] evaluates the result. Each [`Finding`] states a problem and the command that fixes it.
+//! An error prevents startup, and a warning does not. A nearly full disk is only a warning, because
+//! consumers and deletions must keep working.
 
 mod directory;
 mod facts;
@@ -19,39 +18,40 @@ use crate::config::{Config, MemoryLimit, Shortfall};
 pub use facts::{DirectIo, Facts, PortInUse, RLimit, raise_limits};
 pub use io::runtime;
 
-/// A seccomp profile for containers, as Docker, Podman and Kubernetes read them. It refuses what their own profiles refuse of
-/// a process without privileges, and lets the three calls of io_uring through, which those refuse too.
+/// A seccomp profile for Docker, Podman and Kubernetes. It denies what their default profiles deny
+/// to an unprivileged process, except for the three io_uring system calls.
 pub const SECCOMP_PROFILE: &str = include_str!("seccomp.json");
 
-/// Segment files that a shard must be able to hold open to be of use.
+/// Minimum number of segment files that a shard must be able to keep open.
 const MIN_SEGMENT_FILES: u64 = 64;
 
-/// Descriptors beside segment files: rings, sockets, eventfds, logs of the controller, and
-/// HTTP connections.
+/// File descriptors per shard other than segment files: rings, sockets, eventfds, controller logs
+/// and HTTP connections.
 const FILES_PER_SHARD: u64 = 64;
 
-/// The part of a shard's descriptors that is left to Kafka connections where there are few.
+/// The share of a shard's file descriptors reserved for Kafka connections when descriptors are
+/// scarce, as a divisor.
 const CONNECTIONS_PART: u64 = 4;
 
-/// Socket buffers smaller than this drop datagrams when a core is busy for a few
-/// milliseconds at a gigabyte a second: 4 MiB.
+/// Recommended socket buffer size (4 MiB). At 1 GB/s, smaller buffers drop datagrams when a core is
+/// busy for a few milliseconds.
 const WANTED_SOCKET_BUFFER: u64 = 4 << 20;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The broker serves, but worse.
+    /// The broker can run, but not optimally.
     Warning,
-    /// The broker cannot serve.
+    /// The broker cannot run.
     Error,
 }
 
-/// Something that the machine lacks.
+/// A problem with the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// What is missing.
+    /// A description of the problem.
     pub problem: String,
     /// The command or the setting that fixes it.
     pub fix: String,
@@ -67,7 +67,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What these facts mean for a broker with this configuration, errors first.
+/// Evaluates the facts against the configuration and returns the findings, errors first.
 #[must_use]
 pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -81,7 +81,8 @@ pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// What it means that the budgets do not fit. A control group's limit is enforced, while a machine may be overcommitted on purpose.
+/// Converts a memory shortfall to a finding. It is an error under a cgroup limit, which is
+/// enforced, and otherwise a warning, because a host may be overcommitted on purpose.
 pub(crate) fn judge_memory(shortfall: &Shortfall) -> Finding {
     let mut fix = format!("{} MiB of memory", shortfall.needed.div_ceil(1 << 20));
     if !shortfall.explicit.is_empty() {
@@ -130,7 +131,8 @@ fn cores(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Descriptors with which so many shards can keep open as many segments as they are configured to.
+/// Returns the number of file descriptors that `shards` shards need to keep the configured number
+/// of segments open.
 pub(crate) fn wanted_open_files(config: &Config, shards: u64) -> u64 {
     (FILES_PER_SHARD + u64::from(config.shard_open_files.get())) * shards
 }
@@ -156,13 +158,13 @@ fn open_files(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     }
 }
 
-/// How many files this process may have open.
+/// Returns the process's soft limit on open files.
 pub(crate) fn open_files_limit() -> u64 {
     facts::resource_limit(libc::RLIMIT_NOFILE).soft
 }
 
-/// How many segment files each of so many shards may hold open: as configured, as far as
-/// this process's limit on open files goes.
+/// Returns the number of segment files that each shard may keep open: the configured number, capped
+/// by the process's open file limit.
 #[must_use]
 pub fn open_segment_files(config: &Config, shards: u64) -> u32 {
     segment_files(
@@ -172,8 +174,8 @@ pub fn open_segment_files(config: &Config, shards: u64) -> u32 {
     )
 }
 
-/// How many Kafka connections each of so many shards may have: `wanted`, as far as this process's limit on open files
-/// goes. Clients must not take what the log needs.
+/// Returns the number of Kafka connections that each shard may accept: `wanted`, capped by the
+/// process's open file limit so that clients cannot use up the descriptors that logs need.
 #[must_use]
 pub fn kafka_connections(config: &Config, shards: u64, wanted: usize) -> usize {
     let limit = facts::resource_limit(libc::RLIMIT_NOFILE).soft;
@@ -188,12 +190,12 @@ fn connections(config: &Config, shards: u64, limit: u64, wanted: usize) -> usize
 
 fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
     let left = (limit / shards).saturating_sub(FILES_PER_SHARD);
-    // What few there are is shared with the connections of Kafka clients.
+    // Scarce descriptors are shared with Kafka connections.
     let of_connections = match config.kafka.0 {
         Some(_) => left / CONNECTIONS_PART,
         None => 0,
     };
-    // A hostile or tiny limit leaves something all the same; `judge` has refused it before.
+    // Allow at least one file even with a tiny limit, which `judge` has already rejected.
     let share = (left - of_connections).max(1);
     u32::try_from(share).map_or(config.shard_open_files.get(), |share| {
         share.min(config.shard_open_files.get())

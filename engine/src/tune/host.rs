@@ -1,22 +1,22 @@
-//! A host, as far as the kernel tells of it in files.
+//! Reads host information from the kernel's `/proc` and `/sys` files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The files of a host, under a root.
+/// A host's kernel files, under a root directory.
 #[derive(Clone, Debug)]
 pub struct Host {
     root: PathBuf,
 }
 
 impl Host {
-    /// This host.
+    /// Returns the local host.
     #[must_use]
     pub fn this() -> Self {
         Self::at("/")
     }
 
-    /// The host whose `/proc` and `/sys` lie in this directory.
+    /// Returns the host whose `/proc` and `/sys` are under `root`.
     #[must_use]
     pub fn at(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
@@ -26,18 +26,18 @@ impl Host {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// The content of a file, without the white space around it.
+    /// Returns the trimmed content of a file.
     pub(super) fn text(&self, path: &str) -> Option<String> {
         let text = fs::read_to_string(self.path(path)).ok()?;
         Some(text.trim().to_owned())
     }
 
-    /// The number that a file holds.
+    /// Returns the number in a file.
     pub(super) fn number(&self, path: &str) -> Option<u64> {
         self.text(path)?.parse().ok()
     }
 
-    /// The word in brackets, as in `always [madvise] never`.
+    /// Returns the word in brackets, as in `always [madvise] never`.
     pub(super) fn chosen(&self, path: &str) -> Option<String> {
         let text = self.text(path)?;
         let (_, rest) = text.split_once('[')?;
@@ -45,7 +45,7 @@ impl Host {
         Some(chosen.to_owned())
     }
 
-    /// The names in a directory, sorted.
+    /// Returns the sorted names in a directory.
     pub(super) fn names(&self, directory: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(directory)).into_iter().flatten();
         let names = entries.flatten().map(|entry| entry.file_name());
@@ -54,12 +54,13 @@ impl Host {
         names
     }
 
-    /// Whether there is such a file.
+    /// Returns whether a path exists.
     pub(super) fn has(&self, path: &str) -> bool {
         self.path(path).exists()
     }
 
-    /// A soft limit of this process by its name in `/proc/self/limits`; `u64::MAX` for none.
+    /// Returns a soft limit of this process by its name in `/proc/self/limits`, or `u64::MAX` if
+    /// unlimited.
     pub(super) fn limit(&self, name: &str) -> Option<u64> {
         let limits = self.text("/proc/self/limits")?;
         let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
@@ -69,32 +70,32 @@ impl Host {
         }
     }
 
-    /// The cores that this process may use.
+    /// Returns the cores that this process may use.
     pub(super) fn cores(&self) -> Option<Vec<usize>> {
         let status = self.text("/proc/self/status")?;
         let mut lines = status.lines();
         parse_list(lines.find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?)
     }
 
-    /// The type of the file system that a directory lies on, for example `xfs`.
+    /// Returns the type of the file system that contains a directory, for example `xfs`.
     #[must_use]
     pub fn file_system(&self, directory: &Path) -> Option<String> {
         self.mount(directory).map(|mount| mount.kind)
     }
 
-    /// The file system that a directory, or the nearest that exists of those above it, lies on.
+    /// Returns the mount that contains a directory. The directory does not have to exist.
     pub(super) fn mount(&self, directory: &Path) -> Option<Mount> {
         let directory = std::path::absolute(directory).ok()?;
         let info = self.text("/proc/self/mountinfo")?;
         let mounts = info.lines().filter_map(Mount::parse);
         mounts
             .filter(|mount| directory.starts_with(&mount.point))
-            // The last of equally long ones hides those before it.
+            // Among equal mount points, the last mount hides the earlier ones.
             .max_by_key(|mount| mount.point.components().count())
     }
 }
 
-/// The numbers of a list such as `0-3,8`.
+/// Parses a list such as `0-3,8`.
 fn parse_list(text: &str) -> Option<Vec<usize>> {
     let mut numbers = Vec::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
@@ -108,19 +109,19 @@ fn parse_list(text: &str) -> Option<Vec<usize>> {
 /// A mounted file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mount {
-    /// Where it is mounted.
+    /// The mount point.
     pub(super) point: PathBuf,
-    /// Its type, for example `xfs`.
+    /// The file system type, for example `xfs`.
     pub(super) kind: String,
-    /// Its options and those of its super block.
+    /// The mount options and superblock options.
     pub(super) options: Vec<String>,
-    /// Major and minor number of its device.
+    /// The major and minor number of the device.
     pub(super) device: String,
 }
 
 impl Mount {
-    /// A line of `mountinfo`: id, parent, device, root, point, options, any number of fields, a dash, type,
-    /// source, options of the super block.
+    /// Parses a `mountinfo` line: ID, parent, device, root, mount point, options, optional fields,
+    /// a dash, type, source, superblock options.
     fn parse(line: &str) -> Option<Self> {
         let (before, after) = line.split_once(" - ")?;
         let before: Vec<&str> = before.split(' ').collect();
@@ -141,13 +142,13 @@ impl Mount {
         })
     }
 
-    /// Whether one of its options is this one.
+    /// Returns whether the mount has this option.
     pub(super) fn has(&self, option: &str) -> bool {
         self.options.iter().any(|known| known == option)
     }
 }
 
-/// `mountinfo` writes white space and backslashes as three octal digits.
+/// Decodes the octal escapes that `mountinfo` uses for whitespace and backslashes.
 fn unescape(text: &str) -> String {
     let mut out = text.to_owned();
     for (escape, character) in [

@@ -1,12 +1,13 @@
-//! Memory that must not move: locked, not swapped, not compacted at the wrong moment.
+//! Memory checks: locked memory, huge pages, swap and dirty pages.
 
 use super::{Check, Host};
 use crate::config::{Config, DiskMode};
 
-/// Locked memory that the rings of one shard take at most, with room: see docs/performance.md, "Quirks that shaped the code".
+/// Upper bound, with headroom, on the locked memory of one shard's rings. See docs/performance.md,
+/// "Quirks that shaped the code".
 const LOCKED_A_SHARD: u64 = 2 << 20;
 
-/// Dirty pages may be at most this share of memory before the kernel begins to write them, in percent.
+/// The highest acceptable `vm.dirty_background_ratio`, in percent.
 const EARLY_WRITING: u64 = 5;
 
 pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
@@ -106,7 +107,7 @@ fn dirty(host: &Host, config: &Config) -> Check {
     match config.disk_mode {
         _ if ratio <= EARLY_WRITING => check,
         DiskMode::Buffered => check.lacking(fix),
-        // The log itself goes past the cache.
+        // The log itself bypasses the page cache.
         DiskMode::Direct => check.worth_a_thought(fix),
     }
 }

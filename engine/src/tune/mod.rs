@@ -1,13 +1,14 @@
-//! What this host lacks to run a broker fast. Looks, says what each thing is for and the command that sets it,
-//! and changes nothing.
+//! `millrace tune`: reports host settings that limit performance, with the purpose of each and the
+//! command that fixes it. It changes nothing.
 //!
-//! Where [`crate::checks`] asks whether a broker can serve here at all, this asks what it loses. Everything is
-//! read from files of the kernel under one root, so that tests have hosts of their own making. What cannot be
-//! read on this host (a virtual machine has no governor) is unknown, and no lack.
+//! [`crate::checks`] determines whether a broker can run at all; this module determines whether it
+//! can run fast. All values come from kernel files under one root directory, so tests can supply
+//! fake hosts. A value that cannot be read, such as the governor in a virtual machine, is reported
+//! as unknown and not as a problem.
 //!
-//! | file | what it looks at |
+//! | file | content |
 //! | --- | --- |
-//! | `host` | how files of the kernel are read |
+//! | `host` | reading of kernel files |
 //! | `processor` | cores, governor, clock, interrupts |
 //! | `memory` | locked memory, huge pages, swap, dirty pages |
 //! | `network` | socket buffers, offload, busy polling |
@@ -29,37 +30,37 @@ use serde::Serialize;
 use crate::config::Config;
 pub use host::Host;
 
-/// What was found about one thing.
+/// The verdict of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// As it should be.
+    /// The setting is fine.
     Good,
-    /// It costs speed.
+    /// The setting reduces performance.
     Lacks,
-    /// It depends on what else the host does: for a person to weigh.
+    /// The right value depends on the host's other workloads, so the operator must decide.
     Consider,
-    /// This host does not tell.
+    /// The host does not report the value.
     Unknown,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// A short name, the same for ever.
+    /// A short, stable name.
     pub name: &'static str,
-    /// What was found, judged.
+    /// The verdict.
     pub state: State,
-    /// What was found.
+    /// The value that was found.
     pub found: String,
-    /// What it is for.
+    /// The reason the setting matters.
     pub purpose: &'static str,
-    /// The command that sets it, unless it is good or unknown.
+    /// The command that fixes the setting. `None` if the verdict is good or unknown.
     pub fix: Option<String>,
 }
 
 impl Check {
-    /// As it should be.
+    /// Creates a passing check.
     fn good(name: &'static str, found: impl Into<String>, purpose: &'static str) -> Self {
         Self {
             name,
@@ -70,7 +71,7 @@ impl Check {
         }
     }
 
-    /// This host does not tell, and why.
+    /// Creates a check whose value is unavailable. `found` gives the reason.
     fn unknown(name: &'static str, found: impl Into<String>, purpose: &'static str) -> Self {
         Self {
             state: State::Unknown,
@@ -78,7 +79,7 @@ impl Check {
         }
     }
 
-    /// It costs speed; this mends it.
+    /// Marks the check as failed, with a fix.
     fn lacking(self, fix: impl Into<String>) -> Self {
         Self {
             state: State::Lacks,
@@ -87,7 +88,7 @@ impl Check {
         }
     }
 
-    /// It may cost speed; this changes it.
+    /// Marks the check as needing the operator's judgement, with a possible change.
     fn worth_a_thought(self, fix: impl Into<String>) -> Self {
         Self {
             state: State::Consider,
@@ -96,23 +97,23 @@ impl Check {
         }
     }
 
-    /// As it is if `is_good`, else lacking.
+    /// Marks the check as failed unless `is_good`.
     fn unless(self, is_good: bool, fix: impl Into<String>) -> Self {
         if is_good { self } else { self.lacking(fix) }
     }
 }
 
-/// Everything that was looked at.
+/// The results of all checks.
 #[derive(Clone, Debug, Serialize)]
 pub struct Findings {
-    /// Whether nothing lacks.
+    /// Whether no check failed.
     pub fit: bool,
-    /// Each thing, in the order of the module's table.
+    /// The checks, in the order processor, memory, network, storage.
     pub checks: Vec<Check>,
 }
 
 impl Findings {
-    /// Looks at a host, for a broker with this configuration.
+    /// Checks a host for a broker with this configuration.
     #[must_use]
     pub fn of(host: &Host, config: &Config) -> Self {
         let mut checks = Vec::new();
@@ -124,7 +125,7 @@ impl Findings {
         Self { fit, checks }
     }
 
-    /// As text for people: what lacks first.
+    /// Formats the results as text, failures first.
     #[must_use]
     pub fn text(&self) -> String {
         let mut out = String::new();
@@ -163,10 +164,10 @@ impl Findings {
         out
     }
 
-    /// As JSON.
+    /// Formats the results as JSON.
     ///
     /// # Panics
-    /// Never: the fields are text.
+    /// Never, because all fields are serializable.
     #[must_use]
     pub fn json(&self) -> String {
         serde_json::to_string_pretty(self).expect("the findings have names as keys") + "\n"

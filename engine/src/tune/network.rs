@@ -1,15 +1,17 @@
-//! Datagrams: room for them, many of them in one system call, and who fetches them from the card.
+//! Network checks: UDP buffers, segmentation offload, backlog and busy polling.
 
 use super::{Check, Host};
 
-/// As [`crate::checks`] wants it: smaller buffers drop datagrams when a core is busy for a few milliseconds.
+/// The same recommendation as in [`crate::checks`]: smaller buffers drop datagrams when a core is
+/// busy for a few milliseconds.
 const WANTED_SOCKET_BUFFER: u64 = 4 << 20;
 
-/// Since when the kernel cuts one large write to a UDP socket into datagrams, and joins those that arrive.
+/// The first kernel versions with UDP segmentation offload (GSO) and receive offload (GRO).
 const GSO_SINCE: (u32, u32) = (4, 18);
 const GRO_SINCE: (u32, u32) = (5, 0);
 
-/// Datagrams that wait for a core between card and socket.
+/// Recommended `netdev_max_backlog`, the queue of datagrams between the network card and the
+/// socket.
 const WANTED_BACKLOG: u64 = 4096;
 
 pub(super) fn look(host: &Host, checks: &mut Vec<Check>) {

@@ -1,4 +1,4 @@
-//! Cores, their clock and their speed, and who interrupts them.
+//! CPU checks: cores, quota, isolation, governor, clock source and interrupts.
 
 use super::{Check, Host};
 use crate::config::Config;
@@ -6,7 +6,7 @@ use crate::config::Config;
 const CPUS: &str = "/sys/devices/system/cpu";
 const CLOCKS: &str = "/sys/devices/system/clocksource/clocksource0";
 
-/// Clocks that a process reads without a system call.
+/// Clock sources that a process can read without a system call.
 const FAST_CLOCKS: [&str; 4] = [
     "tsc",
     "kvm-clock",
@@ -14,10 +14,10 @@ const FAST_CLOCKS: [&str; 4] = [
     "arch_sys_counter",
 ];
 
-/// Interrupts of devices below this are too few to matter.
+/// With fewer device interrupts than this, their distribution does not matter.
 const MANY_INTERRUPTS: u64 = 100_000;
 
-/// More than this share of them on one core is a queue where there could be several, in percent.
+/// The share of device interrupts on one core, in percent, above which they count as unbalanced.
 const ONE_CORES_SHARE: u64 = 90;
 
 pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
@@ -119,7 +119,7 @@ fn clock(host: &Host) -> Check {
     Check::good(name, source, purpose).unless(is_fast, fix)
 }
 
-/// Whether the interrupts of network and storage devices are spread.
+/// Checks that device interrupts are spread over the cores.
 fn interrupts(host: &Host) -> Check {
     let (name, purpose) = (
         "interrupts",
@@ -136,7 +136,7 @@ fn interrupts(host: &Host) -> Check {
         let Some((number, rest)) = line.split_once(':') else {
             continue;
         };
-        // Those with a number are devices, the others the processor's own.
+        // Numbered interrupts belong to devices, and the others to the CPU.
         if number.trim().parse::<u32>().is_err() {
             continue;
         }

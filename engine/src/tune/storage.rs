@@ -1,4 +1,4 @@
-//! The file system under the data directory, the device under that, and the way to it.
+//! Storage checks: the data directory's file system, its block device, io_uring and open files.
 
 use std::path::Path;
 
@@ -6,13 +6,13 @@ use super::host::Mount;
 use super::{Check, Host};
 use crate::config::Config;
 
-/// File systems whose direct I/O has been measured to be that.
+/// File systems on which direct I/O has been measured to perform as expected.
 const GOOD_FILE_SYSTEMS: [&str; 2] = ["xfs", "ext4"];
 
-/// Options that make each write more than one.
+/// Mount options that add extra writes to each write.
 const SLOW_OPTIONS: [&str; 4] = ["sync", "dirsync", "data=journal", "journal_async_commit"];
 
-/// Writes are of this size or multiples.
+/// All writes are a multiple of this size.
 const BLOCK: u64 = 4096;
 
 pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
@@ -85,7 +85,7 @@ fn options(mount: Option<&Mount>) -> Check {
     }
 }
 
-/// Where the queue of a device, or of the whole that a partition belongs to, is described.
+/// Returns the sysfs queue directory of a device, or of its parent disk if it is a partition.
 fn queue_of(host: &Host, device: &str) -> Option<String> {
     let own = format!("/sys/dev/block/{device}/queue");
     let of_whole = format!("/sys/dev/block/{device}/../queue");
