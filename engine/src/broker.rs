@@ -1,11 +1,12 @@
-//! A broker from start to shutdown, as the binary, the benchmark and the tests run it.
+//! Broker startup and shutdown, used by the binary, the benchmark and the tests.
 //!
-//! The caller's thread opens the data directory, binds the sockets in shard order, and starts
-//! one executor a core. It keeps nothing but the handle: a [`RunningBroker`]. There is no
-//! global state but the log's, and the clock that `millrace dev` turns, so several brokers can run in one process.
+//! The calling thread opens the data directory, binds the sockets in shard order, and starts one
+//! executor per core. It keeps only a [`RunningBroker`] handle. The only global state is the logger
+//! and the adjustable clock of `millrace dev`, so several brokers can run in one process.
 //!
-//! **Invariant:** no half-alive broker. A shard that panics ends the process, after the panic's
-//! message: its partitions would otherwise be gone while others pretend to serve.
+//! **Invariant:** a broker never runs with some shards missing. A panic on a shard aborts the
+//! process after the panic message is printed. Otherwise that shard's partitions would be
+//! unavailable while the broker appeared to be up.
 
 pub(crate) mod cores;
 mod life;
@@ -54,14 +55,14 @@ use crate::shard::{Shard, Switchboard, bound, controller_settings};
 use crate::watchdog::{self, Watchdog};
 use life::{Birth, Entrance, FoundingRole, ShardSockets};
 
-/// How often a shard is told to stop until it has.
+/// Interval at which the stop message is resent until a shard exits.
 const STOP_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts brokers.
 #[derive(Debug)]
 pub struct Broker;
 
-/// Why a broker did not start.
+/// The reason a broker failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be used.
@@ -70,13 +71,14 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The port of the native or of the Kafka protocol is not to be had.
+    /// The native or Kafka port cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The address for HTTP is not to be had.
+    /// The HTTP address cannot be bound.
     #[error("http: {0}")]
     Http(BindError),
-    /// A shard cannot be started: a limit is too low, or io_uring is missing where it is asked for.
+    /// A shard cannot be started: a resource limit is too low, or io_uring is required but
+    /// unavailable.
     #[error("shard {shard} does not start: {reason}")]
     Executor {
         /// The shard.
@@ -84,19 +86,19 @@ pub enum StartError {
         /// The reason.
         reason: String,
     },
-    /// The thread that watches the shards cannot be made.
+    /// The watchdog thread cannot be spawned.
     #[error("the watchdog has no thread: {0}")]
     Watchdog(std::io::Error),
-    /// The thread that shares out memory among readers cannot be made.
+    /// The thread that distributes reader memory cannot be spawned.
     #[error("the memory for readers has no thread: {0}")]
     ReaderMemory(std::io::Error),
-    /// The thread that writes the audit file cannot be made.
+    /// The audit file's writer thread cannot be spawned.
     #[error("the audit file has no thread: {0}")]
     Audit(std::io::Error),
-    /// The cores of this process are not known.
+    /// The CPU affinity of the process cannot be read.
     #[error("the cores that this process may use are not known: {0}")]
     Cores(std::io::Error),
-    /// The file system has no direct I/O.
+    /// The file system does not support direct I/O.
     #[error(
         "the file system of {} has no direct I/O ({source}); for development, disk.mode = \
          buffered does without", data_dir.display()
@@ -104,16 +106,17 @@ pub enum StartError {
     NoDirectIo {
         /// The data directory.
         data_dir: PathBuf,
-        /// The system's reason.
+        /// The operating system error.
         source: std::io::Error,
     },
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The system gives no random bytes.
+    /// The operating system failed to provide random bytes.
     #[error("the system gives no random bytes: {0}")]
     Random(std::io::Error),
-    /// The metadata cannot be read: why, as text, for the cause stays on its shard.
+    /// The metadata cannot be read. The cause is a string because the original error cannot leave
+    /// its shard.
     #[error("{0}")]
     Metadata(String),
     /// A journal cannot be read.
@@ -122,10 +125,10 @@ pub enum StartError {
     /// A shard's QUIC endpoint failed.
     #[error("the QUIC endpoint: {source}")]
     Endpoint {
-        /// The system's reason.
+        /// The operating system error.
         source: std::io::Error,
     },
-    /// Shard 0, which reads the metadata, has failed, and says itself why.
+    /// Shard 0, which loads the metadata, failed. It reports the cause separately.
     #[error("shard 0 did not start")]
     FounderFailed,
 }
@@ -137,15 +140,15 @@ impl From<ControllerError> for StartError {
 }
 
 impl Broker {
-    /// Starts a broker and returns when all its shards serve.
+    /// Starts a broker and returns when all shards are serving.
     ///
     /// # Errors
-    /// [`StartError`]; nothing runs then.
+    /// [`StartError`]. No shard is left running.
     pub fn start(config: Config) -> Result<RunningBroker, StartError> {
         Self::start_with(config, None)
     }
 
-    /// The same, for a process that is `millrace dev`: whoever can ask over HTTP can turn its clock.
+    /// Starts a broker for `millrace dev`, whose clock any HTTP client can advance.
     pub(crate) fn start_in_dev(
         config: Config,
         switchboard: &Arc<Switchboard>,
@@ -224,7 +227,7 @@ impl Broker {
     }
 }
 
-/// Ends the shards that did start.
+/// Stops the shards that started and returns the error to report.
 fn give_up(
     threads: Threads,
     inboxes: Vec<flume::Sender<Message>>,
@@ -232,12 +235,12 @@ fn give_up(
     ready: &flume::Receiver<Result<(), StartError>>,
 ) -> StartError {
     for inbox in &inboxes {
-        // A shard that has failed has no inbox.
+        // A failed shard has dropped its inbox.
         let _ = inbox.try_send(Message::Stop);
     }
     drop(inboxes);
     threads.join();
-    // The shard that failed first is the one to name, not those that failed with it.
+    // Report the root cause, not the errors of the shards that failed because of it.
     match error {
         StartError::FounderFailed => {
             let others = ready.drain().filter_map(Result::err);
@@ -248,15 +251,15 @@ fn give_up(
     }
 }
 
-/// What a data directory and the sockets say of a broker.
+/// Broker properties derived from the data directory and the bound sockets.
 struct Bearings {
     cluster_id: ClusterId,
-    /// Its last uptime, if that ended in good order.
+    /// The broker epoch of the previous run, if it shut down cleanly.
     clean_from: Option<BrokerEpoch>,
     shards: ShardCount,
     quic: SocketAddr,
     kafka: Option<SocketAddr>,
-    /// This run of the process.
+    /// Identifies this run of the process.
     incarnation: IncarnationId,
 }
 
@@ -280,7 +283,7 @@ impl Bearings {
     }
 }
 
-/// Who this broker is to the others, or to itself if it is alone.
+/// Builds the broker's identity for the controller, in a cluster or standalone.
 fn controller_identity(config: &Config, bearings: &Bearings) -> ControllerIdentity {
     let endpoint = |listener: &str, (host, port)| Endpoint {
         listener: listener.to_owned(),
@@ -316,16 +319,17 @@ fn controller_identity(config: &Config, bearings: &Bearings) -> ControllerIdenti
     identity.with(controller_settings(config))
 }
 
-/// What the broker shows to whoever connects.
+/// The TLS identity that the broker presents.
 #[derive(Clone)]
 enum Identity {
-    /// One of a cluster shows peers and clients the same certificate, and asks for one.
+    /// A cluster member presents the same certificate to peers and clients, and requests a client
+    /// certificate.
     Member(PeerIdentity),
     Alone(ServerIdentity),
 }
 
 impl Identity {
-    /// The identity in the files that the configuration names, or in its data directory.
+    /// Loads the identity from the configured files, or else from the data directory.
     fn of(config: &Config) -> Result<Self, TlsError> {
         if let Some(peer) = peers::identity(config)? {
             return Ok(Self::Member(peer));
@@ -352,11 +356,11 @@ impl Identity {
     }
 }
 
-/// Everything that listens.
+/// All listening sockets of a broker.
 struct Sockets {
     quic: SocketAddr,
     shards: Vec<std::net::UdpSocket>,
-    /// One a shard, or none at all.
+    /// One listener per shard, or empty if the Kafka protocol is disabled.
     kafka: Vec<TcpListener>,
     kafka_addr: Option<SocketAddr>,
     http: Option<TcpListener>,
@@ -393,7 +397,7 @@ impl Sockets {
 }
 
 impl Sockets {
-    /// What each shard has of them.
+    /// Distributes the sockets among the shards.
     fn entrances(self, shards: ShardCount) -> Vec<Entrance> {
         let (mut kafka, mut http) = (self.kafka.into_iter(), self.http);
         let sockets = self.shards.into_iter().zip(Forwarding::between(shards));
@@ -409,7 +413,7 @@ impl Sockets {
     }
 }
 
-/// What all shards are made of.
+/// Startup inputs common to all shards.
 struct Births {
     shards: ShardCount,
     broker: BrokerId,
@@ -418,7 +422,7 @@ struct Births {
     cluster_id: Arc<str>,
     controller: ControllerIdentity,
     config: Arc<Config>,
-    /// Where the audit file is written.
+    /// The audit file.
     trail: Arc<Trail>,
     dev: Option<Arc<Switchboard>>,
     task_watches: Vec<Arc<TaskWatch>>,
@@ -427,7 +431,7 @@ struct Births {
 type Ready = flume::Receiver<Result<(), StartError>>;
 
 impl Births {
-    /// Watches all shards, unless the configuration says that nobody does.
+    /// Starts the watchdog for all shards, unless it is disabled in the configuration.
     fn watchdog(&self) -> Result<Option<Watchdog>, StartError> {
         let bound = self.config.shard_stall.0;
         if bound.is_zero() {
@@ -484,12 +488,12 @@ fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<Found
         .collect()
 }
 
-/// The shards' threads, each with a channel that ends when its shard does. They return how many logs
-/// could not write what they had taken.
+/// The shard threads, each with a channel that disconnects when the shard exits. Each thread
+/// returns the number of logs that failed to write accepted records.
 struct Threads(Vec<(Running<usize>, flume::Receiver<Infallible>)>);
 
 impl Threads {
-    /// Each on a core of its own, or wherever the system puts them.
+    /// Starts the shards, pinned to `cores` if given.
     fn start(
         &mut self,
         births: Vec<Birth>,
@@ -516,7 +520,8 @@ impl Threads {
                 shard: id,
                 reason: error.to_string(),
             });
-            // The births that are left are dropped, and with them what started shards wait for.
+            // On error, dropping the remaining inputs closes the channels that started shards wait
+            // on.
             self.0.push((started?, ended));
         }
         Ok(())
@@ -542,12 +547,12 @@ impl Threads {
 }
 
 thread_local! {
-    /// The shard that this thread runs, if it does.
+    /// The shard running on this thread, if any.
     static SHARD: Cell<Option<ShardId>> = const { Cell::new(None) };
 }
 
-/// Makes a panic on a shard's thread the end of the process, after its message. In the hook, for an
-/// executor may catch the unwinding of a task and would go on without it.
+/// Installs a panic hook that aborts the process after a shard's panic message is printed. A hook
+/// is needed because an executor may catch a task's panic and continue without the task.
 fn end_process_on_panic_of_a_shard() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -562,7 +567,7 @@ fn end_process_on_panic_of_a_shard() {
     });
 }
 
-/// A broker that serves. Dropping it without [`RunningBroker::shutdown`] shuts it down too.
+/// A running broker. Dropping it without [`RunningBroker::shutdown`] also shuts it down.
 #[must_use = "the broker shuts down when this is dropped"]
 pub struct RunningBroker {
     quic: SocketAddr,
@@ -579,37 +584,38 @@ pub struct RunningBroker {
     _reader_memory: Option<ReaderMemory>,
 }
 
-/// Why a shutdown was not clean. The next start recovers, as after a crash.
+/// The reason a shutdown was not clean. The next start runs crash recovery.
 #[derive(Debug, thiserror::Error)]
 pub enum ShutdownError {
-    /// A shard ended otherwise than asked.
+    /// A shard exited abnormally.
     #[error("a shard did not end in good order: {0}")]
     Shard(String),
-    /// The mark of a clean shutdown cannot be written.
+    /// The clean-shutdown marker cannot be written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
 
 impl RunningBroker {
-    /// Address of the native protocol.
+    /// Returns the address of the native protocol listener.
     #[must_use]
     pub fn quic(&self) -> SocketAddr {
         self.quic
     }
 
-    /// Address of the Kafka protocol.
+    /// Returns the address of the Kafka protocol listener.
     #[must_use]
     pub fn kafka(&self) -> Option<SocketAddr> {
         self.kafka
     }
 
-    /// Address of metrics and health.
+    /// Returns the address of the HTTP listener (metrics and health).
     #[must_use]
     pub fn http(&self) -> Option<SocketAddr> {
         self.http
     }
 
-    /// Does `work` on the first shard and blocks until it is done. None if that has ended.
+    /// Runs `work` on shard 0 and blocks until it completes. Returns `None` if the shard has
+    /// exited.
     pub(crate) fn on_first_shard<T, F>(
         &self,
         work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
@@ -626,7 +632,7 @@ impl RunningBroker {
         })
     }
 
-    /// The sum of a counter over all shards, without the work of a scrape.
+    /// Returns the sum of a counter over all shards, without the cost of a full scrape.
     #[must_use]
     pub fn count(&self, counter: Counter) -> u64 {
         let of_one = |inbox| {
@@ -639,23 +645,24 @@ impl RunningBroker {
         self.inboxes.iter().filter_map(of_one).sum()
     }
 
-    /// How many shards it has.
+    /// Returns the number of shards.
     #[must_use]
     pub fn shards(&self) -> ShardCount {
         self.shards
     }
 
-    /// Reads the certificates again, from the files that this configuration names, and shows them from the next connection
-    /// on. Connections that are there stay. Returns the certificate's file.
+    /// Reloads the certificates from the files named in `config` and returns the certificate's
+    /// path. New connections use the new certificates, and existing connections stay open.
     ///
     /// # Errors
-    /// They cannot be used, have expired, or are another broker's; the old ones stay, and `/troubles` says why.
+    /// The certificates are invalid, expired, or belong to another broker. The old ones remain in
+    /// use, and `/troubles` reports the reason.
     pub fn renew_certificates(&self, config: &Config) -> Result<PathBuf, TlsError> {
         let renewed = self.exchange_certificates(config);
         let refused = renewed.as_ref().err().map(ToString::to_string);
         for inbox in &self.inboxes {
             let refused = refused.clone();
-            // A shard that has ended ends the broker.
+            // Ignoring the result is safe: the broker stops if a shard has exited.
             ask_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| {
                     shard.certificates().note(CertificateFiles::Own, refused);
@@ -668,7 +675,7 @@ impl RunningBroker {
 
     fn exchange_certificates(&self, config: &Config) -> Result<PathBuf, TlsError> {
         let running = &*self.config;
-        // Who is one of a cluster stays so until a restart, whatever the configuration says by now.
+        // Switching between cluster and standalone mode requires a restart.
         let files = match config.cluster().is_some() == running.cluster().is_some() {
             true => Config {
                 tls_certificate: config.tls_certificate.clone(),
@@ -683,7 +690,8 @@ impl RunningBroker {
             (Identity::Member(own), Identity::Member(new)) => own.exchange(&new),
             (own, new) => {
                 let new = new.server();
-                // What is shown already may have run out meanwhile, and there is nothing better.
+                // Do not reject the certificate already in use for having expired: there is no
+                // alternative.
                 if new.fingerprint() != before {
                     new.check_time()?;
                 }
@@ -702,13 +710,13 @@ impl RunningBroker {
         Ok(certificate)
     }
 
-    /// Takes up what [`Config::updated`] has made of the configuration in force. Returns which of the changed settings do not
-    /// count, because others that were set while the cluster runs go before them.
+    /// Applies a configuration produced by [`Config::updated`]. Returns the changed settings that
+    /// have no effect because a dynamic setting overrides them.
     pub fn reconfigure(&self, config: &Config) -> Vec<&'static str> {
         let mut outranked = Vec::new();
         for inbox in &self.inboxes {
             let config = config.clone();
-            // A shard that has ended ends the broker.
+            // Ignoring a missing reply is safe: the broker stops if a shard has exited.
             let told = ask_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| reply.send(shard.reconfigure(config))))
             });
@@ -717,14 +725,15 @@ impl RunningBroker {
         outranked
     }
 
-    /// Opens the audit file that this configuration names, anew if it is open: it may have been moved away.
+    /// Opens the audit file named in `config`. Reopens it if it is already open, because it may
+    /// have been rotated.
     pub(crate) fn reopen_audit(&self, config: &Config) {
         if let Err(error) = self.trail.follow(config.audit_file.0.as_deref()) {
             tracing::error!(%error, "the audit file has no thread");
         }
     }
 
-    /// Puts into the audit file what SIGHUP has changed.
+    /// Records a change caused by SIGHUP in the audit file.
     pub(crate) fn changed_by_signal(&self, deed: Deed, what: &dyn std::fmt::Display) {
         let origin = Origin {
             protocol: Some("signal"),
@@ -733,11 +742,11 @@ impl RunningBroker {
         self.trail.changed(origin, deed, what);
     }
 
-    /// Shuts down in good order: gives up what other brokers can lead, takes nothing new, finishes and acknowledges what was
-    /// received, flushes every log, marks the data directory as clean.
+    /// Shuts down cleanly: transfers leadership where possible, stops accepting requests, completes
+    /// and acknowledges received ones, flushes every log, and marks the data directory as clean.
     ///
     /// # Errors
-    /// [`ShutdownError`]. The broker has ended all the same.
+    /// [`ShutdownError`]. The broker is stopped in any case.
     pub fn shutdown(mut self) -> Result<(), ShutdownError> {
         let first = self.inboxes.first();
         let broker_epoch = first.and_then(|inbox| ask_blocking(inbox, Message::PrepareToStop));
@@ -749,13 +758,15 @@ impl RunningBroker {
         Ok(())
     }
 
-    /// Tells every shard to stop, and again until it has ended. Once should do, but an
-    /// executor that was told while it fell asleep has been seen to sleep on.
+    /// Sends the stop message to every shard repeatedly until all have exited. One message should
+    /// suffice, but an executor has been observed to miss a wakeup that arrived as it went to
+    /// sleep.
     fn stop_shards(&mut self) {
         let inboxes = std::mem::take(&mut self.inboxes);
         while !self.threads.have_ended() {
             for inbox in &inboxes {
-                // A full inbox wakes its shard as well; one that is gone needs no telling.
+                // A full inbox wakes its shard anyway, and a closed one means that the shard has
+                // exited.
                 let _ = inbox.try_send(Message::Stop);
             }
             std::thread::sleep(STOP_INTERVAL);
@@ -763,7 +774,7 @@ impl RunningBroker {
     }
 
     fn end(&mut self) -> Result<(), ShutdownError> {
-        // All drain at the same time, for streams may run over two of them.
+        // Drain all shards concurrently, because a stream can span two of them.
         std::thread::scope(|scope| {
             for inbox in &self.inboxes {
                 scope.spawn(|| ask_blocking(inbox, Message::Drain));

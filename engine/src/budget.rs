@@ -1,13 +1,13 @@
-//! The memory budget of a shard: what frames on their way in may occupy.
+//! A shard's memory budget for incoming frames.
 //!
-//! A stream acquires the length of a frame before it collects the frame. The permit goes with
-//! the frame and is given back when the frame is durable, so the budget also bounds what
-//! waits for a slow device. When it is spent the stream waits, reads nothing, and QUIC's flow
-//! control pushes back to the client.
+//! A stream acquires a permit for a frame's length before it reads the frame. The permit travels
+//! with the frame and is released when the frame is durable, so the budget also bounds the data
+//! waiting for a slow device. When the budget is exhausted, the stream stops reading and QUIC flow
+//! control applies backpressure to the client.
 //!
-//! Permits are granted in the order of asking: a large request at the head of the queue is
-//! not overtaken by small ones, so nobody starves. What can never be granted is refused at
-//! once. Dropping a waiting acquisition leaves the queue. Single-threaded.
+//! Permits are granted in FIFO order, so small requests cannot starve a large one. A request that
+//! can never be granted fails immediately. Dropping a pending acquisition removes it from the
+//! queue. The budget is single-threaded.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// A budget. Clones share it.
+/// A memory budget. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     state: Rc<RefCell<State>>,
@@ -38,24 +38,24 @@ struct Waiter {
     waker: Option<Waker>,
 }
 
-/// Why a budget refuses a request.
+/// The reason a request for memory failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BudgetError {
-    /// The request is over the whole budget: waiting would never end.
+    /// The request exceeds the whole budget and can never be granted.
     #[error("{bytes} bytes are over the shard's memory budget of {limit}")]
     TooLarge {
-        /// What was asked for.
+        /// The requested size in bytes.
         bytes: usize,
-        /// The budget.
+        /// The size of the budget in bytes.
         limit: usize,
     },
-    /// Too many wait already. Repeating later may succeed.
+    /// The wait queue is full. A retry may succeed.
     #[error("{0} streams wait for memory already")]
     TooManyWaiters(usize),
 }
 
 impl MemoryBudget {
-    /// A budget of `limit` bytes for which at most `max_waiters` wait.
+    /// Creates a budget of `limit` bytes with at most `max_waiters` queued requests.
     #[must_use]
     pub(crate) fn new(limit: usize, max_waiters: usize) -> Self {
         let queue = VecDeque::new();
@@ -71,16 +71,16 @@ impl MemoryBudget {
         }
     }
 
-    /// A budget of `limit` bytes, or one that is never spent, for which any number may wait.
+    /// Creates a budget of `limit` bytes, or an unlimited one, with an unbounded wait queue.
     #[must_use]
     pub(crate) fn optional(limit: Option<usize>) -> Self {
         Self::new(limit.unwrap_or(usize::MAX / 2), usize::MAX)
     }
 
-    /// Waits until `bytes` are free and nobody who asked earlier waits, and takes them.
+    /// Acquires `bytes`, waiting until they are free and all earlier requests have been granted.
     ///
     /// # Errors
-    /// The request can never be granted, or too many wait.
+    /// The request exceeds the whole budget, or the wait queue is full.
     pub(crate) async fn acquire(&self, bytes: usize) -> Result<Permit, BudgetError> {
         if let Some(permit) = self.try_acquire(bytes)? {
             return Ok(permit);
@@ -95,10 +95,10 @@ impl MemoryBudget {
         .await)
     }
 
-    /// Takes `bytes` if they are free and nobody waits.
+    /// Acquires `bytes` if they are free and no request is queued.
     ///
     /// # Errors
-    /// The request can never be granted.
+    /// The request exceeds the whole budget.
     pub(crate) fn try_acquire(&self, bytes: usize) -> Result<Option<Permit>, BudgetError> {
         let mut state = self.state.borrow_mut();
         if bytes > state.limit {
@@ -117,7 +117,7 @@ impl MemoryBudget {
         }))
     }
 
-    /// A permit for no bytes, which [`Permit::resize`] can grow.
+    /// Returns a permit for zero bytes, which [`Permit::resize`] can grow.
     pub(crate) fn empty_permit(&self) -> Permit {
         Permit {
             budget: self.clone(),
@@ -125,19 +125,19 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes that are taken.
+    /// Returns the number of bytes in use.
     #[must_use]
     pub(crate) fn used(&self) -> usize {
         self.state.borrow().used
     }
 
-    /// Bytes that can be taken in all.
+    /// Returns the size of the budget in bytes.
     #[must_use]
     pub(crate) fn limit(&self) -> usize {
         self.state.borrow().limit
     }
 
-    /// How many wait.
+    /// Returns the number of queued requests.
     #[must_use]
     pub(crate) fn waiters(&self) -> usize {
         self.state.borrow().queue.len()
@@ -170,14 +170,15 @@ impl State {
         Ok(ticket)
     }
 
-    /// The waker of the first in the queue, if its request fits now.
+    /// Takes the waker of the first queued request, if that request now fits.
     fn head_waker(&mut self) -> Option<Waker> {
         let free = self.limit.saturating_sub(self.used);
         let head = self.queue.front_mut().filter(|head| head.bytes <= free)?;
         head.waker.take()
     }
 
-    /// Grants the request of `ticket` if it is the first and fits; else keeps its waker.
+    /// Grants the request with `ticket` if it is first in the queue and fits. Otherwise stores its
+    /// waker.
     fn poll(&mut self, ticket: u64, context: &Context<'_>) -> bool {
         let free = self.limit.saturating_sub(self.used);
         let first = self
@@ -240,7 +241,7 @@ impl Drop for Acquire<'_> {
     }
 }
 
-/// Bytes of the budget that are in use; dropping it gives them back.
+/// Bytes acquired from a budget. Dropping the permit releases them.
 #[derive(Debug)]
 #[must_use = "dropping a permit gives its bytes back"]
 pub(crate) struct Permit {
@@ -249,14 +250,15 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    /// Sets the permit to `bytes` that are in memory already. This may overdraw the budget, and others then wait until it is repaid.
+    /// Resizes the permit to cover `bytes` that are already allocated. This may overdraw the
+    /// budget, in which case other requests wait until enough is released.
     pub(crate) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         self.budget.state.borrow_mut().used += bytes;
         self.budget.release(before);
     }
 
-    /// Takes over the bytes of another permit of the same budget.
+    /// Merges another permit of the same budget into this one.
     pub(crate) fn absorb(&mut self, mut other: Self) {
         debug_assert!(
             Rc::ptr_eq(&self.budget.state, &other.budget.state),

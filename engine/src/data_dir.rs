@@ -1,19 +1,20 @@
-//! The data directory: who may use it, what it holds, and how the last life ended.
+//! The data directory: its lock, its identity, and the record of how the last run ended.
 //!
-//! | name | what |
+//! | name | content |
 //! | --- | --- |
-//! | `lock` | locked (flock) by the broker that runs on it; holds its process id |
-//! | `meta.properties` | layout version, cluster id, node id, start epoch, checksum |
-//! | `clean-shutdown` | there only between a clean shutdown and the next start; the broker epoch of that life |
-//! | `logs/`, `metadata/` | the partitions and the metadata of the cluster |
-//! | `disk-probe` | one block that a broker of a cluster overwrites to measure its disk; never read |
-//! | `journal/` | batches of many partitions that are not in their logs yet, where a device is short of operations |
+//! | `lock` | locked (flock) by the running broker; contains its process ID |
+//! | `meta.properties` | layout version, cluster ID, node ID, start epoch, checksum |
+//! | `clean-shutdown` | exists only between a clean shutdown and the next start; contains that run's broker epoch |
+//! | `logs/`, `metadata/` | the partitions and the cluster metadata |
+//! | `disk-probe` | one block that a cluster member overwrites to measure its disk; never read |
+//! | `journal/` | batches not yet written to their logs, when the device is short of IOPS |
 //!
-//! At start, in this order: lock, read, count the epoch up, remove the marker, make both
-//! durable. So an epoch is never used twice, and a broker that was killed never looks
-//! cleanly shut down. `meta.properties` is replaced by a rename: it is always a whole one.
+//! At startup the broker takes the lock, reads `meta.properties`, increments the epoch, removes the
+//! clean-shutdown marker, and makes both changes durable, in that order. An epoch is therefore
+//! never reused, and a killed broker never appears to have shut down cleanly. `meta.properties` is
+//! replaced atomically by a rename.
 //!
-//! **Invariant:** while a [`DataDir`] lives, no other process has one on the same directory.
+//! **Invariant:** while a [`DataDir`] exists, no other process has one for the same directory.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -32,51 +33,52 @@ const META: &str = "meta.properties";
 const NEW_META: &str = "meta.properties.new";
 const CLEAN: &str = "clean-shutdown";
 
-/// What a life's epoch follows in the marker of its clean end.
+/// The prefix of the broker epoch in the clean-shutdown marker.
 const CLEAN_EPOCH: &str = "broker.epoch=";
 
-/// Version of the layout that this module describes.
+/// The initial layout version.
 const FIRST_LAYOUT: u32 = 1;
 
-/// The same with transactions in the logs, which earlier releases would take for damage. A directory has it from the first one on.
+/// The layout version from the first transaction on. Earlier releases would treat transactions in
+/// the logs as corruption.
 const LAYOUT_WITH_TRANSACTIONS: u32 = 2;
 
-/// The same with journals, or after there was one: earlier releases would not read them, and logs lack what stands there. A directory
-/// has it before its first journal is made.
+/// The layout version set before the first journal is created, and kept afterwards. Earlier
+/// releases would ignore the journals and lose the batches that are only stored there.
 const LAYOUT_WITH_JOURNALS: u32 = 3;
 
-/// One change of `meta.properties` at a time, by the shards that run on the directory.
+/// Serializes updates of `meta.properties` by different shards.
 static CHANGING: Mutex<()> = Mutex::new(());
 
-/// `meta.properties` is a handful of short lines; what is longer is not one.
+/// Maximum length of `meta.properties`, which has only a few short lines.
 const MAX_META_LEN: u64 = 4096;
 
-/// Names that may be in a directory which was never used: the lock, what a first start left
-/// that did not get far, and what file systems put at their root.
+/// Entries allowed in an unused directory: the lock, the leftover of an interrupted first start,
+/// and `lost+found`.
 const NAMES_OF_AN_UNUSED_DIRECTORY: [&str; 3] = [LOCK, NEW_META, "lost+found"];
 
-/// Why a data directory cannot be used.
+/// The reason a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// The system refuses an operation.
+    /// A file system operation failed.
     #[error("cannot {operation} {path}: {source}")]
     Io {
-        /// The operation, a verb.
+        /// The operation, as a verb.
         operation: &'static str,
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// Why.
+        /// The operating system error.
         source: io::Error,
     },
-    /// Another broker runs on it.
+    /// Another broker holds the lock.
     #[error("data directory {path} is in use by another broker{}", process(.pid))]
     InUse {
         /// The directory.
         path: PathBuf,
-        /// That broker's process, if it can be told.
+        /// That broker's process ID, if known.
         pid: Option<u32>,
     },
-    /// There are files, but not of a broker.
+    /// The directory is not empty and is not a Millrace data directory.
     #[error(
         "{path} is not a data directory: it has no {META}, but `{found}`; name an empty directory, or restore {META} from a copy"
     )]
@@ -86,45 +88,45 @@ pub enum DataDirError {
         /// One of the names found.
         found: String,
     },
-    /// A later version of Millrace made it.
+    /// The layout version is from a later Millrace release.
     #[error(
         "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_JOURNALS}; run the version that made it or a later one"
     )]
     Version {
-        /// The file that says so.
+        /// The path of `meta.properties`.
         path: PathBuf,
-        /// What it says.
+        /// The stored layout version.
         version: u32,
     },
-    /// It belongs to another broker.
+    /// The directory belongs to another broker.
     #[error("{path} belongs to node.id {found}, but this broker is configured as {configured}")]
     Node {
-        /// The file that says so.
+        /// The path of `meta.properties`.
         path: PathBuf,
-        /// What it says.
+        /// The stored node ID.
         found: u32,
-        /// What the configuration says.
+        /// The configured node ID.
         configured: u32,
     },
-    /// It belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error("{path} belongs to cluster.id {found}, but this broker is configured for {configured}")]
     Cluster {
-        /// The file that says so.
+        /// The path of `meta.properties`.
         path: PathBuf,
-        /// What it says.
+        /// The stored cluster ID.
         found: String,
-        /// What the configuration says.
+        /// The configured cluster ID.
         configured: ClusterId,
     },
-    /// The file does not hold.
+    /// `meta.properties` is corrupt.
     #[error("{path} is damaged: {reason}; restore it from a copy")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         reason: String,
     },
-    /// Every start epoch was used.
+    /// The start epoch has reached its maximum.
     #[error("the data directory was started 4294967295 times, and has no epoch left")]
     EpochsSpent,
 }
@@ -133,25 +135,25 @@ fn process(pid: &Option<u32>) -> String {
     pid.map_or_else(String::new, |pid| format!(" (process {pid})"))
 }
 
-/// How the last life on a data directory ended.
+/// How the previous run on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastShutdown {
-    /// There was none: the directory is new.
+    /// The directory is new.
     None,
-    /// Everything was flushed.
+    /// All data was flushed.
     Clean,
-    /// The broker was killed, or the machine stopped.
+    /// The broker was killed, or the host crashed.
     Unclean,
 }
 
-/// A data directory that this process holds.
+/// A data directory locked by this process.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     meta: Meta,
     last_shutdown: LastShutdown,
     clean_from: Option<BrokerEpoch>,
-    /// Unlocks when it is closed.
+    /// Closing the file releases the lock.
     _lock: File,
 }
 
@@ -164,19 +166,19 @@ struct Meta {
 }
 
 impl DataDir {
-    /// Takes the directory, makes it if it is missing, and begins a new epoch, durably.
+    /// Locks the directory, creating it if necessary, and durably starts a new epoch.
     ///
     /// # Errors
-    /// It cannot be used; nothing but the lock file has changed then.
+    /// The directory cannot be used. If it fails validation, only the lock file has been modified.
     pub fn open(path: &Path, node: BrokerId) -> Result<Self, DataDirError> {
         Self::open_in(path, node, None)
     }
 
-    /// As [`Self::open`], for a broker of this cluster. Without one, a new directory draws its own,
-    /// and one that has been used keeps what it has.
+    /// Like [`Self::open`], for a broker of the given cluster. If `cluster` is `None`, a new
+    /// directory gets a random cluster ID and an existing one keeps its ID.
     ///
     /// # Errors
-    /// As [`Self::open`], and it belongs to another cluster.
+    /// As for [`Self::open`], or the directory belongs to another cluster.
     pub fn open_in(
         path: &Path,
         node: BrokerId,
@@ -215,7 +217,7 @@ impl DataDir {
         })
     }
 
-    /// Whether another process holds the directory, without taking it.
+    /// Checks that no other process holds the directory, without keeping the lock.
     ///
     /// # Errors
     /// [`DataDirError::InUse`], or the lock file cannot be opened.
@@ -227,19 +229,19 @@ impl DataDir {
         }
     }
 
-    /// States, durably, that everything is flushed. The next start will know.
+    /// Durably records a clean shutdown for the next start. All data must have been flushed.
     ///
     /// # Errors
-    /// The system's.
+    /// The marker cannot be written or synced.
     pub fn mark_clean(&self) -> Result<(), DataDirError> {
         self.write_clean("")
     }
 
-    /// As [`Self::mark_clean`], with the broker epoch of the life that ends (R11 of replication: who
-    /// comes back from it has lost nothing).
+    /// Like [`Self::mark_clean`], but also records the current broker epoch (replication rule R11:
+    /// a broker that returns from this epoch has lost no data).
     ///
     /// # Errors
-    /// The system's.
+    /// The marker cannot be written or synced.
     pub fn mark_clean_of(&self, broker_epoch: BrokerEpoch) -> Result<(), DataDirError> {
         self.write_clean(&format!("{CLEAN_EPOCH}{broker_epoch}\n"))
     }
@@ -253,31 +255,33 @@ impl DataDir {
         sync_directory(&self.path)
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The broker epoch of the last life, if that ended in good order and had one; [`NO_LOGS`] if the directory has none.
+    /// Returns the broker epoch of the previous run, if it had one and shut down cleanly. Returns
+    /// [`NO_LOGS`] if the directory contains no logs.
     #[must_use]
     pub fn clean_from(&self) -> Option<BrokerEpoch> {
         self.clean_from
     }
 
-    /// Identity of the cluster: the configured one, or the one drawn when the directory was made.
+    /// Returns the cluster ID: the configured one, or the one generated when the directory was
+    /// created.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.meta.cluster_id
     }
 
-    /// The epoch of this life: one more than that of the last.
+    /// Returns the start epoch of this run, which is one more than the previous run's.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.meta.epoch)
     }
 
-    /// How the last life ended.
+    /// Returns how the previous run ended.
     #[must_use]
     pub fn last_shutdown(&self) -> LastShutdown {
         self.last_shutdown
@@ -335,20 +339,20 @@ impl Meta {
     }
 }
 
-/// From now on there may be transactions in the logs of the directory that this process runs on. Durable when it returns; does nothing
-/// where it was said before.
+/// Durably raises the layout version of this process's data directory so that logs may contain
+/// transactions. Does nothing if the version is already high enough.
 ///
 /// # Errors
-/// The file is damaged, or the system's.
+/// `meta.properties` is corrupt, or an I/O error occurred.
 pub(crate) fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_TRANSACTIONS)
 }
 
-/// From now on there may be journals in the directory that this process runs on, and what they hold is missing in the logs. Durable when
-/// it returns; does nothing where it was said before.
+/// Durably raises the layout version of this process's data directory so that it may contain
+/// journals with batches not yet in the logs. Does nothing if the version is already high enough.
 ///
 /// # Errors
-/// The file is damaged, or the system's.
+/// `meta.properties` is corrupt, or an I/O error occurred.
 pub(crate) fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_JOURNALS)
 }
@@ -413,7 +417,7 @@ fn check_cluster(
     }
 }
 
-/// Whether there is a log of any partition. Where that cannot be seen there may be.
+/// Returns whether any partition log exists. Assumes that one does if the directory cannot be read.
 fn has_logs(path: &Path) -> bool {
     match fs::read_dir(path.join(millrace_storage::LOGS_DIR)) {
         Ok(mut entries) => entries.next().is_some(),
@@ -421,8 +425,8 @@ fn has_logs(path: &Path) -> bool {
     }
 }
 
-/// The broker epoch in the marker of a clean shutdown. A marker that does not say one is of a broker
-/// that had none; one that was cut says none either, and the broker counts as having lost something.
+/// Reads the broker epoch from the clean-shutdown marker. Returns `None` if the broker had no epoch
+/// or the marker is missing or truncated; the broker is then assumed to have lost data.
 fn read_clean(path: &Path) -> Result<Option<BrokerEpoch>, DataDirError> {
     let text = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -449,7 +453,7 @@ fn lock(directory: &Path) -> Result<File, DataDirError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
-            // The process id is a courtesy; without it the directory is in use all the same.
+            // The process ID only improves the error message, so a failed read is ignored.
             let _ = (&file).take(32).read_to_string(&mut text);
             let pid = text.trim().parse().ok();
             return Err(DataDirError::InUse {

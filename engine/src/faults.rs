@@ -1,6 +1,8 @@
-//! Refusals that a test has asked for: so many of the next batches or reads of a topic are answered with an error of its choice.
+//! Fault injection for tests: fails the next N produce or fetch operations on a topic with a chosen
+//! error.
 //!
-//! **Invariant:** only `millrace dev` lets anybody ask, so elsewhere this costs one look at a flag that nobody writes.
+//! **Invariant:** only `millrace dev` can inject faults. Elsewhere the cost is one load of a flag
+//! that is never written.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,13 +11,13 @@ use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// Faults at a time.
+/// Maximum number of active faults.
 const MOST: usize = 100;
 
 static ANY: AtomicBool = AtomicBool::new(false);
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 
-/// What is refused.
+/// The type of request that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Refused {
@@ -23,7 +25,7 @@ pub(crate) enum Refused {
     Fetch,
 }
 
-/// A fault that is left to strike.
+/// An active fault and its remaining count.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Fault {
     pub(crate) request: Refused,
@@ -41,7 +43,8 @@ fn faults() -> MutexGuard<'static, Vec<Fault>> {
     FAULTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Has this fault strike from now on, instead of one for the same requests of the same topic. False if there are too many.
+/// Activates a fault, replacing any for the same request type and topic. Returns `false` if too
+/// many faults are active.
 pub(crate) fn plant(fault: Fault) -> bool {
     let mut all = faults();
     all.retain(|known| (known.request, &known.topic) != (fault.request, &fault.topic));
@@ -55,15 +58,15 @@ pub(crate) fn plant(fault: Fault) -> bool {
     true
 }
 
-/// Those that are left.
+/// Returns the active faults.
 pub(crate) fn left() -> Vec<Fault> {
     faults().clone()
 }
 
-/// Refuses what a partition of this topic is asked for, if it is to be.
+/// Triggers the active fault for this request type and topic, if there is one.
 ///
 /// # Errors
-/// The error that was asked for.
+/// The injected error.
 #[inline]
 pub(crate) fn strike(request: Refused, topic: &str) -> Result<(), Refusal> {
     match ANY.load(Ordering::Relaxed) {

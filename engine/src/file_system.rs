@@ -1,28 +1,28 @@
-//! The file system below the data directory.
+//! Space queries for the file system of the data directory.
 
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-/// Room on a file system, in bytes.
+/// The space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Space {
-    /// All of it.
+    /// The total size.
     pub(crate) total: u64,
-    /// What the broker may still use.
+    /// The space available to the broker.
     pub(crate) usable: u64,
 }
 
-/// The room on the file system of `path`.
+/// Returns the space on the file system that contains `path`.
 ///
 /// # Errors
-/// The system's, where the path does not exist or the file system does not say.
+/// The path does not exist, or the file system does not support `statvfs`.
 pub(crate) fn space(path: &Path) -> io::Result<Space> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.
     let mut answer: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the path ends with a zero byte, and the struct is whole and writable.
+    // SAFETY: the path is NUL-terminated, and the struct is initialized and writable.
     if unsafe { libc::statvfs(path.as_ptr(), &raw mut answer) } != 0 {
         return Err(io::Error::last_os_error());
     }

@@ -1,27 +1,28 @@
-//! Asks a broker, from another process, whether it takes work: what containers call again and again.
+//! The client side of `millrace health`, which containers run periodically to check a broker's
+//! readiness.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A broker answers within milliseconds; one that takes longer does not serve.
+/// Timeout of the check. A healthy broker responds within milliseconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// An answer is a few lines. What comes after these is not read.
+/// Maximum number of response bytes read. A normal response has a few lines.
 const LONGEST_ANSWER: u64 = 64 << 10;
 
-/// What a broker says of itself.
+/// A broker's readiness response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// Whether it takes work.
+    /// Whether the broker is ready to serve requests.
     pub(crate) ready: bool,
-    /// Its words, for a person.
+    /// The human-readable response body.
     pub(crate) text: String,
 }
 
-/// Asks `/readyz` at the address of a broker's pages.
+/// Requests `/readyz` from a broker's HTTP address.
 ///
 /// # Errors
-/// Nobody listens there, nobody answers in time, or the answer is not HTTP.
+/// The connection fails, the request times out, or the response is not HTTP.
 pub(crate) fn ask(pages: SocketAddr) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&pages, ANSWER_TIMEOUT)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;

@@ -1,11 +1,11 @@
-//! Futures that go on together.
+//! Combinators that run futures concurrently within one task.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Polls futures in their order until all have ended. The first poll polls each of them.
+/// Polls futures in order until all have completed. The first poll polls every future.
 pub(crate) struct Together<'a> {
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
 }
@@ -39,7 +39,7 @@ impl Future for Together<'_> {
     }
 }
 
-/// Polls futures in their order until one has ended, and drops the others. Never ends if there are
+/// Polls futures in order until one completes, and drops the others. Never completes if there are
 /// none.
 pub(crate) struct First<'a, T> {
     futures: Vec<Pin<Box<dyn Future<Output = T> + 'a>>>,
@@ -67,7 +67,8 @@ impl<T> Future for First<'_, T> {
     }
 }
 
-/// A task's waker of which any number may be kept. glommio counts those of a task in 15 bits, and ends the process at the next one.
+/// A proxy for a task's waker that can be cloned without limit. glommio counts a task's wakers in
+/// 15 bits and aborts the process on overflow.
 #[derive(Default)]
 pub(crate) struct Relay {
     kept: Option<(Waker, Waker)>,
@@ -82,7 +83,7 @@ impl Wake for Relayed {
 }
 
 impl Relay {
-    /// The waker to poll with instead of `task`.
+    /// Returns the waker to use in place of `task`.
     pub(crate) fn of(&mut self, task: &Waker) -> &Waker {
         let kept = self.kept.take().filter(|(of, _)| of.will_wake(task));
         let relayed = || Waker::from(Arc::new(Relayed(task.clone())));
@@ -93,7 +94,7 @@ impl Relay {
     }
 }
 
-/// What each of the futures gives, in their order. So many of them go on at a time.
+/// Runs the futures in batches of `at_a_time` and returns their results in order.
 pub(crate) async fn all<T, F: Future<Output = T>>(
     futures: impl IntoIterator<Item = F>,
     at_a_time: usize,

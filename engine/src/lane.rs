@@ -1,9 +1,8 @@
-//! What is answered in the order in which it was asked: the fates of the frames of a produce
-//! stream, the responses of a Kafka connection.
+//! Keeps responses in request order: the acknowledgements of a produce stream, or the responses of
+//! a Kafka connection.
 //!
-//! The reader takes a place for each question as it arrives; whoever answers settles the place,
-//! in any order; the writing side takes the settled places from the front. So answers keep the
-//! order of the questions whatever settles first.
+//! The reader reserves a slot for each request as it arrives. Handlers settle slots in any order,
+//! and the writer takes settled slots from the front.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,19 +14,19 @@ use millrace_wire::Ack;
 use crate::notice::Notice;
 use crate::trace::Trace;
 
-/// What became of a frame, with when its acknowledgement was first due.
+/// The result of appending a frame, and the time its acknowledgement became due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// What the client is told.
+    /// The acknowledgement for the client.
     pub(crate) ack: Ack,
-    /// When the frame was durable, or refused.
+    /// The time at which the frame became durable or was rejected.
     pub(crate) due: Instant,
-    /// Where its time went until then; nothing of a frame that was not stored.
+    /// The frame's latency trace up to that time. Empty if the frame was not stored.
     pub(crate) trace: Trace,
 }
 
 impl Outcome {
-    /// A frame that was not stored.
+    /// Returns the outcome of a rejected frame.
     pub(crate) fn refused(code: ErrorCode, log_start: Offset) -> Self {
         let ack = Ack::refused(code, log_start);
         Self {
@@ -38,25 +37,25 @@ impl Outcome {
     }
 }
 
-/// Who is told what becomes of frames and batches.
+/// A receiver of the outcomes of frames and batches.
 pub(crate) trait Settle {
-    /// Says what became of what has this place. Once for each place.
+    /// Reports the outcome for a slot. Must be called once per slot.
     fn settle(&self, place: Place, outcome: Outcome);
 }
 
-/// The place of one question among others.
+/// The slot of a request in a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place(pub(crate) u64);
 
-/// See the module's documentation.
+/// A queue whose slots are settled in any order and taken in the order they were reserved.
 pub(crate) struct Lane<T = Outcome> {
-    /// Places that are not taken yet, at most.
+    /// Maximum number of slots reserved but not yet taken.
     limit: usize,
-    /// Place of the first entry of `entries`.
+    /// The slot number of the first element of `entries`.
     front: Cell<u64>,
     entries: RefCell<VecDeque<Option<T>>>,
     closed: Cell<bool>,
-    /// Something was settled, taken or closed.
+    /// Notified when a slot is settled or taken, or the lane is closed.
     changed: Notice,
 }
 
@@ -67,7 +66,7 @@ impl Settle for Lane<Outcome> {
 }
 
 impl<T> Lane<T> {
-    /// A lane on which [`Lane::room`] waits once `limit` places are not taken yet.
+    /// Creates a lane on which [`Lane::room`] waits while `limit` slots are outstanding.
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -78,14 +77,14 @@ impl<T> Lane<T> {
         }
     }
 
-    /// The place of the next question.
+    /// Reserves the slot for the next request.
     pub(crate) fn reserve(&self) -> Place {
         let mut entries = self.entries.borrow_mut();
         entries.push_back(None);
         Place(self.front.get() + entries.len() as u64 - 1)
     }
 
-    /// Answers what has this place.
+    /// Stores the response for a slot.
     pub(crate) fn settle(&self, place: Place, answer: T) {
         let at = place
             .0
@@ -104,18 +103,18 @@ impl<T> Lane<T> {
         }
     }
 
-    /// No more places will be reserved.
+    /// Signals that no more slots will be reserved.
     pub(crate) fn close(&self) {
         self.closed.set(true);
         self.changed.notify();
     }
 
-    /// Whether every question is answered, and every answer taken.
+    /// Returns whether every reserved slot has been settled and taken.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.borrow().is_empty()
     }
 
-    /// Moves the settled answers at the front to `into`, at most `limit`.
+    /// Moves up to `limit` settled responses from the front to `into`.
     pub(crate) fn take_settled(&self, into: &mut Vec<T>, limit: usize) {
         let mut entries = self.entries.borrow_mut();
         let before = into.len();
@@ -132,8 +131,8 @@ impl<T> Lane<T> {
         }
     }
 
-    /// Waits until something can be taken: true; or until the lane is closed and empty:
-    /// false.
+    /// Waits until the first slot is settled and returns `true`. Returns `false` once the lane is
+    /// closed and empty.
     pub(crate) async fn settled(&self) -> bool {
         loop {
             let changed = self.changed.notified();
@@ -146,7 +145,7 @@ impl<T> Lane<T> {
         }
     }
 
-    /// Waits until there is a place for one more question.
+    /// Waits until there is room for another request.
     pub(crate) async fn room(&self) {
         loop {
             let changed = self.changed.notified();

@@ -46,7 +46,7 @@ mod trace;
 pub mod tune;
 mod watchdog;
 
-/// What replicas say to each other, as it goes over the wire.
+/// The wire encoding of replication messages.
 pub use partition::replicas::translate as replica_messages;
 
 #[cfg(feature = "simulated")]

@@ -1,21 +1,21 @@
-//! A condition that tasks of one shard wait for: no lock, no channel, and a waiter that
-//! gives up leaves nothing behind.
+//! Notification primitives for the tasks of one shard. They use no lock or channel, and a cancelled
+//! waiter leaves no state behind.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-/// Wakes every task that waits, each time something changes.
+/// Wakes all waiting tasks on each notification.
 #[derive(Debug, Default)]
 pub(crate) struct Notice {
     generation: Cell<u64>,
-    /// Slots of the waiters. A free slot is `None` and is used again.
+    /// The waiters' slots. Free slots are `None` and are reused.
     waiters: RefCell<Vec<Option<Waker>>>,
 }
 
 impl Notice {
-    /// Wakes all who wait now.
+    /// Wakes all current waiters.
     pub(crate) fn notify(&self) {
         self.generation.set(self.generation.get() + 1);
         for waiter in self.waiters.borrow().iter().flatten() {
@@ -75,7 +75,7 @@ impl Drop for Notified<'_> {
     }
 }
 
-/// Happens once and carries why: the end of a partition or of a session.
+/// A one-time event with a value, such as the reason a partition or session ended.
 pub(crate) struct Signal<T> {
     value: Cell<Option<T>>,
     notice: Notice,
@@ -91,30 +91,30 @@ impl<T> Default for Signal<T> {
 }
 
 impl<T> Signal<T> {
-    /// The signal, for those who may not raise it.
+    /// Returns a handle that can wait for the signal but not raise it.
     pub(crate) fn awaited(&self) -> Awaited<'_, T> {
         Awaited(self)
     }
 }
 
-/// See [`Signal::awaited`].
+/// A wait-only handle, returned by [`Signal::awaited`].
 #[derive(Clone, Copy)]
 pub(crate) struct Awaited<'a, T>(&'a Signal<T>);
 
 impl<T: Copy> Awaited<'_, T> {
-    /// The value, once raised.
+    /// Returns the value if the signal has been raised.
     pub(crate) fn raised(self) -> Option<T> {
         self.0.raised()
     }
 
-    /// Resolves once raised.
+    /// Waits until the signal is raised and returns its value.
     pub(crate) async fn wait(self) -> T {
         self.0.wait().await
     }
 }
 
 impl<T: Copy> Signal<T> {
-    /// Raises the signal. Only the first value counts.
+    /// Raises the signal. Later calls have no effect.
     pub(crate) fn raise(&self, value: T) {
         if self.value.get().is_none() {
             self.value.set(Some(value));
@@ -122,12 +122,12 @@ impl<T: Copy> Signal<T> {
         }
     }
 
-    /// The value, once raised.
+    /// Returns the value if the signal has been raised.
     pub(crate) fn raised(&self) -> Option<T> {
         self.value.get()
     }
 
-    /// Resolves once raised.
+    /// Waits until the signal is raised and returns its value.
     pub(crate) async fn wait(&self) -> T {
         loop {
             let notified = self.notice.notified();

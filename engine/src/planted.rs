@@ -1,21 +1,22 @@
-//! Faults that a test plants in the broker on purpose, to prove that the checkers of the simulator notice.
+//! Deliberate faults that tests enable in the broker to prove that the simulator's checkers detect
+//! them.
 
 millrace_model::planted_faults! {
-    /// What followers hold is taken from the memory that producers hold until followers have it.
+    /// Followers draw on the same memory budget that producers hold until replication completes.
     SharedMemory,
-    /// Who waits for the replicas of a partition that is taken away is not told.
+    /// Requests that wait for replication are not notified when the partition is removed.
     UntoldWaiters,
-    /// What a full disk has taken back counts as soon as its offsets are given again.
+    /// A batch rolled back after a full disk counts as stored once its offsets are assigned again.
     TakenBackCounts,
-    /// A replica whose log could not be opened is not tried again.
+    /// Opening a replica's log is not retried after a failure.
     FailedOpeningForgotten,
-    /// The answer to a proposal of an earlier leadership counts for the present one.
+    /// The response to a proposal from an earlier leadership is applied to the current one.
     LateAnswerCounts,
-    /// A leader tells the end of its log before it is ready to lead.
+    /// A leader reports its log end offset before it is ready to lead.
     EndOfFollowerTold,
-    /// A producer that waits for all in-sync replicas is told when the leader has its batch.
+    /// An `acks=all` batch is acknowledged as soon as the leader has it.
     AckOfLeaderAlone,
-    /// A coordinator is told that a marker is written when only the partition's leader has it.
+    /// A transaction marker is reported as written when only the partition's leader has it.
     HastyMarker,
     /// A broker with outdated metadata keeps its clients.
     OutdatedBrokerServes,

@@ -1,10 +1,11 @@
-//! The process around the broker: from the command line to the exit code.
+//! The broker process, from the command line to the exit code.
 //!
-//! What starts before what: signals are blocked before any thread exists; limits are raised
-//! and the machine is checked before the data directory is taken; the data directory is
-//! taken before a socket is bound; the line `ready` is printed when every shard serves.
-//! Standard output carries what was asked for (the line `ready`, the configuration, the
-//! findings of `check` and `tune`, the version, the line of `dev`) and nothing else.
+//! Startup order: signals are blocked before any thread is spawned. Limits are raised and the host
+//! is checked before the data directory is locked. The data directory is locked before any socket
+//! is bound. The `ready` line is printed once every shard is serving.
+//!
+//! Standard output carries only the requested result: the `ready` line, the configuration, the
+//! findings of `check` and `tune`, the version, or the JSON line of `dev`.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -22,18 +23,18 @@ use crate::reload::Reloader;
 use crate::signals::{Asked, Signals};
 use crate::{command_line, dev, health, supervisor, tune};
 
-/// The machine lacks something that would make the broker faster.
+/// Exit code of `tune` when a host setting limits performance.
 const LACKING: u8 = 1;
-/// The broker that was asked takes no work.
+/// Exit code of `health` when the broker is not ready.
 const UNHEALTHY: u8 = 1;
-/// The broker failed while it served.
+/// Exit code for a failure while serving.
 const FAILED: u8 = 1;
-/// The command line or the configuration is wrong.
+/// Exit code for an invalid command line or configuration.
 const MISCONFIGURED: u8 = 2;
-/// The machine lacks something that the broker needs.
+/// Exit code when the host does not meet a requirement.
 const UNFIT: u8 = 3;
 
-/// Runs the program with these arguments, the program's name first.
+/// Runs the program. The arguments start with the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let invocation = match Invocation::parse(arguments.iter().cloned()) {
@@ -44,7 +45,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
                     error: error.to_string().trim(),
                 });
             }
-            // Nobody to tell when neither stream can be written.
+            // A failure to print cannot be reported.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(MISCONFIGURED));
         }
@@ -75,7 +76,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// What `millrace dev` says instead of where it listens.
+/// The JSON line that `millrace dev` prints on failure.
 #[derive(serde::Serialize)]
 struct DevError<'a> {
     error: &'a str,
@@ -114,13 +115,13 @@ fn health(config: &Config) -> ExitCode {
     }
 }
 
-/// What the process may use at this moment.
+/// Returns the resources currently available to the process.
 fn resources() -> Resources {
     // Without an affinity mask the broker does not start, and reports why.
     Kernel::this().resources(cores::allowed().map_or(1, |cores| cores.len()))
 }
 
-/// Fits the configuration to the resources, and returns what the machine lacks for it.
+/// Fits the configuration to the resources and returns the findings of the host checks.
 fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
     checks::raise_limits();
     let shortfall = effective.fit(resources).err();
@@ -204,8 +205,8 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     }
 }
 
-/// Everything before the broker itself: logs, signals, limits, checks. Gives what the signals ask
-/// for as they come.
+/// Sets up logging, signals and limits, and runs the host checks. Returns the channel on which
+/// signals arrive.
 fn prepare(
     effective: &mut Effective,
     resources: &Resources,
@@ -213,7 +214,7 @@ fn prepare(
     crate::logging::start(effective);
     let (sender, signals) = flume::unbounded();
     let tell = move |asked| {
-        // Before the broker runs nobody receives, and the channel keeps what is asked for.
+        // The channel buffers signals that arrive before the broker is running.
         let _ = sender.send(asked);
     };
     Signals::block()
@@ -235,7 +236,7 @@ fn prepare(
     Ok(signals)
 }
 
-/// Logs the settings whose defaults the resources have changed.
+/// Logs the settings whose defaults were adjusted to the available resources.
 fn log_fitted(configured: &Config, fitted: &Config, resources: &Resources) {
     let pairs = configured.entries().into_iter().zip(fitted.entries());
     let changed = pairs.filter(|(before, after)| before.value != after.value);
@@ -252,7 +253,7 @@ fn log_fitted(configured: &Config, fitted: &Config, resources: &Resources) {
     }
 }
 
-/// Where a broker listens.
+/// The listener addresses of a broker.
 #[derive(Clone, Copy)]
 struct Listening {
     quic: SocketAddr,
@@ -262,13 +263,12 @@ struct Listening {
 
 fn announce(config: &Config, listening: Listening) {
     write_error(&banner(config, listening));
-    // A supervisor that closed the pipe does not want the line.
+    // Ignore errors: a supervisor that closed the pipe does not need the line.
     let _ = writeln!(io::stdout(), "{}", ready_line(listening));
     let _ = io::stdout().flush();
 }
 
-/// The line that tells a script that the broker serves, and where. What does not listen is
-/// left out.
+/// Formats the `ready` line, which gives scripts the addresses of the enabled listeners.
 fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
     let named = |name: &str, address: Option<SocketAddr>| {
         address.map_or_else(String::new, |address| format!(" {name}={address}"))
@@ -277,7 +277,7 @@ fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
     format!("ready quic={quic}{kafka}{http}")
 }
 
-/// How a client on this machine reaches a listener.
+/// Returns the address at which a local client reaches a listener.
 fn reachable(mut listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         listener.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
@@ -285,7 +285,7 @@ fn reachable(mut listener: SocketAddr) -> SocketAddr {
     listener
 }
 
-/// Says how to produce, consume and watch.
+/// Formats the startup banner with example commands.
 fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String {
     let local = reachable(quic);
     let broker = if local.port() == millrace_wire::DEFAULT_PORT {
@@ -326,7 +326,7 @@ fn complain(text: &str, code: u8) -> ExitCode {
 }
 
 fn write_error(text: &str) {
-    // Without standard error there is nobody to tell.
+    // A failure to write to standard error cannot be reported.
     let _ = io::stderr().write_all(text.as_bytes());
 }
 

@@ -1,9 +1,9 @@
-//! A refusal on its way to a peer or a client of the native protocol.
+//! Converts a refusal for sending to a peer or a native client.
 
 use millrace_replication::Refusal;
 use millrace_wire::WireError;
 
-/// A refusal as it travels.
+/// Returns the wire form of a refusal.
 pub(crate) fn wire_error(refusal: Refusal) -> WireError {
     WireError {
         code: refusal.code as i16,

@@ -1,15 +1,17 @@
-//! Idempotent producers of which a batch was refused for the moment, while others of theirs were on
-//! their way behind it.
+//! Tracks idempotent producers that had a batch rejected with a retriable error while later batches
+//! were in flight.
 //!
-//! The reason for the refusal may pass before those arrive: the broker leads now, enough replicas are in
-//! sync. Judged by its sequence, the next one is then a gap, and a gap makes librdkafka begin a new epoch
-//! for all partitions, under which it sends again also what another broker may have stored and could not
-//! acknowledge: it is there twice. Or the log knows nothing of the producer yet and takes any sequence;
-//! then the client takes the batch that was refused for stored, and it is lost. Kafka has both faults.
+//! The cause may clear before the later batches arrive, for example because this broker has become
+//! the leader or enough replicas are in sync. The next batch then looks like a sequence gap. A gap
+//! makes librdkafka start a new epoch for all partitions and resend batches that another broker may
+//! have stored without acknowledging them, which creates duplicates. Alternatively, the log does
+//! not know the producer yet and accepts any sequence. The client then assumes that the rejected
+//! batch was stored, and it is lost. Kafka has both problems.
 //!
-//! So a batch behind a refused one, of which the log cannot tell that it is its turn, is refused as that
-//! was, until the refused one comes again. For a client that gives it up this ends by itself: nobody has
-//! more on the way than a broker remembers of a producer, so no more are refused.
+//! A batch that follows a rejected one is therefore rejected with the same error until the first is
+//! retried, unless the log can verify that it is next in sequence. If the client abandons the
+//! batch, the rejections stop by themselves: a producer has no more batches in flight than a broker
+//! remembers per producer, so no more than that are rejected.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,30 +20,31 @@ use std::time::{Duration, Instant};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_storage::{REMEMBERED_BATCHES, is_after};
 
-/// Producers that are remembered, for each shard. Most come again within a tenth of a second, here or at
-/// another broker.
+/// Maximum number of producers tracked per shard. Most retry within 100 ms, here or on another
+/// broker.
 const MAX_PRODUCERS: usize = 1 << 16;
 
-/// After this nothing is on its way any more behind a refused batch. Whoever went on at another broker may
-/// never come back here, or when the log has forgotten it.
+/// Time after which no batch can still be in flight behind a rejected one. A producer that
+/// continued on another broker may never return, or return only after the log has forgotten it.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// See the module's documentation. `K` is how the partition is known where the batch was refused.
+/// The first rejected batch of each producer, by partition. `K` identifies the partition at the
+/// point of rejection.
 pub(crate) struct RefusedSequences<K> {
     refused: RefCell<BTreeMap<(K, ProducerId), Refused>>,
-    /// When it was last looked for those that are to be forgotten.
+    /// The time of the last scan for expired entries.
     looked_at: Cell<Option<Instant>>,
 }
 
-/// The first batch of a producer that was refused.
+/// The first rejected batch of a producer.
 #[derive(Clone, Copy)]
 struct Refused {
-    /// When it was refused last.
+    /// The time of its latest rejection.
     at: Instant,
     epoch: ProducerEpoch,
     sequence: Sequence,
     code: ErrorCode,
-    /// So many may have been on their way behind it.
+    /// The number of later batches that may still be in flight.
     behind: usize,
 }
 
@@ -55,7 +58,8 @@ impl<K> Default for RefusedSequences<K> {
 }
 
 impl<K: Ord> RefusedSequences<K> {
-    /// Whether there is nobody to refuse, which is nearly always so.
+    /// Removes expired entries and returns whether no producer is tracked, which is the common
+    /// case.
     pub(crate) fn is_empty(&self) -> bool {
         let mut refused = self.refused.borrow_mut();
         if refused.is_empty() {
@@ -71,7 +75,7 @@ impl<K: Ord> RefusedSequences<K> {
         refused.is_empty()
     }
 
-    /// Notes that a batch was refused, if it may be taken later.
+    /// Records a rejected batch if the error is retriable.
     pub(crate) fn note(&self, partition: K, stamp: ProducerStamp, code: ErrorCode) {
         if !code.is_retriable() {
             return;
@@ -86,7 +90,7 @@ impl<K: Ord> RefusedSequences<K> {
             return;
         }
         if refused.len() >= MAX_PRODUCERS && !refused.contains_key(&key) {
-            // What is left over is of clients that did not come again.
+            // A full map consists of producers that never retried.
             refused.clear();
         }
         let first = Refused {
@@ -99,7 +103,8 @@ impl<K: Ord> RefusedSequences<K> {
         refused.insert(key, first);
     }
 
-    /// Why a batch is refused, if it comes behind one that was and not `in_turn`.
+    /// Returns the error with which to reject a batch that follows a rejected one and is not
+    /// `in_turn`.
     pub(crate) fn refuses(
         &self,
         partition: K,
@@ -122,7 +127,8 @@ impl<K: Ord> RefusedSequences<K> {
         None
     }
 
-    /// What was noted last of a producer, for who knows the partition better. It is forgotten here.
+    /// Removes and returns a producer's entry, so that the caller can track it under a more precise
+    /// partition key.
     pub(crate) fn take(&self, partition: K, id: ProducerId) -> Option<(ProducerStamp, ErrorCode)> {
         let first = self.refused.borrow_mut().remove(&(partition, id))?;
         let stamp = ProducerStamp {
@@ -157,7 +163,7 @@ mod tests {
             Some(CODE)
         );
         assert_eq!(refused_sequences.refuses("q", stamp(0, 20), false), None);
-        // Sent again together with one before it.
+        // An earlier batch is resent along with the rejected one.
         assert_eq!(refused_sequences.refuses("p", stamp(0, 5), false), None);
         assert_eq!(
             refused_sequences.refuses("p", stamp(0, 20), false),

@@ -1,19 +1,21 @@
-//! Slow clients: a thin line, a process that is stopped, somebody who types a request by hand.
+//! Limits the memory held by slow clients, such as one on a slow link or a suspended process.
 //!
-//! Nobody is hurried. What a client has begun and does not carry on (a frame without its end, a response that it does not
-//! take) may stay so for as long as the connection is not idle by `connections.max.idle.ms`. But it holds memory meanwhile, and that
-//! is bounded for all slow clients of a shard together:
+//! There is no deadline for a transfer. A partly sent frame or an unread response may remain until
+//! the connection is idle for `connections.max.idle.ms`. The memory that all slow clients of a
+//! shard hold together is bounded instead:
 //!
-//! - While others wait for memory of the [budget](crate::budget), which what arrives is paid from, slow clients may keep one
-//!   [`SLOW_SHARE`]th of it.
-//! - What else they keep alive, such as the pages of a response that they do not read, is never more than the budget, and while Fetch
-//!   requests wait for memory no more than one [`SLOW_SHARE`]th of the budget for responses.
+//! - While other requests wait for the [budget](crate::budget) for incoming data, slow clients may
+//!   hold 1/[`SLOW_SHARE`] of it.
+//! - Other memory that they pin, such as the pages of unread responses, never exceeds the size of
+//!   that budget. While Fetch requests wait for memory, it is limited to 1/[`SLOW_SHARE`] of the
+//!   response budget.
 //!
-//! Those that hold most are ended first, and no more of them than it takes. Slow is who has moved less than [`PROGRESS`] in
-//! [`PROGRESS_TIMEOUT`], so a long frame on an ordinary line is not.
+//! The clients that hold the most are terminated first, and only as many as necessary. A client is
+//! slow if it has transferred less than [`PROGRESS`] bytes in [`PROGRESS_TIMEOUT`], so a large
+//! frame on a normal link does not count.
 //!
-//! One sweep for all streams of the shard, and only while something is begun: a stream that
-//! waits between two frames costs nothing, and an idle shard has no timer.
+//! One sweep covers all streams of a shard and runs only while a transfer is in progress. A stream
+//! that is between frames costs nothing, and an idle shard has no timer.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -23,16 +25,16 @@ use millrace_model::ErrorCode;
 
 use crate::notice::{Notice, Signal};
 
-/// How long a client has for [`PROGRESS`] before it counts as slow.
+/// Time in which a client must transfer [`PROGRESS`] bytes to not count as slow.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes that make a client begin anew with its time.
+/// Number of transferred bytes that restarts a client's timer.
 pub(crate) const PROGRESS: usize = 64 << 10;
 
-/// Slow clients may hold one part in so many of a shard's budget while others wait for it.
+/// The share of a shard's budget that slow clients may hold while others wait for it, as a divisor.
 const SLOW_SHARE: usize = 8;
 
-/// How often the sweep looks while something is begun.
+/// Interval between sweeps while a transfer is in progress.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All watches of a shard.
@@ -43,7 +45,7 @@ pub(crate) struct StallWatches {
     first_begun: Notice,
 }
 
-/// One thing that a client may begin and carry on.
+/// Tracks the progress of one client's transfers.
 pub(crate) struct Watch {
     of: Rc<StallWatches>,
     since: Cell<Option<Instant>>,
@@ -52,12 +54,12 @@ pub(crate) struct Watch {
     stalled: Signal<ErrorCode>,
 }
 
-/// Memory that a client keeps from others by what it has begun.
+/// The memory that a transfer in progress holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Held {
     /// Bytes of the shard's budget.
     Budget(usize),
-    /// Other bytes.
+    /// Bytes outside the budget.
     Beside(usize),
 }
 
@@ -69,19 +71,19 @@ impl Held {
     }
 }
 
-/// How much memory a shard has for its clients, and whether that is enough.
+/// A shard's memory budgets and whether requests are waiting for them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Memory {
-    /// Bytes of the budget.
+    /// The size of the budget in bytes.
     pub(crate) budget: usize,
-    /// Whether somebody waits for some of it.
+    /// Whether a request is waiting for the budget.
     pub(crate) is_awaited: bool,
-    /// Bytes of the budget for responses, while another request waits for that budget.
+    /// The size of the response budget, if a request is waiting for it.
     pub(crate) awaited_responses: Option<usize>,
 }
 
 impl StallWatches {
-    /// A new watch.
+    /// Registers a new watch.
     pub(crate) fn watch(self: &Rc<Self>) -> Rc<Watch> {
         let watch = Rc::new(Watch {
             of: Rc::clone(self),
@@ -98,7 +100,7 @@ impl StallWatches {
         watch
     }
 
-    /// Waits until something is begun.
+    /// Waits until a transfer is in progress.
     pub(crate) async fn something_begun(&self) {
         loop {
             let begun = self.first_begun.notified();
@@ -109,7 +111,7 @@ impl StallWatches {
         }
     }
 
-    /// Ends slow clients as far as the shard needs what they hold.
+    /// Terminates slow clients as needed to reclaim their memory.
     pub(crate) fn sweep(&self, now: Instant, memory: Memory) {
         let watches = self.watches.borrow();
         let live = watches.iter().filter_map(Weak::upgrade);
@@ -127,7 +129,7 @@ impl StallWatches {
     }
 }
 
-/// Ends those that hold most until the rest holds no more than is allowed.
+/// Terminates the clients that hold the most until the rest hold at most `allowed` bytes.
 fn end_beyond(allowed: usize, mut slow: Vec<Rc<Watch>>) {
     let bytes = |watch: &Rc<Watch>| watch.holds.get().bytes();
     let mut held = slow.iter().map(bytes).fold(0, usize::saturating_add);
@@ -142,7 +144,7 @@ fn end_beyond(allowed: usize, mut slow: Vec<Rc<Watch>>) {
 }
 
 impl Watch {
-    /// The client has begun something, or a further part of it.
+    /// Starts or restarts the timer of a transfer.
     pub(crate) fn begin(&self, now: Instant) {
         self.moved.set(0);
         if self.since.replace(Some(now)).is_none() {
@@ -154,19 +156,19 @@ impl Watch {
         }
     }
 
-    /// As [`Watch::begin`], but the time counts from the first call since it was done.
+    /// Like [`Watch::begin`], but does not restart a running timer.
     pub(crate) fn begin_once(&self) {
         if self.since.get().is_none() {
             self.begin(millrace_runtime::now());
         }
     }
 
-    /// What the client holds by what it has begun.
+    /// Sets the memory that the transfer holds.
     pub(crate) fn holds(&self, held: Held) {
         self.holds.set(held);
     }
 
-    /// So many bytes have come, or were taken.
+    /// Records that `bytes` were received from or sent to the client.
     pub(crate) fn moved(&self, bytes: usize) {
         let moved = self.moved.get().saturating_add(bytes);
         self.moved.set(moved);
@@ -175,7 +177,7 @@ impl Watch {
         }
     }
 
-    /// It is done.
+    /// Marks the transfer as complete.
     pub(crate) fn done(&self) {
         self.holds.set(Held::Beside(0));
         if self.since.take().is_some() {
@@ -183,7 +185,7 @@ impl Watch {
         }
     }
 
-    /// Resolves when the shard needs what the client holds.
+    /// Resolves when the sweep terminates this client to reclaim its memory.
     pub(crate) async fn stalled(&self) -> ErrorCode {
         self.stalled.wait().await
     }
@@ -219,7 +221,7 @@ mod tests {
         block_on(poll_once(watch.stalled())).is_some()
     }
 
-    /// Clients that begin now and hold this.
+    /// Creates clients that start a transfer at `now` and hold the given memory.
     fn clients<const N: usize>(
         watches: &Rc<StallWatches>,
         now: Instant,

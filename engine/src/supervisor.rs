@@ -1,5 +1,5 @@
-//! Tells a supervisor how far the broker is, in the way of `sd_notify(3)`: one datagram to the socket that the
-//! environment names. Without such a socket nobody is told.
+//! Reports the broker's state to a supervisor with the `sd_notify(3)` protocol: one datagram to
+//! `NOTIFY_SOCKET`. Does nothing if that variable is not set.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,7 +7,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Tells a state, such as `READY=1`.
+/// Sends a state such as `READY=1`.
 pub(crate) fn tell(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
         return;

@@ -1,26 +1,26 @@
-//! Tasks of a shard, each in its class and under its name.
+//! Spawns a shard's tasks with a scheduling class and a name.
 
 use std::future::Future;
 
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
 
-/// Runs what clients wait for, detached.
+/// Spawns a detached task for work that clients are waiting for.
 pub(crate) fn foreground(task: impl Future<Output = ()> + 'static) {
     spawn(Class::Foreground, named(Work::Foreground, task)).detach();
 }
 
-/// Runs a task in the background, detached.
+/// Spawns a detached background task.
 pub(crate) fn background(task: impl Future<Output = ()> + 'static) {
     spawn(Class::Background, named(Work::Background, task)).detach();
 }
 
-/// Runs a task among the cold reads, detached.
+/// Spawns a detached task in the class for cold reads.
 pub(crate) fn catch_up_detached(task: impl Future<Output = ()> + 'static) {
     spawn(Class::CatchUp, named(Work::CatchUp, task)).detach();
 }
 
-/// Runs a task among the cold reads. Dropping the future cancels the task.
+/// Runs a task in the class for cold reads. Dropping the future cancels the task.
 pub(crate) async fn catch_up<T: 'static>(task: impl Future<Output = T> + 'static) -> T {
     spawn(Class::CatchUp, named(Work::CatchUp, task)).await
 }

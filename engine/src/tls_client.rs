@@ -1,4 +1,5 @@
-//! How the broker calls servers of others by HTTP and HTTPS. It blocks, so it is used beside the shards.
+//! The HTTP and HTTPS client for calling external servers. It blocks, so it must not run on a
+//! shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +8,14 @@ use rustls::crypto::ring;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// An agent whose requests end after `timeout`, from the name's look-up to the last byte. `is_secret` forbids redirections that leave TLS.
+/// Creates an agent whose requests time out after `timeout`, from name resolution to the last byte.
+/// `is_secret` requires HTTPS, including for redirects.
 pub(crate) fn agent(timeout: Duration, is_secret: bool) -> Agent {
     let mut config = Agent::config_builder()
         .timeout_global(Some(timeout))
         .https_only(is_secret);
     if is_secret {
-        // Those that the system trusts, or the file that SSL_CERT_FILE names.
+        // Trust the system's CAs, or those in the file named by SSL_CERT_FILE.
         let trusted = rustls_native_certs::load_native_certs().certs;
         let trusted = trusted
             .iter()

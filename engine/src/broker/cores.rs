@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// Their numbers, in order: what the system's affinity mask allows, which in a container
-/// may be fewer than the machine has.
+/// Returns the cores in the process's affinity mask, in ascending order. In a container these may
+/// be fewer than the machine has.
 pub(crate) fn allowed() -> io::Result<Vec<usize>> {
     // SAFETY: all zeros is a valid, empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
@@ -13,7 +13,7 @@ pub(crate) fn allowed() -> io::Result<Vec<usize>> {
         return Err(io::Error::last_os_error());
     }
     let cores = 0..usize::try_from(libc::CPU_SETSIZE).unwrap_or(0);
-    // SAFETY: each number is below the size of the set.
+    // SAFETY: each index is below the size of the set.
     Ok(cores
         .filter(|core| unsafe { libc::CPU_ISSET(*core, &set) })
         .collect())

@@ -1,4 +1,4 @@
-//! From the birth of a shard to its end: what it is made of, and who serves on it.
+//! The lifecycle of a shard: its startup inputs, the services installed on it, and its shutdown.
 
 use std::net::TcpListener;
 use std::rc::Rc;
@@ -40,23 +40,23 @@ use crate::shard::quotas::Accounts;
 use crate::shard::services::Services;
 use crate::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
 
-/// Where shard 0 keeps the metadata, inside the data directory.
+/// Subdirectory of the data directory in which shard 0 stores the metadata.
 const METADATA_DIR: &str = "metadata";
 
-/// The longest silence of a QUIC connection, whatever `connections.max.idle.ms` allows: a client
-/// that lives breaks it several times in this time, so the state of one that vanished need not
-/// stay as long as that of an idle Kafka client, which says nothing.
+/// Upper bound on the QUIC idle timeout, regardless of `connections.max.idle.ms`. A live native
+/// client sends several keep-alives in this time, unlike an idle Kafka client, so the state of a
+/// vanished client can be released sooner.
 const MAX_QUIC_IDLE: std::time::Duration = std::time::Duration::from_secs(60);
 
-/// How long the endpoint waits, after every stream has ended, for clients to learn that the
-/// connection is closed.
+/// Time the endpoint waits, after all streams have ended, for clients to receive the connection
+/// close.
 const FAREWELL: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// How long the end of a shard waits for the removal of files that is under way. What is left
-/// is removed at the next start.
+/// Maximum time that shard shutdown waits for pending file deletions. Remaining files are deleted
+/// at the next start.
 const QUIESCENCE: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// What a shard is made of.
+/// The inputs needed to start a shard.
 pub(crate) struct Birth {
     pub(crate) id: ShardId,
     pub(crate) shards: ShardCount,
@@ -67,36 +67,36 @@ pub(crate) struct Birth {
     pub(crate) mesh_endpoint: MeshEndpoint,
     pub(crate) entrance: Entrance,
     pub(crate) identity: ServerIdentity,
-    /// What the broker is to the others of its cluster, if it has any.
+    /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
-    /// How the others come to know what shard 0 has read.
+    /// The shard's role in distributing the metadata that shard 0 loads.
     pub(crate) founding: FoundingRole,
-    /// How fast the broker's followers catch up.
+    /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
-    /// The access rules, as all shards have them.
+    /// The access rules, shared by all shards.
     pub(crate) rules: Arc<SharedRules>,
-    /// What clients with quotas have used, on all shards.
+    /// Client quota usage, shared by all shards.
     pub(crate) accounts: Arc<Accounts>,
-    /// Where the audit file is written.
+    /// The audit file.
     pub(crate) trail: Arc<Trail>,
-    /// The clock that can be turned, in `millrace dev`.
+    /// Control of the adjustable clock, in `millrace dev`.
     pub(crate) dev: Option<Arc<Switchboard>>,
-    /// Where the shard shows what it is doing.
+    /// The slot in which the shard publishes its current task.
     pub(crate) task_watch: Arc<TaskWatch>,
-    /// Says once whether the shard serves.
+    /// Reports the startup result, once.
     pub(crate) ready: flume::Sender<Result<(), StartError>>,
 }
 
-/// Where clients and other brokers come to a shard.
+/// The network endpoints on which a shard accepts clients and peers.
 pub(crate) enum Entrance {
-    /// At sockets of the system.
+    /// Operating system sockets.
     Sockets(ShardSockets),
-    /// At ports in a simulated network.
+    /// Ports in a simulated network.
     #[cfg(feature = "simulated")]
     Simulated {
-        /// Of the native protocol.
+        /// The native protocol port.
         quic: u16,
-        /// Of Kafka's.
+        /// The Kafka protocol port.
         kafka: u16,
     },
 }
@@ -105,29 +105,29 @@ pub(crate) enum Entrance {
 pub(crate) struct ShardSockets {
     pub(crate) quic: std::net::UdpSocket,
     pub(crate) forwarding: Forwarding,
-    /// Where Kafka clients connect, if they can.
+    /// The Kafka listener, if enabled.
     pub(crate) kafka: Option<TcpListener>,
-    /// On shard 0 only.
+    /// The HTTP listener, on shard 0 only.
     pub(crate) http: Option<TcpListener>,
 }
 
-/// What shard 0 has read at start and the others need.
+/// The metadata and controller handle that shard 0 passes to the other shards at startup.
 #[derive(Clone)]
 pub(crate) struct Founding {
     pub(crate) published: Arc<Published>,
     pub(crate) controller: ControllerClient,
 }
 
-/// A shard's part in the founding.
+/// A shard's role in loading the metadata at startup.
 pub(crate) enum FoundingRole {
-    /// Shard 0 reads, and tells the others.
+    /// Shard 0 loads the metadata and sends it to the other shards.
     Founder(Box<ControllerIdentity>, Vec<flume::Sender<Founding>>),
-    /// The others wait.
+    /// Any other shard waits for it.
     Member(flume::Receiver<Founding>),
 }
 
-/// Runs a shard to its end, on this disk or on the one that the configuration names. Returns how many of its logs have taken what is not
-/// on the device. `started` is shown the shard when it serves.
+/// Runs a shard until it stops, on `disk` or else on the configured disk. Calls `started` once the
+/// shard is serving. Returns the number of logs with accepted records that were not written.
 pub(crate) async fn run(
     birth: Birth,
     disk: Option<ShardDisk>,
@@ -138,7 +138,7 @@ pub(crate) async fn run(
     match start(birth, disk).await {
         Ok((shard, endpoint)) => {
             started(&shard);
-            // The broker's thread waits for it as long as it lives.
+            // The send fails only if the starting thread is gone.
             let _ = ready.send(Ok(()));
             live(shard, endpoint).await
         }
@@ -277,7 +277,7 @@ async fn open_disk(config: &Config) -> Result<FileDisk, StartError> {
 
 type ShardController = Controller<LogJournal<ShardDisk>, ShardTime>;
 
-/// Reads the metadata, or waits until shard 0 has.
+/// Loads the metadata, or waits until shard 0 has loaded it.
 async fn found(
     birth: &Birth,
     disk: ShardDisk,
@@ -306,7 +306,7 @@ async fn found(
             // No shard has opened a log yet.
             journal::drain_others(storage, birth.shards).await?;
             for member in members {
-                // A member that has failed says so itself.
+                // A failed shard reports its own error.
                 let _ = member.send(founding.clone());
             }
             Ok((founding, Some(controller)))

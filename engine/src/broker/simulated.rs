@@ -1,6 +1,7 @@
-//! A broker in a simulated world: the shards that ship, without threads, sockets and files of the system.
+//! A broker in the simulator: the production shards, without real threads, sockets or files.
 //!
-//! Its shards are those of a process of the world. What kills one is [`World::end`]; it is started again on the disk that is left.
+//! The shards run in a simulated process. [`World::end`] kills the broker, which can then be
+//! restarted on the surviving disk.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -25,54 +26,56 @@ use crate::partition::troubles::TroubleKind;
 use crate::shard::Shard;
 use crate::shard::mesh::{self, Message};
 
-/// The hitch before a leader's changes of in-sync sets leave for the controller.
+/// The fault point before a leader sends ISR changes to the controller.
 pub const PROPOSAL: &str = replicas::PROPOSAL;
 
-/// The hitch before the leader hears what became of them.
+/// The fault point before the leader receives the controller's response to ISR changes.
 pub const ANSWER_TO_PROPOSAL: &str = replicas::ANSWER_TO_PROPOSAL;
 
-/// What a broker is started with.
+/// The startup parameters of a simulated broker.
 pub struct Setup {
-    /// Of one that is among the voters, or not. Its ports count, and its addresses are its process's.
+    /// The configuration of a voter or non-voter. Only the ports are used; the IP address is that
+    /// of the simulated process.
     pub config: Config,
-    /// What it shows to the others.
+    /// The identity presented to peers.
     pub identity: PeerIdentity,
-    /// How many shards it has.
+    /// The number of shards.
     pub shards: ShardCount,
-    /// Higher in each life.
+    /// An epoch that increases with each start.
     pub epoch: LeaderEpoch,
-    /// Its last uptime, if that ended in good order.
+    /// The broker epoch of the previous run, if it shut down cleanly.
     pub clean_from: Option<BrokerEpoch>,
-    /// Another one in each life.
+    /// An ID that differs for each start.
     pub incarnation: IncarnationId,
-    /// What all its shards have.
+    /// The disk shared by all shards.
     pub disk: ShardDisk,
 }
 
-/// How a partition stands at one broker.
+/// The state of a partition on one broker.
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
-    /// Which.
+    /// The partition's log ID.
     pub log: LogId,
-    /// As this broker's metadata has it.
+    /// The partition state in this broker's metadata.
     pub state: Partition,
-    /// Of its log here, if that is open and has neither failed nor is known to be damaged.
+    /// The durable end offset of the local log, if it is open, has not failed and has no known
+    /// corruption.
     pub durable_end: Option<Offset>,
 }
 
-/// A broker that lives. To let go of it does not end it.
+/// A handle to a running simulated broker. Dropping it does not stop the broker.
 pub struct SimulatedBroker {
     inboxes: Vec<flume::Sender<Message>>,
     ready: Ready,
-    /// What comes of its shards.
+    /// The results of the shard tasks.
     ends: Vec<Outcome<usize>>,
     served: Cell<usize>,
-    /// Those that have started.
+    /// The shards that have started.
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
 
 impl SimulatedBroker {
-    /// Starts one as a process that does not run.
+    /// Starts a broker in `process`, which must not be running.
     #[must_use]
     pub fn start(world: &World, process: ProcessId, setup: Setup) -> Self {
         let Setup { config, shards, .. } = setup;
@@ -121,7 +124,8 @@ impl SimulatedBroker {
         }
     }
 
-    /// How the partitions of a topic stand here at this moment. The broker does not notice, and may be paused.
+    /// Returns the current state of a topic's partitions on this broker. This does not affect the
+    /// broker and works while it is paused.
     #[must_use]
     pub fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
         let mut all = Vec::new();
@@ -141,10 +145,10 @@ impl SimulatedBroker {
         all
     }
 
-    /// Whether all of its shards serve.
+    /// Returns whether all shards are serving.
     ///
     /// # Errors
-    /// One of them cannot.
+    /// A shard failed to start.
     pub fn serves(&self) -> Result<bool, StartError> {
         for ready in self.ready.try_iter() {
             ready?;
@@ -153,13 +157,14 @@ impl SimulatedBroker {
         Ok(self.served.get() == self.ends.len())
     }
 
-    /// Whether all of its shards have ended, which they do when they are told to.
+    /// Returns whether all shards have exited after a stop request.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.ends.iter().all(Outcome::is_there)
     }
 
-    /// Asks whether one of its logs takes no writes until the broker starts again, as a task of its own process.
+    /// Spawns a task in the broker's process that checks whether any log rejects writes until a
+    /// restart.
     #[must_use]
     pub fn needs_restart(&self, world: &World, process: ProcessId) -> Outcome<bool> {
         let inboxes = self.inboxes.clone();
@@ -170,7 +175,7 @@ impl SimulatedBroker {
                     let troubles = shard.troubles();
                     reply.send(troubles.iter().any(|it| it.kind == TroubleKind::Failed));
                 };
-                // One that has ended has nothing to say.
+                // An exited shard does not reply.
                 let _ = inbox.send_async(Message::Work(Box::new(ask))).await;
                 if answer.await == Ok(true) {
                     return true;
@@ -180,7 +185,8 @@ impl SimulatedBroker {
         })
     }
 
-    /// Lets it shut down in good order, as a task of its own process. `done` learns of the uptime that has ended.
+    /// Spawns a task in the broker's process that shuts it down cleanly. The task stores the final
+    /// broker epoch in `done`.
     pub fn stop(
         &self,
         world: &World,
@@ -190,7 +196,7 @@ impl SimulatedBroker {
         let inboxes = self.inboxes.clone();
         world.start(process, ShardId(0), async move {
             let (reply, broker_epoch) = mesh::reply();
-            // One that has ended has nothing to do, nor to say.
+            // Send errors are ignored because they mean that the shard has already exited.
             let _ = inboxes[0].send_async(Message::PrepareToStop(reply)).await;
             let broker_epoch = broker_epoch.await.ok().flatten();
             let mut drained = Vec::new();

@@ -1,26 +1,27 @@
-//! The scheduler's time slice of a shard's thread.
+//! The scheduler time slice of a shard's thread.
 
 use std::io;
 
 /// The shortest slice that Linux grants, in nanoseconds.
 ///
-/// A thread that wakes up has the core at once where its slice is shorter than that of the thread which runs there; else it waits for the
-/// end of that one's, which the kernel looks for at each tick: 4 ms later with 250 ticks a second. A shard runs for some microseconds and
-/// sleeps again, and clients wait for it.
+/// A waking thread preempts the running thread immediately if its slice is shorter. Otherwise it
+/// waits for the end of that thread's slice, which the kernel checks once per tick (every 4 ms at
+/// 250 Hz). A shard typically runs for a few microseconds at a time, and clients are waiting for
+/// it.
 const SHORTEST_NS: u64 = 100_000;
 
-/// Asks for a short slice for the calling thread, and for the threads that it or the kernel starts for it from now on. Kernels before 6.12
-/// ignore that; threads of a real-time class are left as they are.
+/// Requests a short slice for the calling thread and for threads that it or the kernel later starts
+/// on its behalf. Kernels before 6.12 ignore the request. Real-time threads are left unchanged.
 ///
 /// # Errors
-/// The system's, for instance where a container forbids the call. The thread has the slice that it had, then.
+/// The system call failed, for example because a container forbids it. The slice is unchanged.
 pub(super) fn shorten() -> io::Result<()> {
     let mut attributes = attributes()?;
     if attributes.sched_policy != libc::SCHED_OTHER.cast_unsigned() {
         return Ok(());
     }
     attributes.sched_runtime = SHORTEST_NS;
-    // SAFETY: the pointer is to attributes that state their own length.
+    // SAFETY: the pointer refers to a `sched_attr` that contains its own size.
     let outcome = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if outcome != 0 {
         return Err(io::Error::last_os_error());
@@ -28,7 +29,7 @@ pub(super) fn shorten() -> io::Result<()> {
     Ok(())
 }
 
-/// How the calling thread is scheduled.
+/// Returns the scheduling attributes of the calling thread.
 fn attributes() -> io::Result<libc::sched_attr> {
     // SAFETY: all zeros is a valid set of attributes.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
@@ -49,7 +50,7 @@ mod tests {
     #[test]
     fn a_thread_has_the_slice_that_it_asked_for() {
         shorten().unwrap();
-        // A kernel that grants none says 0.
+        // A kernel without custom slices reports 0.
         let granted = attributes().unwrap().sched_runtime;
         assert!([SHORTEST_NS, 0].contains(&granted), "{granted} ns");
     }

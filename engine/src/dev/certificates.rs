@@ -1,4 +1,5 @@
-//! The certificates by which the brokers of a small cluster know each other. They end with it, so the authority's key is kept nowhere.
+//! Peer certificates for a `millrace dev` cluster. They are discarded with the cluster, so the CA
+//! key is never stored.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -12,14 +13,14 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-/// The files of a broker.
+/// The TLS files of one broker.
 pub(super) struct Files {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
     pub(super) authority: PathBuf,
 }
 
-/// An authority for one cluster.
+/// The certificate authority of one cluster.
 pub(super) struct Authority {
     cluster: ClusterId,
     file: PathBuf,
@@ -27,7 +28,7 @@ pub(super) struct Authority {
 }
 
 impl Authority {
-    /// Makes one, and its certificate in `directory`.
+    /// Creates a CA and writes its certificate to `directory`.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -49,7 +50,7 @@ impl Authority {
         })
     }
 
-    /// Makes key and certificate of a broker in `directory`.
+    /// Writes a new key and certificate for a broker to `directory`.
     ///
     /// # Errors
     /// A file cannot be written.

@@ -1,9 +1,11 @@
-//! The directory of a broker that keeps nothing: made when it starts and removed when it ends, by itself or by the next one.
+//! The temporary directory of `millrace dev`. It is removed on exit, or by the next `millrace dev`
+//! after a crash.
 //!
-//! It is in memory where the machine has a file system for that. A process holds a lock on its directory for as long as it lives,
-//! so one that nobody has locked is left over.
+//! The directory is on an in-memory file system if one is available. Each process holds a lock on
+//! its directory until it exits, so an unlocked directory is stale.
 //!
-//! **Invariant:** only directories with our name are removed, which belong to this user and whose process is gone.
+//! **Invariant:** a directory is removed only if it has the `millrace dev` prefix, belongs to this
+//! user, and its process has exited.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -12,22 +14,23 @@ use std::path::{Path, PathBuf};
 
 use crate::file_system;
 
-/// What the name of each begins with.
+/// The prefix of the directory name.
 const PREFIX: &str = "millrace-dev-";
 
-/// Where Linux has a file system in memory.
+/// The standard in-memory file system on Linux.
 const IN_MEMORY: &str = "/dev/shm";
 
-/// Below this much room there the temporary directory is taken: containers have 64 MiB, which a test that writes in earnest fills.
+/// Minimum free space in `/dev/shm`; with less, the system's temporary directory is used.
+/// Containers default to 64 MiB, which a test can easily fill.
 const LEAST_ROOM: u64 = 256 << 20;
 
-/// Names that are tried: another process may take one for left over before it is locked.
+/// Number of names to try. Another process may remove a new directory as stale before it is locked.
 const ATTEMPTS: usize = 16;
 
-/// How often it is tried to remove a directory into which somebody still writes.
+/// Number of attempts to remove a directory that brokers are still writing to.
 const REMOVALS: usize = 100;
 
-/// See the module's documentation. Removed when this is dropped.
+/// A locked temporary directory that is removed on drop.
 #[derive(Debug)]
 pub(super) struct Directory {
     path: PathBuf,
@@ -35,10 +38,10 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Removes what dead processes have left, and makes a directory.
+    /// Removes stale directories and creates a new one.
     ///
     /// # Errors
-    /// The system's, with the path.
+    /// The directory cannot be created. The error includes the path.
     pub(super) fn make() -> io::Result<Self> {
         let places = [PathBuf::from(IN_MEMORY), std::env::temp_dir()];
         places.iter().for_each(|place| remove_left_over(place));
@@ -85,7 +88,7 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // Whoever still writes into it makes files while others are removed.
+        // Brokers that are still running may create files during the removal.
         for _ in 0..REMOVALS {
             match fs::remove_dir_all(&self.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {}
@@ -95,7 +98,7 @@ impl Drop for Directory {
     }
 }
 
-/// Locks a directory, if nobody else has and it is still there.
+/// Locks a directory, unless it is already locked or has been removed.
 fn lock(path: &Path) -> Option<File> {
     let directory = File::open(path).ok()?;
     match directory.try_lock() {
@@ -110,7 +113,7 @@ fn remove_left_over(place: &Path) {
     let Ok(entries) = fs::read_dir(place) else {
         return;
     };
-    // SAFETY: the call takes nothing and cannot fail.
+    // SAFETY: the call takes no arguments and cannot fail.
     let user = unsafe { libc::geteuid() };
     for entry in entries.flatten() {
         let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
@@ -118,7 +121,7 @@ fn remove_left_over(place: &Path) {
                 .metadata()
                 .is_ok_and(|known| known.is_dir() && known.uid() == user);
         if is_ours && let Some(_lock) = lock(&entry.path()) {
-            // What cannot be removed is left to the next.
+            // On failure, the next process tries again.
             let _ = fs::remove_dir_all(entry.path());
         }
     }

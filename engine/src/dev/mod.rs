@@ -1,10 +1,11 @@
-//! `millrace dev`: a broker, or a small cluster, that a test starts and that is gone with it.
+//! `millrace dev`: a temporary broker or small cluster for tests.
 //!
-//! It is reached from this machine only, keeps its data in memory where that can be ([`directory`]), and lives as long as its standard
-//! input. Its clock can be turned forward over HTTP. All of its brokers run in this process, so that nothing of a cluster is left when
-//! it is killed.
+//! It listens only on loopback, keeps its data in memory if possible ([`directory`]), and exits
+//! when standard input is closed. Its clock can be advanced over HTTP. All brokers run in this
+//! process, so killing it leaves none behind.
 //!
-//! **Invariant:** standard output has one line, and that is JSON: where it listens, or why it does not.
+//! **Invariant:** standard output is a single JSON line, with either the listener addresses or an
+//! error.
 
 mod certificates;
 mod directory;
@@ -36,21 +37,21 @@ use crate::signals::Signals;
 use crate::{checks, clock, logging};
 use directory::Directory;
 
-/// How often a cluster is started whose ports somebody else has taken meanwhile.
+/// Number of attempts to start a cluster if another process takes one of its ports.
 const STARTS: u32 = 5;
 
-/// A cluster that does not form in this time does not form.
+/// Timeout for the cluster to form.
 const FORMING: Duration = Duration::from_secs(60);
 
-/// Between two looks whether a cluster has formed.
+/// Polling interval while waiting for the cluster.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// Why there is no broker.
+/// The reason `millrace dev` failed to start.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// What was asked for cannot be had.
+    /// The options or settings are invalid.
     Misconfigured(String),
-    /// The machine has not what is needed.
+    /// The host does not meet a requirement.
     Unfit(String),
 }
 
@@ -62,7 +63,7 @@ fn unfit(error: impl std::fmt::Display) -> Failure {
     Failure::Unfit(error.to_string())
 }
 
-/// Where a broker listens.
+/// The listener addresses of a broker.
 #[derive(Clone, Copy, Serialize)]
 struct Addresses {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,22 +73,22 @@ struct Addresses {
     quic: SocketAddr,
 }
 
-/// What is said when the broker serves.
+/// The JSON line printed when the brokers are ready.
 #[derive(Serialize)]
 struct Serves {
     #[serde(flatten)]
     first: Addresses,
     pid: u32,
     version: &'static str,
-    /// All of them, where there are several.
+    /// The addresses of all brokers, if there are several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     brokers: Vec<Addresses>,
 }
 
-/// Serves until its parent, a signal or a person ends it.
+/// Runs the brokers until standard input is closed or a signal arrives.
 ///
 /// # Errors
-/// [`Failure`]; nothing is left then.
+/// [`Failure`]. No broker or directory is left behind.
 pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), Failure> {
     let of_several = settings::DEFAULTS_OF_SEVERAL
         .iter()
@@ -100,7 +101,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     let (sender, ended) = flume::unbounded();
     let told = sender.clone();
     let tell = move |_| {
-        // As long as somebody listens.
+        // The send fails only if the process is already exiting.
         let _ = told.send(());
     };
     Signals::block()
@@ -130,9 +131,9 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
         let thread = thread::Builder::new().name("parent".to_owned());
         thread.spawn(watch).map_err(unfit)?;
     }
-    // The thread that waits for signals never ends.
+    // The signal thread never drops its sender.
     let _ = ended.recv();
-    // Nobody needs what the brokers would finish and flush, and their files go away below them.
+    // Skip the clean shutdown: the data is about to be deleted, so flushing it is pointless.
     logging::end();
     std::mem::forget(brokers);
     drop(directory);
@@ -190,7 +191,8 @@ impl Brokers {
         }
     }
 
-    /// Makes the topics, once all brokers know each other. When this returns, all of them know the topics.
+    /// Waits until the cluster has formed, creates the topics, and waits until every broker knows
+    /// them.
     fn create(&self, topics: Vec<NewTopic>) -> Result<(), Failure> {
         let count = self.0.len();
         for broker in &self.0 {
@@ -215,7 +217,7 @@ impl Brokers {
         Ok(())
     }
 
-    /// Says that they serve, and where.
+    /// Prints the listener addresses.
     fn announce(&self) {
         let addresses = self.0.iter().map(|broker| Addresses {
             kafka: broker.kafka(),
@@ -237,12 +239,12 @@ impl Brokers {
     }
 }
 
-/// Writes the one line of standard output.
+/// Writes the single JSON line to standard output.
 pub(crate) fn say(line: &impl Serialize) {
     let mut text = serde_json::to_string(line).expect("there are no maps with odd keys");
     text.push('\n');
     let mut output = io::stdout();
-    // Who has closed the pipe does not want the line.
+    // Ignore errors: a parent that closed the pipe does not need the line.
     let _ = output.write_all(text.as_bytes());
     let _ = output.flush();
 }
@@ -260,7 +262,7 @@ fn for_people(Addresses { kafka, http, quic }: Addresses) -> String {
     )
 }
 
-/// Why a broker of them does not run.
+/// The reason one of the brokers failed to start.
 enum Refused {
     Settings(String),
     Files(io::Error),
@@ -311,7 +313,7 @@ fn cluster(
         std::fs::create_dir(&home).map_err(Refused::Files)?;
         let files = authority.issue(&home, BrokerId(node));
         let files = files.map_err(Refused::Files)?;
-        // A port that somebody has chosen is the first broker's.
+        // An explicitly configured port applies only to the first broker.
         let listener = |chosen: Listener| match chosen.0 {
             Some(address) if node > 1 => SocketAddr::new(address.ip(), 0).to_string(),
             Some(address) => address.to_string(),
@@ -344,7 +346,7 @@ fn cluster(
     Ok(brokers)
 }
 
-/// Brokers that serve, as this one knows it.
+/// Returns the number of active brokers in this shard's metadata.
 fn active(shard: &Shard) -> usize {
     let cluster = shard.metadata().cluster();
     let states = cluster.brokers().map(|broker| &broker.state);
@@ -353,7 +355,7 @@ fn active(shard: &Shard) -> usize {
         .count()
 }
 
-/// Waits until something is so on a shard. False if it takes too long.
+/// Waits until a condition holds on a shard. Returns `false` on timeout.
 async fn comes_true(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) -> bool {
     let comes = async {
         shard.joined().wait().await;

@@ -1,10 +1,12 @@
-//! What a broker for tests is configured with: small, quick to start, in memory, and reached from this machine only.
+//! The configuration of `millrace dev`: small, fast to start, in memory, and restricted to
+//! loopback.
 
 use std::net::{SocketAddr, UdpSocket};
 
 use crate::config::{Config, Effective};
 
-/// Its defaults where they are not those of a broker that serves. Flags and a file that is named go before them.
+/// Defaults that differ from those of `millrace serve`. Flags and the configuration file override
+/// them.
 pub(super) const DEFAULTS: &[(&str, &str)] = &[
     ("quic", "127.0.0.1:0"),
     ("kafka", "127.0.0.1:0"),
@@ -27,13 +29,14 @@ pub(super) const DEFAULTS: &[(&str, &str)] = &[
     ("log.level", "warn"),
 ];
 
-/// Those of each broker of several: they share a machine with the tests, so none is taken for dead because it waits for a core.
+/// Additional defaults for a cluster. The brokers share a host with the tests, so longer timeouts
+/// keep a broker that waits for CPU from being fenced.
 pub(super) const DEFAULTS_OF_SEVERAL: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "6000"),
     ("broker.heartbeat.interval.ms", "500"),
 ];
 
-/// What it sets itself.
+/// Keys that `millrace dev` sets itself and the user cannot set.
 const ITS_OWN: [&str; 5] = [
     "data.dir",
     "node.id",
@@ -42,13 +45,13 @@ const ITS_OWN: [&str; 5] = [
     "advertised.quic",
 ];
 
-/// What it sets itself where there are several brokers.
+/// Additional keys that `millrace dev` sets itself for a cluster.
 const ITS_OWN_OF_SEVERAL: [&str; 3] = ["tls.certificate.file", "tls.key.file", "tls.ca.file"];
 
-/// Refuses what such a broker does not do.
+/// Rejects settings that `millrace dev` does not support.
 ///
 /// # Errors
-/// What, and why, for people.
+/// A reserved key is set, or a listener is not on loopback. The error is a message for the user.
 pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
     let of_several = ITS_OWN_OF_SEVERAL.iter().filter(|_| nodes > 1);
     let mut its_own = ITS_OWN.iter().chain(of_several);
@@ -72,9 +75,10 @@ pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
     Ok(())
 }
 
-/// Free ports for QUIC, for brokers have to know each other's before they start. Somebody else may take one until then.
+/// Finds free QUIC ports, because brokers must know each other's ports before they start. Another
+/// process may take a port before it is bound.
 pub(super) fn free_ports(first: SocketAddr, count: u32) -> std::io::Result<Vec<SocketAddr>> {
-    // Below those that Linux gives to who asks for any.
+    // Below Linux's ephemeral port range.
     const PORTS: std::ops::Range<u16> = 10_000..32_000;
     const ATTEMPTS: usize = 1_000;
     let mut held = Vec::new();

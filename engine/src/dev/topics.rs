@@ -1,11 +1,12 @@
-//! Topics that are there from the start, as people write them: `orders`, `orders:3`, `orders:3 retention.ms=1000`.
+//! Parses the topics to create at startup: `orders`, `orders:3`, `orders:3 retention.ms=1000`.
 
 use crate::operations::topics::{NewTopic, Placement};
 
-/// A line, or what stands behind `--topic`: a name, the number of partitions, and settings.
+/// Parses a `--topic` value or a line of a topics file: a name, an optional partition count, and
+/// settings.
 ///
 /// # Errors
-/// What is wrong, for people. Whether the broker takes name and settings, it says itself.
+/// The syntax is invalid. The broker validates the name and settings later.
 pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
     const FORM: &str = "expected a topic as orders, orders:3 or \"orders:3 retention.ms=1000\"";
     let mut words = text.split_whitespace();
@@ -37,10 +38,10 @@ pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
     })
 }
 
-/// The topics of a file: one a line. Empty lines and those that begin with `#` are passed over.
+/// Parses a file with one topic per line. Empty lines and lines that start with `#` are skipped.
 ///
 /// # Errors
-/// As [`parse`], with the line's number.
+/// As for [`parse`], with the line number.
 pub(super) fn parse_lines(text: &str) -> Result<Vec<NewTopic>, String> {
     let lines = (1..).zip(text.lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

@@ -1,22 +1,23 @@
-//! The allocator of the broker's binary: buffers for device I/O come from huge pages that are kept
-//! and used again, everything else from the system's allocator.
+//! The global allocator of the broker binary. Device I/O buffers come from pooled chunks, and all
+//! other allocations from the system allocator.
 //!
-//! The system's allocator maps a large, page-aligned buffer anew and unmaps it when it is given
-//! back. For the pages of a log that is a fault and a page of zeros for each 4 KiB that a device is
-//! about to overwrite, and as many pages to pin for each transfer.
+//! The system allocator maps and unmaps each large page-aligned buffer. For log pages, that costs a
+//! page fault and a zero fill for every 4 KiB about to be overwritten, and as many pages to pin for
+//! each transfer. It takes small aligned buffers from the end of the thread's heap, which costs a
+//! system call and a fault each time for as long as the tail pages are retained.
 //!
-//! A small one it takes from the end of a thread's heap, which grows by just that much, a system call and a fault
-//! each time, as long as the pages of the tail are held.
+//! Instead, each thread owns *chunks* and allocates runs of units from them, lowest address first.
+//! Large buffers use huge-page chunks. Buffers of a few blocks, which hold single records, use
+//! smaller chunks. A shard's buffers are freed on the thread that allocated them. Completely free
+//! chunks are returned to the system, except for a few ([`Class::kept`]), so a thread's memory
+//! follows its usage. The budgets of the append buffers, the tail pages and the read cache bound
+//! that usage.
 //!
-//! Here a thread holds *chunks*, and deals out runs of units of them, the lowest that fit: of huge pages for
-//! large buffers, of smaller chunks for those of a few blocks, which single records are written from. A buffer is given back where it was taken: those of a shard never leave its
-//! thread. When a chunk is free as a whole it goes back to the system, but for a few ([`Class::kept`]), so what a thread holds follows what it uses. What limits that are the budgets of
-//! those who use it: the append buffers, the pages of the tail, the read cache.
-//!
-//! A new huge page is dear: the system fills it with zeros, and below a hypervisor the host may have to find it first, which
-//! takes ten times as long: milliseconds in which the shard does nothing else. So small buffers, for which somebody waits who counts
-//! microseconds, get their pages one by one as they are written to. A thread that is about to hold many more large ones can be given
-//! chunks that another one has made ([`ReadyChunk`], [`stock`]).
+//! A new huge page is expensive: the kernel zeroes it, and under a hypervisor the host may have to
+//! back it first, which takes ten times as long and stalls the shard for milliseconds. Small
+//! buffers are latency-sensitive and therefore use normal pages, faulted in as they are written. A
+//! thread that will soon need many large buffers can receive chunks prefaulted by another thread
+//! ([`ReadyChunk`], [`stock`]).
 
 mod occupancy;
 
@@ -27,23 +28,24 @@ use std::ptr;
 
 use occupancy::{Occupancy, UNITS};
 
-/// Buffers of device I/O are aligned to blocks of the device; hardly anything else is.
+/// The alignment of device I/O buffers. Almost no other allocation uses it.
 const ALIGN: usize = 4096;
 
-/// From this length on a buffer is large: pinning its pages one by one for a transfer would cost more than the rest of its way.
+/// Minimum size of a large buffer. From this size on, pinning 4 KiB pages individually would
+/// dominate the cost of a transfer.
 const LARGE_FROM: usize = 64 << 10;
 
-/// Buffers by their size.
+/// The size class of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
-    /// Of a few blocks.
+    /// A few blocks.
     Small,
-    /// Of more.
+    /// At least `LARGE_FROM` bytes.
     Large,
 }
 
 impl Class {
-    /// Buffers are made of whole units.
+    /// Returns the allocation granularity.
     const fn unit(self) -> usize {
         match self {
             Self::Small => ALIGN,
@@ -51,13 +53,13 @@ impl Class {
         }
     }
 
-    /// A chunk's length. A large one is a huge page.
+    /// Returns the chunk size. A large chunk is one huge page.
     const fn chunk(self) -> usize {
         self.unit() * UNITS
     }
 
-    /// Free chunks that a thread keeps for the next buffers: large ones as many as one reader of large responses
-    /// takes ahead, and gives back when it is done; of small ones as many bytes as of one large.
+    /// Returns the number of free chunks that a thread retains. Large chunks cover the read-ahead
+    /// of one consumer of large responses, and the small ones add up to one large chunk.
     const fn kept(self) -> usize {
         4
     }
@@ -71,25 +73,26 @@ impl Class {
     }
 }
 
-/// See the module's documentation.
+/// A global allocator that serves device I/O buffers from per-thread chunks.
 #[derive(Clone, Copy, Debug)]
 pub struct DeviceMemory;
 
-/// The chunks of a thread.
+/// A thread's chunks of one size class.
 struct Chunks {
     class: Class,
     occupancy: Occupancy,
-    /// Free chunks that are kept besides the usual ones: what the thread was given and has not used yet.
+    /// Number of prefaulted chunks not used yet. They are retained in addition to the usual free
+    /// chunks.
     stocked: usize,
 }
 
 thread_local! {
-    // Never dropped: buffers may be given back until the very end of the thread.
+    // Never dropped, because buffers may be freed until the thread exits.
     static SMALL: ManuallyDrop<RefCell<Chunks>> = const { Chunks::none(Class::Small) };
     static LARGE: ManuallyDrop<RefCell<Chunks>> = const { Chunks::none(Class::Large) };
 }
 
-/// The class and the units of a buffer, if it is one for device I/O.
+/// Returns the size class and unit count for a device I/O buffer, or `None` for other layouts.
 fn units(layout: Layout) -> Option<(Class, u32)> {
     let size = layout.size();
     let class = match size < LARGE_FROM {
@@ -139,13 +142,14 @@ impl Chunks {
             .give_back(address & !(len - 1), at, count)
             .is_none()
         {
-            // Of a thread that knows it as taken for ever. Its memory is free all the same.
+            // The buffer belongs to another thread, whose bitmap keeps it marked as used. Unmap its
+            // pages to release the memory.
             return unmap(buffer, count as usize * unit);
         }
         self.unmap_free();
     }
 
-    /// Gives free chunks back to the system, but for those that are kept.
+    /// Returns free chunks to the system, except for the retained ones.
     fn unmap_free(&mut self) {
         while self.occupancy.free() > self.class.kept() + self.stocked {
             let chunk = self.occupancy.remove_free().expect("there are free ones");
@@ -154,16 +158,17 @@ impl Chunks {
     }
 }
 
-/// A chunk of huge pages, or of small ones where there are none, that the system has given already: whoever takes it writes to it
-/// without a fault. Goes back to the system if nobody does.
+/// A prefaulted chunk, backed by a huge page if possible, that can be written without page faults.
+/// Dropping it returns it to the system.
 #[derive(Debug)]
 pub struct ReadyChunk(usize);
 
 impl ReadyChunk {
-    /// Its length in bytes.
+    /// The chunk size in bytes.
     pub const LEN: usize = Class::Large.chunk();
 
-    /// A new one. Takes the time of all its faults. `None`: the system has no memory.
+    /// Maps a chunk and blocks until all its pages are faulted in. Returns `None` if the system is
+    /// out of memory.
     #[must_use]
     pub fn new() -> Option<Self> {
         let chunk = map_chunk(Class::Large);
@@ -171,8 +176,9 @@ impl ReadyChunk {
             return None;
         }
         for page in (0..Self::LEN).step_by(ALIGN) {
-            // A write each, not one request for all: that would keep other threads from mapping anything for its whole time.
-            // SAFETY: the mapping has so many bytes, and nobody else has it.
+            // Touch each page separately: one call for the whole chunk would block other threads'
+            // mappings while it runs.
+            // SAFETY: the offset is within the mapping, which this function owns exclusively.
             unsafe { ptr::write_volatile(chunk.add(page), 0) };
         }
         Some(Self(chunk.expose_provenance()))
@@ -185,7 +191,7 @@ impl Drop for ReadyChunk {
     }
 }
 
-/// Gives chunks to this thread, for buffers to come.
+/// Adds prefaulted chunks to this thread's pool.
 pub fn stock(chunks: Vec<ReadyChunk>) {
     Class::Large.with(|held| {
         for chunk in chunks {
@@ -195,7 +201,8 @@ pub fn stock(chunks: Vec<ReadyChunk>) {
     });
 }
 
-/// Forgets that this thread was given chunks: those that are free go back to the system, but for the usual few.
+/// Stops retaining this thread's prefaulted chunks. Free chunks beyond the usual few are returned
+/// to the system.
 pub fn clear_stock() {
     Class::Large.with(|held| {
         held.stocked = 0;
@@ -203,17 +210,18 @@ pub fn clear_stock() {
     });
 }
 
-/// Whether large buffers of this thread will soon need new chunks. Never where the program has another allocator.
+/// Returns whether this thread will soon need new large chunks. Always `false` if the program uses
+/// another allocator.
 #[must_use]
 pub fn lacks_chunks() -> bool {
     Class::Large
         .with(|held| held.occupancy.chunks() > 0 && held.occupancy.free() <= held.class.kept())
 }
 
-/// A chunk of zeros, or null if the system has no memory.
+/// Maps a zeroed, aligned chunk. Returns null if the system is out of memory.
 fn map_chunk(class: Class) -> *mut u8 {
     let len = class.chunk();
-    // SAFETY: a new mapping, wherever the system puts it.
+    // SAFETY: this creates a new anonymous mapping at an address chosen by the kernel.
     let mapped = unsafe {
         libc::mmap(
             ptr::null_mut(),
@@ -233,31 +241,33 @@ fn map_chunk(class: Class) -> *mut u8 {
     unmap(mapped, before);
     unmap(chunk.wrapping_add(len), len - before);
     let advice = match class {
-        // Neighbouring chunks would be taken for one long mapping, which a kernel may give huge pages unasked.
+        // Adjacent chunks merge into one mapping, which the kernel might otherwise back with huge
+        // pages.
         Class::Small => libc::MADV_NOHUGEPAGE,
         Class::Large => libc::MADV_HUGEPAGE,
     };
-    // SAFETY: the mapping is this function's. What the kernel does not do costs faults, or small pages.
+    // SAFETY: this function owns the mapping. If the advice fails, only performance suffers.
     unsafe { libc::madvise(chunk.cast(), len, advice) };
     chunk
 }
 
-/// Gives pages that nobody uses back to the system.
+/// Returns unused pages to the system.
 fn unmap(from: *mut u8, len: usize) {
     if len > 0 {
-        // SAFETY: the callers own the pages. What fails leaves them mapped, which harms nobody.
+        // SAFETY: the caller owns the pages. On failure they stay mapped, which is harmless.
         unsafe { libc::munmap(from.cast(), len) };
     }
 }
 
-// SAFETY: `take` deals out memory of at least the layout's size and alignment that nobody else
-// has until it is given back with the same layout, by which both sides tell whose it is. Nothing
-// here unwinds: the map takes its own memory from `System`, for it asks for no such alignment.
+// SAFETY: `take` returns memory with at least the layout's size and alignment, which is exclusive
+// until it is freed with the same layout. The layout selects the same allocator for both calls.
+// Nothing here unwinds: the occupancy map allocates from `System`, because it never requests block
+// alignment.
 unsafe impl GlobalAlloc for DeviceMemory {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match units(layout) {
             Some((class, count)) => class.with(|chunks| chunks.take(count)),
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller upholds the contract of `alloc`.
             None => unsafe { System.alloc(layout) },
         }
     }
@@ -265,38 +275,41 @@ unsafe impl GlobalAlloc for DeviceMemory {
     unsafe fn dealloc(&self, buffer: *mut u8, layout: Layout) {
         match units(layout) {
             Some((class, count)) => class.with(|chunks| chunks.give_back(buffer, count)),
-            // SAFETY: as the caller promises, and it came from `System`.
+            // SAFETY: the caller upholds the contract of `dealloc`, and the buffer came from
+            // `System`.
             None => unsafe { System.dealloc(buffer, layout) },
         }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if units(layout).is_none() {
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller upholds the contract of `alloc_zeroed`.
             return unsafe { System.alloc_zeroed(layout) };
         }
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the contract of `alloc_zeroed`.
         let buffer = unsafe { self.alloc(layout) };
         if !buffer.is_null() {
-            // SAFETY: the buffer has just been made, with the layout's size.
+            // SAFETY: the buffer was just allocated with the layout's size.
             unsafe { ptr::write_bytes(buffer, 0, layout.size()) };
         }
         buffer
     }
 
     unsafe fn realloc(&self, buffer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: the caller promises that the new size is one of a layout.
+        // SAFETY: the caller guarantees that `new_size` forms a valid layout with this alignment.
         let new = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };
         if units(layout).is_none() && units(new).is_none() {
-            // SAFETY: as the caller promises, and it came from `System`.
+            // SAFETY: the caller upholds the contract of `realloc`, and the buffer came from
+            // `System`.
             return unsafe { System.realloc(buffer, layout, new_size) };
         }
-        // SAFETY: the new layout is valid as the caller promises.
+        // SAFETY: the caller guarantees that the new layout is valid.
         let moved = unsafe { self.alloc(new) };
         if !moved.is_null() {
-            // SAFETY: both buffers have so many bytes, and one of them is new.
+            // SAFETY: both buffers are at least this long, and they cannot overlap because one is
+            // new.
             unsafe { ptr::copy_nonoverlapping(buffer, moved, layout.size().min(new_size)) };
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller guarantees that `buffer` was allocated here with `layout`.
             unsafe { self.dealloc(buffer, layout) };
         }
         moved
@@ -366,7 +379,7 @@ mod tests {
         // SAFETY: the buffer was filled and is live.
         let bytes = unsafe { std::slice::from_raw_parts(buffer, layout.size()) };
         assert!(bytes.iter().all(|&byte| byte == mark));
-        // SAFETY: it came from there with this layout.
+        // SAFETY: the buffer was allocated by `DeviceMemory` with this layout.
         unsafe { DeviceMemory.dealloc(buffer, layout) };
     }
 
@@ -382,7 +395,7 @@ mod tests {
 
     #[test]
     fn what_grows_keeps_its_bytes_and_what_is_foreign_is_unmapped() {
-        // SAFETY: layouts are not empty, and buffers are used as they were made.
+        // SAFETY: the layouts are not empty, and each buffer is used with its own layout.
         unsafe {
             let small = DeviceMemory.alloc_zeroed(layout(ALIGN));
             *small = 7;
@@ -416,7 +429,7 @@ mod tests {
                 .collect();
             assert_eq!(held(Class::Large), (11, 2));
             for buffer in buffers {
-                // SAFETY: it came from there with this layout.
+                // SAFETY: the buffer was allocated by `DeviceMemory` with this layout.
                 unsafe { DeviceMemory.dealloc(buffer, layout(CHUNK)) };
             }
             assert_eq!(held(Class::Large), (7, 6), "two are left of the stock");

@@ -1,24 +1,24 @@
-//! Which parts of which chunks are taken. Pure.
+//! Tracks which units of each chunk are allocated. Performs no I/O.
 //!
-//! A shard may hold thousands of chunks, most of them nearly full, so that a walk over them would cost more than what a buffer is
-//! for. They are sorted by the longest run that is free in them, to the power of two below it.
+//! A shard may hold thousands of nearly full chunks, so a linear search would be too slow. Chunks
+//! are bucketed by their longest free run, rounded down to a power of two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Units of a chunk: a bitmap has so many bits.
+/// Units per chunk, one for each bit of the bitmap.
 pub(super) const UNITS: usize = u128::BITS as usize;
 
-/// Runs of 1, 2, 4, ... units, up to a whole chunk.
+/// Number of buckets, for runs of 1, 2, 4, ... units up to a whole chunk.
 const LENGTHS: usize = UNITS.ilog2() as usize + 1;
 
-/// Chunks that are looked at in which a run may be just long enough.
+/// Number of chunks examined in the bucket whose runs may or may not be long enough.
 const TRIED: usize = 4;
 
-/// See the module's documentation.
+/// The allocation bitmaps of a set of chunks, indexed by longest free run.
 pub(super) struct Occupancy {
-    /// Which units of each chunk are taken, by the chunk's address.
+    /// The bitmap of allocated units, by chunk address.
     taken: BTreeMap<usize, u128>,
-    /// Chunks by the longest run that is free in them. Those that are full are in none.
+    /// Chunks bucketed by their longest free run. Full chunks are in no bucket.
     with_room: [BTreeSet<usize>; LENGTHS],
 }
 
@@ -30,31 +30,32 @@ impl Occupancy {
         }
     }
 
-    /// Chunks that are held.
+    /// Returns the number of chunks.
     pub(super) fn chunks(&self) -> usize {
         self.taken.len()
     }
 
-    /// Chunks of which nothing is taken.
+    /// Returns the number of completely free chunks.
     pub(super) fn free(&self) -> usize {
         self.with_room[LENGTHS - 1].len()
     }
 
-    /// Adds a chunk of which nothing is taken.
+    /// Adds a free chunk.
     pub(super) fn add(&mut self, chunk: usize) {
         let before = self.taken.insert(chunk, 0);
         assert!(before.is_none(), "a chunk is added once");
         self.with_room[LENGTHS - 1].insert(chunk);
     }
 
-    /// Removes the highest chunk of which nothing is taken, so that the lower ones stay in use.
+    /// Removes the free chunk with the highest address, so that the lower ones stay in use.
     pub(super) fn remove_free(&mut self) -> Option<usize> {
         let chunk = self.with_room[LENGTHS - 1].pop_last()?;
         self.taken.remove(&chunk);
         Some(chunk)
     }
 
-    /// Takes a run of units from the lowest chunk that is known to have room, so that the highest fall free.
+    /// Allocates a run of units from the lowest chunk known to have room, so that the highest
+    /// chunks become free.
     pub(super) fn take(&mut self, count: u32) -> Option<(usize, u32)> {
         let surely = count.next_power_of_two().ilog2() as usize;
         let perhaps = self.with_room[count.ilog2() as usize].iter().take(TRIED);
@@ -67,7 +68,7 @@ impl Occupancy {
         Some((chunk, at))
     }
 
-    /// Gives a run back. `None` if there is no such chunk.
+    /// Frees a run. Returns `None` if the chunk is unknown.
     pub(super) fn give_back(&mut self, chunk: usize, at: u32, count: u32) -> Option<()> {
         let before = *self.taken.get(&chunk)?;
         self.change(chunk, before, before & !(ones(count) << at));
@@ -89,15 +90,15 @@ impl Occupancy {
     }
 }
 
-/// So many ones from bit 0 on.
+/// Returns a mask of the lowest `count` bits.
 const fn ones(count: u32) -> u128 {
     u128::MAX >> (u128::BITS - count)
 }
 
-/// The lowest run of `count` bits that are not set in `taken`.
+/// Returns the start of the lowest run of `count` clear bits in `taken`.
 fn free_run(taken: u128, count: u32) -> Option<u32> {
     let mut starts = !taken;
-    // After each step, a bit is set where a run of so many begins.
+    // After each step, a bit is set wherever a free run of length `have` starts.
     let mut have = 1;
     while have < count && starts != 0 {
         let step = have.min(count - have);
@@ -107,7 +108,8 @@ fn free_run(taken: u128, count: u32) -> Option<u32> {
     (starts != 0).then(|| starts.trailing_zeros())
 }
 
-/// The binary logarithm of the longest run of bits that are not set in `taken`, rounded down. `None`: all are set.
+/// Returns the base-2 logarithm of the longest run of clear bits in `taken`, rounded down, or
+/// `None` if all bits are set.
 fn longest_run(taken: u128) -> Option<usize> {
     let mut starts = !taken;
     let mut found = None;
@@ -116,7 +118,7 @@ fn longest_run(taken: u128) -> Option<usize> {
             break;
         }
         found = Some(length);
-        // Of twice the length.
+        // Keep only the starts of runs twice as long.
         starts &= starts.checked_shr(1 << length).unwrap_or(0);
     }
     found
@@ -154,7 +156,7 @@ mod tests {
         (1..=3).for_each(|chunk| occupancy.add(chunk));
         assert_eq!(occupancy.take(120), Some((1, 0)));
         assert_eq!(occupancy.take(60), Some((2, 0)));
-        // Five of the eight that are left, then three.
+        // Take five of the remaining eight units, then three.
         assert_eq!(occupancy.take(5), Some((1, 120)));
         assert_eq!(occupancy.take(3), Some((1, 125)));
         assert_eq!(occupancy.take(68), Some((2, 60)), "it just fits");

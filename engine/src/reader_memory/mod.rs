@@ -1,10 +1,12 @@
-//! Free memory for readers: what was written and read lately stays in memory as long as nobody else needs that.
+//! Lends the host's free memory to the read caches, so that recently written and read data stays in
+//! memory until other processes need it.
 //!
-//! A thread beside the shards asks the kernel what is free ([`Kernel`]), decides who has how much of it ([`shares`]), and makes new memory
-//! ready, so that no shard waits for pages. It sleeps until a shard has dropped something for want of room, and while none has
-//! more than its own memory it has no timer.
+//! A dedicated thread reads the free memory from the kernel ([`Kernel`]), divides it among the
+//! shards ([`shares`]), and prefaults new memory so that no shard waits for page faults. It sleeps
+//! until a shard evicts data for lack of room, and it has no timer while no shard has extra memory.
 //!
-//! What a shard has of its own is `shard.tail.bytes` and `shard.cache.bytes`. Where these are sizes that somebody has set, they stay.
+//! A shard's base memory is `shard.tail.bytes` and `shard.cache.bytes`. A cache with an explicit
+//! size does not grow.
 
 mod shares;
 
@@ -24,29 +26,30 @@ use crate::shard::Shard;
 use crate::shard::mesh::Message;
 use shares::{Order, STEP, Shares, Why};
 
-/// The part of the free memory that may hold what was read from files, as a divisor. What of that is not used serves the tail.
+/// The share of the extra memory that the read cache may use, as a divisor. The tail uses whatever
+/// the read cache does not.
 const CACHE_PART: u64 = 4;
 
-/// Processor time that a [`STEP`] is taken to cost before one was made.
+/// The assumed CPU cost of a [`STEP`] until one has been measured.
 const FIRST_COST: Duration = Duration::from_millis(20);
 
-/// The thread that shares out memory; it ends with this.
+/// A handle to the thread that distributes memory. Dropping it stops the thread.
 #[derive(Debug)]
 pub(crate) struct ReaderMemory(flume::Sender<Event>);
 
 enum Event {
-    /// A shard has dropped pages for want of room.
+    /// A shard has evicted pages for lack of room.
     Lack {
         shard: usize,
-        /// How often its readers have waited for the device so far.
+        /// The shard's total number of cache misses.
         misses: u64,
-        /// Whether it would have to ask the system for the next large buffers.
+        /// Whether the shard needs new chunks for its next large buffers.
         lacks_chunks: bool,
     },
     Stop,
 }
 
-/// What a shard has for its readers without any free memory, and which of it may grow.
+/// A shard's base cache sizes, and whether each may grow.
 #[derive(Clone, Copy, Debug)]
 struct Own {
     tail: MemorySize,
@@ -54,10 +57,11 @@ struct Own {
 }
 
 impl ReaderMemory {
-    /// Shares out memory among the shards with these inboxes. `None` where the configuration leaves nothing to share.
+    /// Starts distributing memory among the shards with these inboxes. Returns `None` if the
+    /// configuration allows no growth.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be spawned.
     pub(crate) fn start(
         config: &Config,
         inboxes: &[flume::Sender<Message>],
@@ -76,14 +80,14 @@ impl ReaderMemory {
         }
         let (tell, events) = flume::unbounded();
         for (shard, inbox) in inboxes.iter().enumerate() {
-            // A shard that has ended ends the broker.
+            // Ignoring the error is safe: the broker stops if a shard has exited.
             let _ = inbox.send(listen(shard, tell.clone()));
         }
         let inboxes = inboxes.to_vec();
         let shares = Shares::new(inboxes.len(), most);
         let kernel = Kernel::this();
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
-        // Not joined: it ends at once, and touches nothing that goes before.
+        // The thread is not joined: it exits promptly and borrows nothing from the broker.
         thread.spawn(move || share_out(shares, &kernel, own, &events, &inboxes))?;
         Ok(Some(Self(tell)))
     }
@@ -91,12 +95,12 @@ impl ReaderMemory {
 
 impl Drop for ReaderMemory {
     fn drop(&mut self) {
-        // A thread that has ended needs no telling.
+        // The send fails only if the thread has already exited.
         let _ = self.0.send(Event::Stop);
     }
 }
 
-/// Has a shard say when it lacks memory for readers.
+/// Returns a message that makes a shard report when it lacks reader memory.
 fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
     Message::Work(Box::new(move |owner: &Rc<Shard>| {
         let metrics = owner.metrics().clone();
@@ -106,7 +110,7 @@ fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
                 misses: metrics.counter(Counter::CacheMisses),
                 lacks_chunks: device_memory::lacks_chunks(),
             };
-            // While the broker ends nobody listens.
+            // The receiver is gone during shutdown.
             let _ = tell.send(lack);
         }));
     }))
@@ -140,7 +144,8 @@ fn share_out(
         }
         let tell = |order: Order, chunks| {
             tracing::debug!(?order, "memory for readers");
-            // Waits where a shard has much to do, and then cannot change anything anyway. One that has ended ends the broker.
+            // This blocks while the shard's inbox is full, when the shard could not apply a change
+            // anyway. If the shard has exited, the broker stops.
             let _ = inboxes[order.shard].send(carry_out(order, chunks, own));
         };
         for order in shares.look(Instant::now(), kernel.room(), kernel.waited()) {
@@ -148,7 +153,8 @@ fn share_out(
         }
         if let Some(shard) = shares.next(Instant::now()) {
             let mut chunks = Vec::new();
-            // A shard of small buffers makes its memory itself: at the same cost, so no faster.
+            // A shard that uses only small buffers faults in its own memory. That costs as much, so
+            // it grows no faster.
             if lacks_chunks[shard] {
                 let before = thread_time();
                 chunks = ready(STEP);
@@ -159,13 +165,13 @@ fn share_out(
     }
 }
 
-/// New memory, already given by the system.
+/// Allocates prefaulted chunks.
 fn ready(bytes: u64) -> Vec<ReadyChunk> {
     let chunks = bytes / ReadyChunk::LEN as u64;
     (0..chunks).map_while(|_| ReadyChunk::new()).collect()
 }
 
-/// What a shard does about an order.
+/// Returns the message that applies an order on a shard.
 fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: Own) -> Message {
     Message::Work(Box::new(move |shard: &Rc<Shard>| {
         device_memory::stock(chunks);
@@ -176,7 +182,8 @@ fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: Own) -> Message {
         };
         shard.metrics().add(counter(why), bytes);
         device_memory::clear_stock();
-        // Where nothing is left, not even logs that nobody uses keep what they kept for its sake.
+        // When all extra memory is returned, briefly drop the limits further so that idle logs
+        // release their pages too.
         let is_over = order.bytes == 0;
         let meanwhile = if is_over { own.at_worst() } else { limits };
         shard.storage().set_reader_memory(meanwhile);
@@ -194,7 +201,7 @@ fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: Own) -> Message {
 }
 
 impl Own {
-    /// Nothing but what somebody has set.
+    /// Returns the smallest limits: the explicit sizes, and zero for `auto`.
     fn at_worst(self) -> Limits {
         let set = |own: MemorySize| match own {
             MemorySize::Auto | MemorySize::AutoFrom(_) => 0,
@@ -206,7 +213,7 @@ impl Own {
         }
     }
 
-    /// The limits of a shard that has so many bytes besides.
+    /// Returns the limits of a shard that has `more` extra bytes.
     fn with(self, more: u64) -> Limits {
         let sum = |own: MemorySize, more: u64| {
             let more = match own {

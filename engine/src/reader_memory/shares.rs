@@ -1,89 +1,96 @@
-//! How much of the free memory readers have, and which shard. Pure: it is told what happens, and says what to do.
+//! The policy that divides free memory among the shards' read caches. It is a state machine without
+//! I/O.
 //!
-//! - A shard gets more when it has dropped pages for want of room and one of its readers has waited for the device lately. A broker
-//!   that only takes in records, or whose readers all keep up, has no use for more of them in memory.
-//! - All shards together have at most half of what would be free without them, so whoever asks for memory finds as much again before
-//!   anything has to be given back. While little is free and somebody waits for memory, a quarter.
-//! - New memory costs processor time, which is bounded: a broker grows over seconds where pages are cheap, over minutes where a
-//!   hypervisor has to find them first.
-//! - What nobody adds to any more is given back after a while, and then there is nothing to look after.
+//! - A shard grows if it has evicted pages for lack of room and has had a recent cache miss. A
+//!   broker that only receives records, or whose consumers all keep up, does not benefit from more
+//!   memory.
+//! - The shards together use at most half of the memory that would be free without them, so other
+//!   processes can allocate as much again before anything must be returned. While free memory is
+//!   low and processes stall on memory, the limit is a quarter.
+//! - The CPU time spent faulting in new memory is bounded. Growth takes seconds where pages are
+//!   cheap, and minutes where a hypervisor must back them first.
+//! - All extra memory is returned when no shard has needed more for a while. The thread then needs
+//!   no timer.
 
 use std::time::{Duration, Instant};
 
 use crate::checks::kernel::{Limiter, Room};
 
-/// What a shard gets at a time.
+/// The amount by which a shard grows at a time.
 pub(super) const STEP: u64 = 16 << 20;
 
-/// What stays free, whoever has the rest.
+/// The minimum memory that is always left free.
 const LEAST_FREE: u64 = 256 << 20;
 
-/// How often the kernel is asked while shards have some of the free memory: several times in the second in which others are to have it.
+/// Polling interval while shards hold extra memory. It is well below the second within which memory
+/// should be returned.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The same where so little is free that a fast program takes all of it between two looks.
+/// The shortest polling interval, used when a fast program could allocate all free memory between
+/// two polls.
 const SHORTEST_LOOK: Duration = Duration::from_millis(10);
 
-/// What the fastest programs take in a millisecond.
+/// The assumed maximum allocation rate of other programs, in bytes per millisecond.
 const FASTEST: u64 = 16 << 20;
 
-/// Where memory vanishes so fast that nothing will be free after this time, all is given back at once.
+/// If free memory is falling fast enough to run out within this time, all extra memory is returned
+/// at once.
 const SOON: Duration = Duration::from_millis(250);
 
-/// The part of a core that new memory may cost, as a divisor.
+/// The share of a core that faulting in new memory may use, as a divisor.
 const PART_OF_CORE: u32 = 10;
 
-/// How long a shard's lack counts. Then it is asked whether there still is one.
+/// Time for which a shard's report of a shortage is valid. The shard must then report it again.
 const LACK: Duration = Duration::from_secs(10);
 
-/// A reader that has waited for the device within this time shows that more memory would be of use.
+/// A cache miss within this time indicates that more memory would help.
 const MISSED: Duration = Duration::from_secs(60 * 60);
 
-/// When no shard has lacked memory for so long, all is given back.
+/// All extra memory is returned if no shard has reported a shortage for this long.
 const IDLE: Duration = Duration::from_secs(10 * 60);
 
-/// How long nobody gets more after somebody has waited for memory, or some was given back.
+/// Time for which growth is suspended after memory pressure or after memory was returned.
 const CAUTION: Duration = Duration::from_secs(10);
 
-/// Somebody waits for memory if it is for more than this part of the time, as a divisor.
+/// The share of time stalled on memory that counts as pressure, as a divisor.
 const WAITING_PART: u32 = 10;
 
-/// Little is free if it is less than this part of all, as a divisor. Where more is, others wait at limits of their own, and would have
-/// nothing of what is given back.
+/// The share of total memory below which free memory counts as low, as a divisor. With more free,
+/// stalls are caused by other processes' own limits, and returning memory would not help.
 const SCARCE_PART: u64 = 4;
 
-/// Why memory is given back.
+/// The reason memory is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Why {
-    /// Little is free.
+    /// Free memory is low.
     Scarce(Limiter),
-    /// Somebody waits for memory.
+    /// Processes are stalling on memory.
     Pressure,
-    /// Nobody has use for it.
+    /// The memory is no longer needed.
     Idle,
 }
 
-/// What a shard has from now on, beside its own memory for readers.
+/// A shard's new amount of extra reader memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Order {
     pub(super) shard: usize,
     pub(super) bytes: u64,
-    /// What it gives back, and why.
+    /// The number of bytes that the shard returns, and the reason.
     pub(super) returned: Option<(u64, Why)>,
 }
 
-/// See the module's documentation.
+/// The extra reader memory of each shard, and the state needed to adjust it.
 #[derive(Debug)]
 pub(super) struct Shares {
-    /// What all shards have at most.
+    /// The configured limit for all shards together.
     most: u64,
     shards: Vec<Share>,
-    /// What they may have as things stand.
+    /// The current limit for all shards together.
     allowed: u64,
     looked: Option<(Instant, Duration)>,
-    /// What was free at the last look.
+    /// The free memory at the last poll.
     free: u64,
-    /// What would have been free without the shards, a while ago.
+    /// An earlier sample of the memory that would be free without the shards' extra memory.
     before: Option<(Instant, u64)>,
     lacked: Option<Instant>,
     pressed_until: Option<Instant>,
@@ -94,7 +101,7 @@ pub(super) struct Shares {
 struct Share {
     bytes: u64,
     lacks_since: Option<Instant>,
-    /// How often its readers had waited for the device when it last said so, and when that became more.
+    /// The cache misses at the shard's last report. `missed_at` is when they last increased.
     misses: u64,
     missed_at: Option<Instant>,
 }
@@ -114,7 +121,7 @@ impl Shares {
         }
     }
 
-    /// A shard has dropped what readers may still want. So often they have waited for the device so far.
+    /// Records that a shard has evicted pages. `misses` is its total number of cache misses.
     pub(super) fn lacks(&mut self, now: Instant, shard: usize, misses: u64) {
         let share = &mut self.shards[shard];
         share.lacks_since = Some(now);
@@ -124,7 +131,8 @@ impl Shares {
         self.lacked = Some(now);
     }
 
-    /// Takes in what the kernel says: the room there is, and how long somebody has waited for memory so far.
+    /// Processes a poll of the kernel's available memory and cumulative stall time, and returns the
+    /// resulting orders.
     pub(super) fn look(
         &mut self,
         now: Instant,
@@ -143,7 +151,7 @@ impl Shares {
         let is_idle = self
             .lacked
             .is_none_or(|at| now.saturating_duration_since(at) >= IDLE);
-        // Where the kernel says nothing, nothing is known to be free.
+        // If the kernel reports nothing, assume that no memory is free.
         let usual = room.map_or(0, |room| allowed(held, &room, false));
         self.free = room.map_or(0, |room| room.free);
         let vanishes = self.vanishes(now, held);
@@ -165,7 +173,7 @@ impl Shares {
         orders
     }
 
-    /// The shard that gets the next [`STEP`], if one does now.
+    /// Returns the shard that should grow by a [`STEP`] now, if any.
     pub(super) fn next(&self, now: Instant) -> Option<usize> {
         let is_early = |from: Option<Instant>| from.is_some_and(|from| now < from);
         if is_early(self.grow_from)
@@ -178,7 +186,7 @@ impl Shares {
         wanting.min_by_key(|shard| self.shards[*shard].bytes)
     }
 
-    /// A shard gets a [`STEP`], for which memory was made ready at this cost of processor time.
+    /// Grows a shard by a [`STEP`]. `cost` is the CPU time spent prefaulting the memory.
     pub(super) fn grow(&mut self, now: Instant, shard: usize, cost: Duration) -> Order {
         self.grow_from = Some(now + cost * (PART_OF_CORE - 1));
         let share = &mut self.shards[shard];
@@ -191,7 +199,7 @@ impl Shares {
         }
     }
 
-    /// How long until there is something to do besides waiting for shards. `None`: nothing.
+    /// Returns the time until the next poll, or `None` to wait only for reports from shards.
     pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
         let soon = Duration::from_millis(self.free / FASTEST).clamp(SHORTEST_LOOK, LOOK);
         let looked = self.looked.filter(|_| self.held() > 0);
@@ -210,7 +218,8 @@ impl Shares {
         Some(until.saturating_duration_since(now))
     }
 
-    /// Whether others take memory so fast that nothing will be free [`SOON`].
+    /// Returns whether other processes are allocating fast enough to exhaust free memory within
+    /// [`SOON`].
     fn vanishes(&mut self, now: Instant, held: u64) -> bool {
         let all = held.saturating_add(self.free);
         let (then, before) = *self.before.get_or_insert((now, all));
@@ -227,7 +236,7 @@ impl Shares {
         self.shards.iter().map(|share| share.bytes).sum()
     }
 
-    /// Takes from each shard its part of what is too much.
+    /// Shrinks all shards proportionally to fit the current limit.
     fn shrink(&mut self, now: Instant, held: u64, why: Why) -> Vec<Order> {
         self.grow_from = Some(now + CAUTION);
         let left = |bytes: u64| {
@@ -249,7 +258,8 @@ impl Shares {
         orders.collect()
     }
 
-    /// Shards whose lack was a while ago are given what they have, so that they tell of another.
+    /// Resends the current amount to shards whose report has expired, which makes them report a new
+    /// shortage.
     fn ask_again(&mut self, now: Instant) -> Vec<Order> {
         let is_old = |since: Instant| now.saturating_duration_since(since) >= LACK;
         let shards = self.shards.iter_mut().enumerate();
@@ -272,7 +282,8 @@ impl Share {
     }
 }
 
-/// What readers may have where they hold `held` and this room is left.
+/// Returns the limit for all shards, given that they hold `held` bytes and `room` is still
+/// available.
 fn allowed(held: u64, room: &Room, is_pressed: bool) -> u64 {
     let all = held.saturating_add(room.free);
     let part = match is_pressed {
@@ -297,7 +308,7 @@ mod tests {
         })
     }
 
-    /// Two shards that grow as far as they may on a machine with so much memory to spare.
+    /// Returns two shards that have grown as far as possible on a host with `free` bytes available.
     fn grown(now: Instant, free: u64, most: u64) -> Shares {
         let mut shares = Shares::new(2, most);
         loop {
@@ -336,7 +347,7 @@ mod tests {
         let now = Instant::now();
         let mut shares = grown(now, 8 * GIB, u64::MAX);
         let held = shares.held();
-        // Somebody has taken 3 GiB in ten seconds.
+        // Another process has allocated 3 GiB in ten seconds.
         let now = now + 10 * SECOND;
         let orders = shares.look(now, room(5 * GIB - held), Duration::ZERO);
         let returned: u64 = orders
@@ -364,7 +375,7 @@ mod tests {
         let (mut free, mut at) = (0, now);
         while shares.held() > 0 {
             at += shares.pause(at).expect("there is something to give back");
-            // 4 GiB a second.
+            // 4 GiB per second.
             let taken = (at - now).as_millis() as u64 * (4 << 20);
             free = (4 * GIB - shares.held()).saturating_sub(taken);
             shares.look(at, room(free), Duration::ZERO);
@@ -403,7 +414,7 @@ mod tests {
         shares.lacks(now, 0, 0);
         shares.look(now, room(8 * GIB), Duration::ZERO);
         assert_eq!((shares.next(now), shares.pause(now)), (None, Some(LACK)));
-        // It is asked again, and is silent if nobody writes any more: then there is nothing to do.
+        // The shard is prompted again. Without new writes it reports nothing, and no timer remains.
         let orders = shares.look(now + LACK, room(8 * GIB), Duration::ZERO);
         assert_eq!(orders.len(), 1);
         assert_eq!(shares.pause(now + LACK), None);

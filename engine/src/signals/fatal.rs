@@ -32,16 +32,17 @@ const SIGNALS: [(c_int, &str); 6] = [
 /// Time for the report. Other threads keep running meanwhile, and other brokers take over only when the process has ended.
 const DEADLINE_S: u32 = 5;
 
-/// The innermost frames that are logged.
+/// Maximum number of frames logged, starting from the innermost.
 const MAX_FRAMES: usize = 128;
 
-/// Longer lines are cut. A pipe does not interleave writes of this size.
+/// Longer lines are truncated. A pipe does not interleave writes of this size.
 const MAX_LINE_LEN: usize = 4096;
 
 /// A fault this close to a frame's stack pointer has hit the guard page.
 const GUARD_DISTANCE: usize = 16 << 10;
 
-/// Parsing debug information needs a deep stack, whatever `RUST_MIN_STACK` says.
+/// The reporter's stack size. Parsing debug information needs a deep stack, regardless of
+/// `RUST_MIN_STACK`.
 const REPORTER_STACK: usize = 2 << 20;
 
 static REPORTER: OnceLock<Thread> = OnceLock::new();
@@ -76,7 +77,7 @@ struct Crash {
 pub enum Format {
     /// Plain lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -131,7 +132,8 @@ extern "C" fn on_fatal_signal(signal: c_int, info: *mut libc::siginfo_t, _: *mut
         let address = unsafe { ((*info).si_code > 0).then(|| (*info).si_addr().addr()) };
         CRASH.record(address);
     }
-    // The same thread is here again if the unwinder has faulted on a damaged stack. The frames up to there are logged.
+    // The same thread re-enters if the unwinder faults on a corrupt stack. The frames collected so
+    // far are logged.
     if claim.is_ok() || claim == Err(thread_id) {
         CRASH.is_recorded.store(true, SeqCst);
         // On Linux this is an atomic swap and a futex call.
@@ -161,7 +163,7 @@ fn set_deadline() {
 }
 
 fn unblock(signal: c_int) {
-    // SAFETY: zeros are an empty signal set; the old mask is not asked for.
+    // SAFETY: zeros are an empty signal set, and the pointer for the old mask may be null.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigaddset(&raw mut set, signal);

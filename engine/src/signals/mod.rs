@@ -1,10 +1,10 @@
-//! SIGTERM and SIGINT: the first asks for a clean shutdown, the second ends the process at
-//! once. SIGHUP asks to read the configuration again, as it does of other servers; a terminal that is closed sends it
-//! too, and the broker serves on.
+//! Signal handling. The first SIGTERM or SIGINT starts a clean shutdown, and the second exits
+//! immediately. SIGHUP reloads the configuration, so the broker keeps running when its terminal is
+//! closed.
 //!
-//! The signals are blocked in the first thread before it starts any other, so that every
-//! thread inherits the mask; one thread waits for them (`sigwait`). Only fatal signals have a
-//! handler, in [`fatal`].
+//! The main thread blocks these signals before it spawns any other thread, so that all threads
+//! inherit the mask. One thread waits for them with `sigwait`. Only fatal signals have a handler,
+//! in [`fatal`].
 
 mod fatal;
 
@@ -15,32 +15,32 @@ use std::time::{Duration, Instant};
 
 pub use fatal::Format;
 
-/// Signals that are waited for.
+/// The signals handled with `sigwait`.
 const SIGNALS: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// To shut down cleanly; the name of the signal.
+    /// Shut down cleanly. Contains the signal's name.
     Stop(&'static str),
-    /// To read the configuration and the certificates again.
+    /// Reload the configuration and the certificates.
     Reload,
 }
 
-/// A second signal this soon is the first once more: `timeout` and terminals send it to the
-/// process and to its group.
+/// A second signal within this time is a duplicate: `timeout` and terminals signal both the process
+/// and its group.
 const ECHO: Duration = Duration::from_millis(200);
 
-/// The signals, blocked. To be made before any other thread starts.
+/// The set of blocked signals. Must be created before any other thread is spawned.
 pub struct Signals {
     set: libc::sigset_t,
 }
 
 impl Signals {
-    /// Blocks the signals in this thread and those that it starts from now on.
+    /// Blocks the signals in this thread and in threads that it spawns later.
     ///
     /// # Errors
-    /// The system refuses.
+    /// `pthread_sigmask` failed.
     pub fn block() -> io::Result<Self> {
         let mut set = MaybeUninit::<libc::sigset_t>::uninit();
         // SAFETY: sigemptyset initialises the set that it is given.
@@ -49,10 +49,10 @@ impl Signals {
             set.assume_init_mut()
         };
         for signal in SIGNALS {
-            // SAFETY: the set is initialised, and the signal is one of the system's.
+            // SAFETY: the set is initialised, and the signal number is valid.
             unsafe { libc::sigaddset(set, signal) };
         }
-        // SAFETY: the set is initialised; the old mask is not asked for.
+        // SAFETY: the set is initialised, and the pointer for the old mask may be null.
         match unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, set, std::ptr::null_mut()) } {
             0 => Ok(Self { set: *set }),
             error => Err(io::Error::from_raw_os_error(error)),
@@ -67,8 +67,8 @@ impl Signals {
         fatal::install(format).map(|()| self)
     }
 
-    /// Waits in a thread of its own: tells what is asked for, up to the first signal to stop, and
-    /// ends the process at the second, as a shell would report it.
+    /// Spawns a thread that passes signals to `tell`, up to the first stop signal. A second stop
+    /// signal exits the process with status 128 plus the signal number.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -84,7 +84,7 @@ impl Signals {
             let asked = Instant::now();
             let second = loop {
                 let signal = self.wait();
-                // Who closes the terminal of a broker that stops does not want it to stop worse.
+                // Closing the terminal must not abort a clean shutdown.
                 if signal != libc::SIGHUP && asked.elapsed() > ECHO {
                     break signal;
                 }

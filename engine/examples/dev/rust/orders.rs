@@ -1,4 +1,4 @@
-//! Orders are kept for a week: a test with a broker of its own, and without waiting for a week.
+//! Tests a retention period of one week against a private broker, by advancing the broker's clock.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use millrace_client::{
 
 const WEEK_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// A broker that lives until it is dropped, and at most as long as this process.
+/// A broker process that stops when this value is dropped or the test process exits.
 struct Broker {
     process: Child,
     addresses: serde_json::Value,
@@ -20,7 +20,7 @@ struct Broker {
 
 impl Broker {
     fn start(options: &[&str]) -> Self {
-        // In this repository the tests have just built one.
+        // Inside this repository, use the binary that Cargo built for the tests.
         let built = option_env!("CARGO_BIN_EXE_millrace").unwrap_or("millrace");
         let program = std::env::var("MILLRACE").unwrap_or_else(|_| built.to_owned());
         let mut command = Command::new(program);
@@ -39,7 +39,7 @@ impl Broker {
         self.addresses[protocol].as_str().unwrap()
     }
 
-    /// Turns the broker's clock. What was due has happened when this returns.
+    /// Advances the broker's clock. Returns after all work that became due has run.
     fn pass_time(&self, millis: u64) {
         let body = format!("{{\"advance_ms\": {millis}}}");
         let mut http = TcpStream::connect(self.address("http")).unwrap();
