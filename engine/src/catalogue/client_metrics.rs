@@ -9,12 +9,12 @@ pub(super) const FAMILIES: &[Family] = &[Family {
         int("interval.ms")
             .is("300000")
             .within(100, 3_600_000)
-            .says("How often clients send these metrics."),
+            .says("Interval at which clients push these metrics."),
         list("match")
             .is("")
-            .says("Which clients send them: name=expression, with commas between."),
+            .says("Clients that push these metrics: a comma-separated list of name=expression."),
         list("metrics")
             .is("")
-            .says("The metrics that are sent, by the beginnings of their names; * for all."),
+            .says("Name prefixes of the metrics to push, or * for all."),
     ],
 }];

@@ -11,25 +11,25 @@ pub(super) const FAMILIES: &[Family] = &[
                 .is("5000")
                 .from(1)
                 .defaults_from(&["group.consumer.heartbeat.interval.ms"])
-                .says("How often members of this group are told to send a heartbeat."),
+                .says("Heartbeat interval for members of this group."),
             int("consumer.session.timeout.ms")
                 .is("45000")
                 .from(1)
                 .defaults_from(&["group.consumer.session.timeout.ms"])
-                .says("Time without a heartbeat after which a member of this group is out."),
+                .says("Time without a heartbeat after which a member is removed from this group."),
         ],
     },
     Family {
-        help: "How long changes are gathered before partitions are assigned anew.",
-        without_effect: Some("they are assigned with the first heartbeat that needs it"),
+        help: "Time for which changes are collected before a new partition assignment is computed.",
+        without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
         rows: &[int("consumer.assignment.interval.ms")
             .is("1000")
             .from(0)
             .defaults_from(&["group.consumer.assignment.interval.ms"])],
     },
     Family {
-        help: "Groups that share the records of a partition.",
-        without_effect: Some("there are no share groups here"),
+        help: "Share groups, whose members share the records of a partition.",
+        without_effect: Some("share groups are not supported"),
         rows: &[
             int("share.assignment.interval.ms")
                 .is("1000")
@@ -63,8 +63,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Groups of Kafka Streams whose tasks the broker assigns.",
-        without_effect: Some("Kafka Streams uses the classic protocol here"),
+        help: "Kafka Streams groups with broker-side task assignment.",
+        without_effect: Some("Kafka Streams uses the classic group protocol with Millrace"),
         rows: &[
             int("streams.assignment.interval.ms")
                 .is("1000")

@@ -203,215 +203,290 @@ impl Config {
 }
 
 settings! {
-    /// Directory of everything the broker stores.
+    /// Directory in which the broker stores all its data.
     data_dir: PathBuf = "data.dir", "./data";
-    /// Address of the native protocol, QUIC over UDP; 0.0.0.0 is every address of this machine, of IPv6 too. Port 0 picks a free one.
+    /// Listen address of the native protocol (QUIC over UDP). 0.0.0.0 listens on all IPv4 and IPv6
+    /// addresses. Port 0 selects a free port.
     quic: SocketAddr = "quic", "0.0.0.0:9644";
-    /// Address of the Kafka protocol over TCP, or none; 0.0.0.0 is every address of this machine, of IPv6 too. Port 0 picks a free one.
+    /// Listen address of the Kafka protocol (TCP), or none. 0.0.0.0 listens on all IPv4 and IPv6
+    /// addresses. Port 0 selects a free port.
     kafka: Listener = "kafka", "0.0.0.0:9092";
-    /// Host and port that Kafka clients are told to connect to, or none for the address that each of them has reached this broker at.
+    /// Host and port advertised to Kafka clients, or none to advertise the address that each client
+    /// connected to.
     advertised_listeners: Advertised = "advertised.listeners", "none";
-    /// Address of the console, metrics and health over HTTP, or none. Local by default, for it has no encryption.
+    /// HTTP listen address for the console, metrics and health checks, or none. The default is
+    /// localhost because HTTP is not encrypted.
     http: Listener = "http", "127.0.0.1:9645";
-    /// Names under which browsers reach the console, with commas between: console.example.com, for example where a proxy stands before it. Addresses and localhost need no mention.
+    /// Comma-separated host names that browsers use to reach the console, for example
+    /// console.example.com behind a proxy. IP addresses and localhost are always allowed.
     http_hosts: Hosts = "console.hosts", "none";
-    /// Number of shards, one per core: 1 to 255, or all for as many as the CPU set, the CPU quota and the memory limit of this process allow.
+    /// Number of shards, one per core: 1 to 255, or all for as many as the process's CPU set, CPU
+    /// quota and memory limit allow.
     cores: Cores = "cores", "all";
-    /// Identity of this broker.
+    /// The ID of this broker.
     node_id: u32 = "node.id", "0";
 
-    /// Brokers that keep the metadata of a new cluster, with their QUIC addresses: 1@host:9644,2@host:9644,3@host:9644. A broker that joins one later names any of it. None for a broker alone.
+    /// Initial voters of the metadata quorum, with their QUIC addresses:
+    /// 1@host:9644,2@host:9644,3@host:9644. A broker that joins later can list any brokers of the
+    /// cluster. Use none for a standalone broker.
     controller_quorum_voters: Voters = "controller.quorum.voters", "none";
-    /// How many brokers shall keep the metadata: an odd number, which the cluster sees to by itself as brokers come and are decommissioned, or 0 to see to it by hand.
+    /// Target number of voters in the metadata quorum: an odd number, which the cluster maintains
+    /// as brokers are added and decommissioned, or 0 to manage the voters manually.
     controller_quorum_voter_target: VoterTarget = "controller.quorum.voter.target", "3";
-    /// A broker that keeps the metadata and was silent for so long is replaced by another in that, if one stands by; 0 for never.
+    /// Time after which an unresponsive voter is replaced by another broker, if one is available. 0
+    /// disables replacement.
     controller_quorum_voter_replace: Period = "controller.quorum.voter.replace.ms", "300000";
-    /// Identity of the cluster that this broker is one of, 32 hexadecimal digits; none for a broker alone, which draws one.
+    /// The cluster ID, as 32 hexadecimal digits. Use none for a standalone broker, which generates
+    /// its own.
     cluster_id: Option<ClusterId> = "cluster.id", "none";
-    /// Host and port at which peers and native clients find this broker, or none for what the voters say of it, or the address it listens on.
+    /// Host and port advertised to other brokers and native clients. With none, the broker uses its
+    /// entry in controller.quorum.voters, or else its listen address.
     advertised_quic: Advertised = "advertised.quic", "none";
-    /// Rack that this broker stands in, or none. Replicas of a partition are spread over racks, and consumers may read in their own.
+    /// Rack that this broker stands in, or none. The replicas of a partition are spread across
+    /// racks, and consumers can fetch from their own rack.
     broker_rack: Rack = "broker.rack", "none";
-    /// Where consumers that say their rack read: `rack`, from a replica in it that is in sync, or `leader`. Kafka's names of classes are taken as well.
+    /// Replica that serves consumers that specify a rack: `rack` (an in-sync replica in the same
+    /// rack) or `leader`. Kafka's class names are also accepted.
     replica_selector: ReplicaSelector = "replica.selector.class", "rack";
-    /// A broker that the controller has not heard of for so long is fenced: others lead its partitions.
+    /// Time without a heartbeat after which the controller fences a broker and moves the leadership
+    /// of its partitions to other brokers.
     broker_session_timeout: Period = "broker.session.timeout.ms", "900";
-    /// How often a broker tells the controller that it lives. At most half of broker.session.timeout.ms.
+    /// Interval between a broker's heartbeats to the controller. At most half of
+    /// broker.session.timeout.ms.
     broker_heartbeat_interval: Period = "broker.heartbeat.interval.ms", "200";
-    /// A broker whose lease has run out and that reaches no majority of the voters for this long disconnects its clients, so that they use other brokers. With -1 it keeps serving them.
+    /// Time after which a broker with an expired lease that cannot reach a majority of the voters
+    /// disconnects its clients, so that they use other brokers. With -1 it keeps serving them.
     broker_isolation_timeout: Unlimited<Period> = "broker.isolation.timeout.ms", "1s";
 
-    /// Bytes of produced frames that a shard holds at a time before it stops reading from its streams; and as many of what it
-    /// follows, where topics have several replicas. The default is lowered to fit the memory limit.
+    /// Maximum bytes of produced data that a shard buffers before it stops reading from producers.
+    /// A shard buffers up to the same amount again for the replicas that it follows. The default is
+    /// lowered to fit the memory limit.
     shard_memory_bytes: ByteSize = "shard.memory.bytes", "128MiB";
-    /// Bytes of log that a shard keeps in memory for readers of history: a size, or auto for 32 MiB (less under a low memory limit) and what reader.memory.bytes adds.
+    /// Size of each shard's cache for reads of older data, or auto for 32 MiB (less under a low
+    /// memory limit) plus a share of reader.memory.bytes.
     shard_cache_bytes: MemorySize = "shard.cache.bytes", "auto";
-    /// Bytes of the newest writes that a shard keeps in memory for readers of the tail: a size, or auto for 32 MiB (less under a low memory limit) and what
-    /// reader.memory.bytes adds.
+    /// Size of each shard's cache of recent writes, which serves consumers at the end of the log,
+    /// or auto for 32 MiB (less under a low memory limit) plus a share of reader.memory.bytes.
     shard_tail_bytes: MemorySize = "shard.tail.bytes", "auto";
-    /// Free memory that the broker may take besides for what was written and read lately, and gives back when others need it: 0 for none,
-    /// a size at most, or auto for up to half of what the machine or its container has free.
+    /// Additional free memory that the broker may use to cache recently written and read data, and
+    /// that it releases when other processes need it: 0 to disable, a maximum size, or auto for up
+    /// to half of the free memory of the host or container.
     reader_memory_bytes: MemorySize = "reader.memory.bytes", "auto";
-    /// Segment files that a shard holds open at a time.
+    /// Maximum number of segment files that each shard keeps open.
     shard_open_files: NonZeroU32 = "shard.open.files", "2048";
-    /// Bytes of removed segment files that a shard keeps to overwrite, which is cheaper than growing new ones.
+    /// Bytes of deleted segment files that each shard keeps for reuse, because overwriting a file
+    /// is cheaper than growing a new one.
     shard_recycle_bytes: ByteSize = "shard.recycle.bytes", "2GiB";
-    /// Whether each shard keeps to a core of its own. Where several brokers, or much else, share a machine: false, and the system places them. The default is false where a CPU quota or the memory limit leaves cores unused.
+    /// Whether each shard is pinned to its own core. Set it to false if the host is shared with
+    /// other brokers or workloads. The default is false if a CPU quota or the memory limit leaves
+    /// cores unused.
     shard_pinned: bool = "shard.pinned", "true";
-    /// Time an active shard looks for work before it sleeps, and up to four times as long for what usually comes soon. An idle one sleeps whatever this is.
+    /// Time that an active shard polls for work before it sleeps, or up to four times as long for
+    /// events that usually arrive soon. An idle shard always sleeps.
     shard_spin: Period = "shard.spin", "0s";
-    /// Time after which a task that keeps a shard from all else is reported by name, or 0 for never.
+    /// Time after which a task that blocks its shard is logged by name. 0 disables the check.
     shard_stall: Period = "shard.stall.ms", "500";
-    /// What the shards run on: uring (io_uring), portable (epoll and threads, which takes more processor time), or auto for io_uring where the machine and its containers let the broker have it.
+    /// I/O backend: uring (io_uring), portable (epoll and threads, which uses more CPU), or auto
+    /// for io_uring if the host or container allows it.
     io: Io = "io", "auto";
-    /// How files are written: direct (O_DIRECT), or buffered through the page cache, for development where O_DIRECT is missing.
+    /// How files are written: direct (O_DIRECT), or buffered (through the page cache, for
+    /// development on file systems without O_DIRECT).
     disk_mode: DiskMode = "disk.mode", "direct";
-    /// Whether small batches of many partitions become durable by one write to a journal, from which they reach their logs later: auto (while the device has no operations left for a write each), on, or off. A shard takes 64 MiB of the disk for it when it first needs one.
+    /// Whether small batches of many partitions are made durable by one write to a shared journal
+    /// and written to their logs later: auto (when the device is short of IOPS), on, or off. Each
+    /// shard allocates 64 MiB of disk for its journal on first use.
     journal: JournalUse = "journal", "auto";
 
-    /// Connections of the whole broker. More are refused. The default is lowered to fit the memory limit of a container.
+    /// Maximum number of connections to the broker. Further connections are rejected. The default
+    /// is lowered to fit a container's memory limit.
     max_connections: NonZeroU32 = "max.connections", "10000";
-    /// A connection on which nothing arrives for this long is closed, over QUIC after 60s at most: its clients say that they are there.
+    /// Idle time after which a connection is closed. QUIC connections are closed after at most 60s,
+    /// because native clients send keep-alives.
     connections_max_idle: Period = "connections.max.idle.ms", "10m";
-    /// Largest request of the Kafka protocol. A connection that announces a larger one is closed. The default is lowered to fit the memory limit.
+    /// Maximum size of a Kafka request. A connection that announces a larger request is closed. The
+    /// default is lowered to fit the memory limit.
     socket_request_max_bytes: ByteSize = "socket.request.max.bytes", "100MiB";
-    /// Longest time that a clean shutdown waits for requests in flight.
+    /// Maximum time that a clean shutdown waits for requests in flight.
     shutdown_timeout: Period = "shutdown.timeout.ms", "10s";
-    /// PEM file of the certificate chain, or none for a self-signed one made on first start.
+    /// PEM file of the certificate chain, or none to generate a self-signed certificate on first
+    /// start.
     tls_certificate: OptionalPath = "tls.certificate.file", "none";
     /// PEM file of the certificate's private key.
     tls_key: OptionalPath = "tls.key.file", "none";
-    /// PEM file of the authority that signs the certificates of a cluster's brokers, by which they know each other.
+    /// PEM file of the CA that signs the certificates with which a cluster's brokers authenticate
+    /// each other.
     tls_ca: OptionalPath = "tls.ca.file", "none";
 
-    /// PEM file of the authority whose certificates prove to the Kafka listener who a client is, or none for clients that have none.
+    /// PEM file of the CA that verifies client certificates on the Kafka listener, or none to not
+    /// use client certificates.
     tls_client_ca: OptionalPath = "tls.client.ca.file", "none";
-    /// Who has to log in: auto (everybody once the cluster has its first user, until then nobody), required (everybody), optional (nobody, but access rules hold for everybody), or open (nobody, and no access rule holds).
+    /// Authentication mode: auto (required once the cluster has its first user), required (always
+    /// required), optional (not required, but access rules apply to all clients), or open (not
+    /// required, and access rules do not apply).
     security: Security = "security", "auto";
-    /// File with name:password of the user who is made, and may do everything, when a cluster without users starts; or none.
+    /// File with the name:password of a user with full access, who is created when a cluster
+    /// without users starts, or none.
     bootstrap_user: OptionalPath = "bootstrap.user.file", "none";
-    /// Users to whom no access rule forbids anything, with semicolons between: User:alice;User:bob. Or none.
+    /// Semicolon-separated users that are exempt from access rules, for example
+    /// User:alice;User:bob, or none.
     super_users: SuperUsers = "super.users", "none";
-    /// Whether everybody may use what no access rule is about.
+    /// Whether all users may access resources that no access rule matches.
     allow_everyone: bool = "allow.everyone.if.no.acl.found", "false";
-    /// File that logins, refusals and changes are written into, as lines of JSON, or none. SIGHUP opens it anew.
+    /// File to which logins, denied operations and changes are written as JSON lines, or none.
+    /// SIGHUP reopens it.
     audit_file: OptionalPath = "audit.file", "none";
-    /// Collector of OpenTelemetry that is sent metrics and the slowest batches over HTTP, as http://localhost:4318, or none.
+    /// URL of an OpenTelemetry collector that receives metrics and the slowest batches over HTTP,
+    /// for example http://localhost:4318, or none.
     otlp_endpoint: OptionalUrl = "otlp.endpoint", "none";
-    /// How often it is sent them.
+    /// Interval between exports to the OpenTelemetry collector.
     otlp_interval: Period = "otlp.interval.ms", "15s";
 
-    /// Partitions of a topic that is created without a number.
+    /// Default number of partitions of a new topic.
     num_partitions: NonZeroU32 = "num.partitions", "1";
-    /// Replicas of a topic that is created without a number.
+    /// Default replication factor of a new topic.
     default_replication_factor: NonZeroU32 = "default.replication.factor", "1";
-    /// Whether a topic that a Kafka client asks for and that does not exist is created.
+    /// Whether a topic is created automatically when a Kafka client requests one that does not
+    /// exist.
     auto_create_topics: bool = "auto.create.topics.enable", "true";
-    /// Default of retention.ms: age at which segments are removed, or -1.
+    /// Default of retention.ms: the age at which segments are deleted, or -1 for no limit.
     log_retention: Unlimited<Age> = "log.retention.ms", "7d";
-    /// Default of retention.bytes: size of a partition above which its oldest segments are removed, or -1.
+    /// Default of retention.bytes: the partition size above which the oldest segments are deleted,
+    /// or -1 for no limit.
     log_retention_bytes: Unlimited<ByteSize> = "log.retention.bytes", "-1";
-    /// Default of segment.bytes: size at which a segment is sealed.
+    /// Default of segment.bytes: the size at which a new segment is started.
     log_segment_bytes: ByteSize = "log.segment.bytes", "128MiB";
-    /// Default of segment.ms: age at which a segment is sealed.
+    /// Default of segment.ms: the age at which a new segment is started.
     log_roll: Age = "log.roll.ms", "7d";
-    /// Default of max.message.bytes: largest record batch.
+    /// Default of max.message.bytes: the maximum size of a record batch.
     message_max_bytes: ByteSize = "message.max.bytes", "1048588";
-    /// Default of message.timestamp.type: CreateTime (the producer's) or LogAppendTime (the broker's).
+    /// Default of message.timestamp.type: CreateTime (set by the producer) or LogAppendTime (set by
+    /// the broker).
     log_message_timestamp_type: String = "log.message.timestamp.type", "CreateTime";
-    /// Default of message.timestamp.before.max.ms: how far behind the broker's clock a record may be.
+    /// Default of message.timestamp.before.max.ms: how far a record's timestamp may be behind the
+    /// broker's clock.
     log_message_timestamp_before_max: Age = "log.message.timestamp.before.max.ms", "9223372036854775807";
-    /// Default of message.timestamp.after.max.ms: how far ahead of the broker's clock a record may be.
+    /// Default of message.timestamp.after.max.ms: how far a record's timestamp may be ahead of the
+    /// broker's clock.
     log_message_timestamp_after_max: Age = "log.message.timestamp.after.max.ms", "1h";
-    /// Default of min.insync.replicas: how many replicas must be in sync for an append with acks=all. In a cluster that of the broker that leads the metadata's quorum counts for all.
+    /// Default of min.insync.replicas: the minimum number of in-sync replicas for a write with
+    /// acks=all. A cluster uses the value of the broker that leads the metadata quorum.
     min_insync_replicas: u32 = "min.insync.replicas", "1";
-    /// Default of write.caching: acknowledge from memory, before the device has the data.
+    /// Default of write.caching: whether writes are acknowledged from memory, before they are on
+    /// disk.
     log_write_caching: bool = "log.write.caching", "false";
-    /// Default of flush.ms: with write.caching, the longest time that acknowledged data is not durable.
+    /// Default of flush.ms: with write.caching, the maximum time before acknowledged data is
+    /// flushed to disk.
     log_flush_interval: Age = "log.flush.interval.ms", "100";
-    /// Default of flush.bytes: with write.caching, the most acknowledged data that is not durable.
+    /// Default of flush.bytes: with write.caching, the maximum amount of acknowledged data that is
+    /// not yet flushed to disk.
     log_flush_bytes: ByteSize = "log.flush.interval.bytes", "256KiB";
-    /// How often a shard looks for segments that retention removes.
+    /// Interval at which each shard checks for segments to delete under the retention settings.
     log_retention_check: Period = "log.retention.check.interval.ms", "5m";
 
-    /// Default of cleanup.policy: delete (old segments are removed), compact (of each key the newest record is kept), or compact,delete.
+    /// Default of cleanup.policy: delete (old segments are deleted), compact (the latest record of
+    /// each key is kept), or compact,delete.
     log_cleanup_policy: String = "log.cleanup.policy", "delete";
-    /// Whether logs are compacted. Without it compacted topics grow for ever.
+    /// Whether log compaction runs. Without it, compacted topics grow without limit.
     log_cleaner: bool = "log.cleaner.enable", "true";
-    /// Memory that the broker takes to remember keys while it compacts, shared out evenly to its shards: 24 bytes a key. Where it does not hold all of a log, the log is compacted in several passes. The default is lowered to fit the memory limit.
+    /// Memory for tracking keys during compaction, divided evenly among the shards. Each key takes
+    /// 24 bytes. A log whose keys do not fit is compacted in several passes. The default is lowered
+    /// to fit the memory limit.
     log_cleaner_buffer: ByteSize = "log.cleaner.dedupe.buffer.size", "128MiB";
-    /// Default of min.cleanable.dirty.ratio: the part of a log that was not compacted yet from which on it is.
+    /// Default of min.cleanable.dirty.ratio: compaction starts when this fraction of a log has not
+    /// been compacted.
     log_cleaner_ratio: String = "log.cleaner.min.cleanable.ratio", "0.5";
-    /// Default of min.compaction.lag.ms: a record is not compacted before it is so old.
+    /// Default of min.compaction.lag.ms: the minimum age of a record before it can be compacted.
     log_cleaner_min_lag: Age = "log.cleaner.min.compaction.lag.ms", "0";
-    /// Default of max.compaction.lag.ms: a record is compacted at the latest when it is so old.
+    /// Default of max.compaction.lag.ms: the maximum time that a record remains uncompacted.
     log_cleaner_max_lag: Age = "log.cleaner.max.compaction.lag.ms", "9223372036854775807";
-    /// Default of delete.retention.ms: for how long a record without a value, which deletes its key, is kept after it was first compacted.
+    /// Default of delete.retention.ms: how long a tombstone (a record without a value, which
+    /// deletes its key) is kept after it is first compacted.
     log_cleaner_delete_retention: Age = "log.cleaner.delete.retention.ms", "1d";
 
-    /// A replica that has not caught up with its leader for so long is no longer in sync.
+    /// Time after which a follower that has not caught up with its leader is removed from the
+    /// in-sync replicas.
     replica_lag_time_max: Period = "replica.lag.time.max.ms", "30s";
-    /// A replica that is disconnected from its leader and lacks a record for this long leaves the in-sync set, if at least min.insync.replicas remain.
+    /// Time after which a follower that is disconnected from its leader and is missing a record is
+    /// removed from the in-sync replicas, provided that at least min.insync.replicas remain.
     replica_disconnect_timeout: Period = "replica.disconnect.timeout.ms", "1s";
-    /// Default of unclean.leader.election.enable: whether a replica out of sync may lead where no other is left, which loses what it does not have. In a cluster that of the broker that leads the metadata's quorum counts for all.
+    /// Default of unclean.leader.election.enable: whether an out-of-sync replica may become leader
+    /// as a last resort, which loses the records that it does not have. A cluster uses the value of
+    /// the broker that leads the metadata quorum.
     unclean_leader_election: bool = "unclean.leader.election.enable", "false";
-    /// Bytes a second that go to replicas that are far behind, or -1.
+    /// Maximum bytes per second sent to replicas that are far behind, or -1 for no limit.
     replica_catch_up_bytes: Unlimited<ByteSize> = "replica.catch.up.bytes.per.second", "-1";
-    /// How many times as long as usual the slowest of a hundred produced batches may wait for the device while replicas that are far behind catch up, or -1 for as long as it takes. What is sent to these replicas is slowed down for that.
+    /// Maximum factor by which replicas that are catching up may increase the 99th percentile disk
+    /// latency of produced batches, or -1 for no limit. Catch-up traffic is throttled to stay
+    /// within it.
     replica_catch_up_slowdown: Unlimited<NonZeroU32> = "replica.catch.up.max.slowdown", "2";
-    /// Whether leaders move back by themselves to the replica that is to lead, which keeps brokers balanced.
+    /// Whether leadership automatically returns to the preferred replica, which keeps brokers
+    /// balanced.
     auto_leader_rebalance: bool = "auto.leader.rebalance.enable", "true";
-    /// Whether replicas move by themselves to brokers that hold much less than their share, as one does that has joined.
+    /// Whether replicas are automatically moved to brokers that hold much less than their share,
+    /// such as newly added brokers.
     auto_replica_rebalance: bool = "auto.replica.rebalance.enable", "true";
 
-    /// Replicas of the topic that keeps consumer groups, when it is made: at most as many as there are brokers.
+    /// Replication factor with which the consumer offsets topic is created, capped at the number of
+    /// brokers.
     offsets_topic_replication_factor: NonZeroU32 = "offsets.topic.replication.factor", "3";
-    /// Partitions of the topic that keeps consumer groups, when it is made. Each is a coordinator.
+    /// Number of partitions with which the consumer offsets topic is created. Each partition has
+    /// its own group coordinator.
     offsets_topic_num_partitions: NonZeroU32 = "offsets.topic.num.partitions", "50";
-    /// Segment size of the topic that keeps consumer groups. Small, for it is read when groups are loaded.
+    /// Segment size of the consumer offsets topic. It is small because the topic is read when
+    /// groups are loaded.
     offsets_topic_segment_bytes: ByteSize = "offsets.topic.segment.bytes", "16MiB";
-    /// Replicas of the topic that keeps transactions, when it is made: at most as many as there are brokers.
+    /// Replication factor with which the transaction state topic is created, capped at the number
+    /// of brokers.
     transaction_state_log_replication_factor: NonZeroU32 = "transaction.state.log.replication.factor", "3";
-    /// Partitions of the topic that keeps transactions, when it is made. Each is a coordinator.
+    /// Number of partitions with which the transaction state topic is created. Each partition has
+    /// its own transaction coordinator.
     transaction_state_log_num_partitions: NonZeroU32 = "transaction.state.log.num.partitions", "50";
-    /// Segment size of the topic that keeps transactions. Small, for it is read when transactions are loaded.
+    /// Segment size of the transaction state topic. It is small because the topic is read when
+    /// transactions are loaded.
     transaction_state_log_segment_bytes: ByteSize = "transaction.state.log.segment.bytes", "16MiB";
-    /// Longest time that a producer may keep a transaction open.
+    /// Maximum transaction timeout that a producer may request.
     transaction_max_timeout: Period = "transaction.max.timeout.ms", "15m";
-    /// How long a partition that is to join a transaction, or a producer that begins anew, waits for the end of the transaction before. 0: it is refused at once, and its client comes again.
+    /// Maximum time that a request to add a partition to a transaction, or to reinitialize a
+    /// producer, waits for the previous transaction to complete. With 0, the request is rejected
+    /// immediately and the client retries.
     add_partitions_to_txn_retry_backoff_max: Period = "add.partitions.to.txn.retry.backoff.max.ms", "100";
-    /// How long a partition remembers an idempotent producer after its last batch, and so recognises its retries.
+    /// Time for which a partition keeps an idempotent producer's state after its last batch, in
+    /// order to detect retries.
     producer_id_expiration: Period = "producer.id.expiration.ms", "1d";
-    /// How long a transactional id is remembered that nobody uses.
+    /// Time after which an unused transactional ID expires.
     transactional_id_expiration: Period = "transactional.id.expiration.ms", "7d";
-    /// Minutes for which the offsets of a group without members are kept.
+    /// Minutes for which the committed offsets of an empty group are retained.
     offsets_retention_minutes: Minutes = "offsets.retention.minutes", "10080";
-    /// Longest text that a client may commit with an offset.
+    /// Maximum size of the metadata that a client may commit with an offset.
     offset_metadata_max_bytes: ByteSize = "offset.metadata.max.bytes", "4096";
-    /// Shortest session timeout that a member of a classic group may ask for.
+    /// Minimum session timeout that a member of a classic group may request.
     group_min_session_timeout: Period = "group.min.session.timeout.ms", "6s";
-    /// Longest session timeout that a member of a classic group may ask for.
+    /// Maximum session timeout that a member of a classic group may request.
     group_max_session_timeout: Period = "group.max.session.timeout.ms", "30m";
-    /// How long a classic group without members waits for more of them after the first has come.
+    /// Time that an empty classic group waits for more members after the first one joins.
     group_initial_rebalance_delay: Period = "group.initial.rebalance.delay.ms", "100";
-    /// How long the answer to a heartbeat of a classic member waits, so that the member hears of a rebalance at once; 0: not
-    /// at all. Only for clients that are known to read on meanwhile, and for a part of the session.
+    /// Maximum time that the heartbeat response to a classic group member is held, so that the
+    /// member learns of a rebalance immediately, or 0 to disable. It applies only to clients known
+    /// to keep consuming meanwhile, and is limited to a fraction of the session timeout.
     group_heartbeat_hold_max: Period = "group.heartbeat.hold.max.ms", "5s";
-    /// Members of a classic group.
+    /// Maximum number of members of a classic group.
     group_max_size: NonZeroU32 = "group.max.size", "10000";
-    /// Session timeout of members of the broker-driven protocol (KIP-848).
+    /// Session timeout for members that use the consumer group protocol (KIP-848).
     group_consumer_session_timeout: Period = "group.consumer.session.timeout.ms", "45s";
-    /// Heartbeat interval that members of the broker-driven protocol are told.
+    /// Heartbeat interval for members that use the consumer group protocol (KIP-848).
     group_consumer_heartbeat_interval: Period = "group.consumer.heartbeat.interval.ms", "1s";
-    /// Members of a group of the broker-driven protocol.
+    /// Maximum number of members of a group that uses the consumer group protocol (KIP-848).
     group_consumer_max_size: NonZeroU32 = "group.consumer.max.size", "10000";
-    /// Assignors of the broker-driven protocol: uniform, range. The first is the default.
+    /// Server-side assignors for the consumer group protocol (KIP-848): uniform, range. The first
+    /// is the default.
     group_consumer_assignors: Assignors = "group.consumer.assignors", "uniform,range";
-    /// Between which protocols a group with members may move: bidirectional, upgrade, downgrade, disabled.
+    /// Allowed migrations of a non-empty group between the classic and consumer protocols:
+    /// bidirectional, upgrade, downgrade or disabled.
     group_consumer_migration_policy: MigrationPolicy = "group.consumer.migration.policy", "bidirectional";
 
-    /// What is logged: error, warn, info, debug, trace or off, or directives as in RUST_LOG, which wins over this default.
+    /// Log level: error, warn, info, debug, trace or off, or directives in RUST_LOG syntax. If this
+    /// setting is not set, RUST_LOG overrides the default.
     log_level: LogLevel = "log.level", "info";
-    /// Shape of the log on standard error: text or json.
+    /// Format of the log on standard error: text or json.
     log_format: LogFormat = "log.format", "text";
 }

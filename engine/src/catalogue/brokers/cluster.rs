@@ -4,8 +4,8 @@ use super::super::row::{Family, boolean, class, int, list, long, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "The rate at which replicas move between the directories of a broker.",
-        without_effect: Some("a broker has one directory"),
+        help: "Moving replicas between the log directories of a broker.",
+        without_effect: Some("a broker has one data directory"),
         rows: &[
             list("cordoned.log.dirs").is("").per_broker(),
             int("num.replica.alter.log.dirs.threads"),
@@ -16,8 +16,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "The log of the cluster's metadata, and the brokers that keep it.",
-        without_effect: Some("the metadata's quorum finds its own times and sizes"),
+        help: "The cluster metadata log and the controller quorum.",
+        without_effect: Some("the metadata quorum chooses its own timeouts and sizes"),
         rows: &[
             boolean("controlled.shutdown.enable").is("true"),
             list("controller.listener.names"),
@@ -87,9 +87,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Names and security of the broker's listeners.",
+        help: "Listener names and security protocols.",
         without_effect: Some(
-            "there is one listener for Kafka's clients, and brokers speak over QUIC",
+            "there is one listener for Kafka clients, and brokers communicate over QUIC",
         ),
         rows: &[
             list("early.start.listeners"),
@@ -100,8 +100,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "How a follower asks its leader for records.",
-        without_effect: Some("leaders send to their followers without being asked"),
+        help: "Follower fetch requests to the leader.",
+        without_effect: Some("leaders push records to their followers"),
         rows: &[
             int("num.replica.fetchers").is("1").from(1).everywhere(),
             int("replica.fetch.backoff.ms").is("1000").from(0),
@@ -117,8 +117,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "The windows over which the use of quotas is measured.",
-        without_effect: Some("quotas of clients and throttles of replicas count each moment"),
+        help: "The windows over which quota usage is measured.",
+        without_effect: Some("quotas and replication throttles are enforced without windows"),
         rows: &[
             int("alter.log.dirs.replication.quota.window.num")
                 .is("11")

@@ -4,8 +4,8 @@ use super::super::row::{Family, boolean, int, list, long, short, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "The coordinator of transactions, and what it keeps.",
-        without_effect: Some("the coordinator of transactions does without it"),
+        help: "The transaction coordinator and its state log.",
+        without_effect: Some("the transaction coordinator does not use it"),
         rows: &[
             int("add.partitions.to.txn.retry.backoff.ms")
                 .is("20")
@@ -27,8 +27,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Groups that share the records of a partition.",
-        without_effect: Some("there are no share groups here"),
+        help: "Share groups, whose members share the records of a partition.",
+        without_effect: Some("share groups are not supported"),
         rows: &[
             int("group.share.assignment.interval.ms")
                 .is("1000")
@@ -129,8 +129,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Groups of Kafka Streams whose tasks the broker assigns.",
-        without_effect: Some("Kafka Streams uses the classic protocol here"),
+        help: "Kafka Streams groups with broker-side task assignment.",
+        without_effect: Some("Kafka Streams uses the classic group protocol with Millrace"),
         rows: &[
             int("group.streams.assignment.interval.ms")
                 .is("1000")
@@ -167,9 +167,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "How the coordinators of groups work inside.",
+        help: "Internals of the group coordinator.",
         without_effect: Some(
-            "each shard coordinates the groups that are its own, without threads or buffers to set",
+            "each shard coordinates its own groups and has no threads or buffers to configure",
         ),
         rows: &[
             int("group.consumer.assignment.interval.ms")

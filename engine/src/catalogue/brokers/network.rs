@@ -4,8 +4,8 @@ use super::super::row::{Family, boolean, class, int, list, long, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "Java classes that take part in the broker's decisions.",
-        without_effect: Some("no Java runs here"),
+        help: "Java plugin classes for policies, authorization and configuration.",
+        without_effect: Some("Java plugins are not supported"),
         rows: &[
             class("alter.config.policy.class.name"),
             string("authorizer.class.name").is(""),
@@ -14,9 +14,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Sockets, their buffers and the rate of new connections.",
+        help: "Socket buffers, timeouts and connection limits.",
         without_effect: Some(
-            "the broker sizes its buffers by what it receives, and leaves the sockets' to the system",
+            "the broker sizes its buffers to the incoming data and leaves socket buffers to the operating system",
         ),
         rows: &[
             int("max.connection.creation.rate")
@@ -39,9 +39,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Limits of single requests.",
+        help: "Limits on individual requests.",
         without_effect: Some(
-            "requests are limited by the memory that a shard has, shard.memory.bytes",
+            "requests are limited by the memory budget of a shard, shard.memory.bytes",
         ),
         rows: &[
             int("fetch.max.bytes").is("57671680").from(1_024),
@@ -52,8 +52,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Java's reporters of metrics.",
-        without_effect: Some("metrics are read over HTTP, at the address that `http` says"),
+        help: "Java metrics reporters.",
+        without_effect: Some("metrics are served over HTTP at the address in the `http` setting"),
         rows: &[
             int("kafka.metrics.polling.interval.secs").is("10").from(1),
             list("kafka.metrics.reporters").is(""),
@@ -67,9 +67,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Producers' ids and unstable protocols.",
+        help: "Producer ID expiration checks and unstable protocol versions.",
         without_effect: Some(
-            "producers expire at each log.retention.check.interval.ms, and only what is stable is offered",
+            "producer expiration is checked every log.retention.check.interval.ms, and only stable versions are offered",
         ),
         rows: &[
             int("producer.id.expiration.check.interval.ms")

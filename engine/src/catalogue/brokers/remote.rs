@@ -4,8 +4,8 @@ use super::super::row::{Family, boolean, double, int, long, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "Old segments in a remote store.",
-        without_effect: Some("all data is on the broker's own disks"),
+        help: "Tiered storage of old segments.",
+        without_effect: Some("all data is stored on the broker's local disks"),
         rows: &[
             boolean("follower.fetch.last.tiered.offset.enable").is("false").everywhere(),
             long("log.local.retention.bytes").is("-2").from(-2).everywhere(),

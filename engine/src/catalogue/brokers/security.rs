@@ -4,9 +4,9 @@ use super::super::row::{Family, boolean, class, double, int, list, long, passwor
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "Encryption of connections from clients, and the certificates for it.",
+        help: "TLS for client connections, and its certificates.",
         without_effect: Some(
-            "every listener shows the certificate of tls.certificate.file and tls.key.file, and clients prove who they are by one of tls.client.ca.file",
+            "all listeners use the certificate in tls.certificate.file and tls.key.file, and client certificates are verified against tls.client.ca.file",
         ),
         rows: &[
             string("security.providers"),
@@ -44,9 +44,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "How clients and brokers prove who they are.",
+        help: "Authentication of clients and brokers.",
         without_effect: Some(
-            "users log in by SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN with the passwords that kafka-configs.sh gives them, or by OAUTHBEARER",
+            "users authenticate with SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN, using passwords set with kafka-configs.sh, or with OAUTHBEARER",
         ),
         rows: &[
             int("connection.failed.authentication.delay.ms")
@@ -130,8 +130,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Delegation tokens, by which a client acts for somebody else.",
-        without_effect: Some("there are no delegation tokens here"),
+        help: "Delegation tokens, which let a client act on behalf of a user.",
+        without_effect: Some("delegation tokens are not supported"),
         rows: &[
             long("delegation.token.expiry.check.interval.ms")
                 .is("3600000")

@@ -4,8 +4,8 @@ use super::super::row::{Family, boolean, double, int, long};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
-        help: "How logs are compacted inside.",
-        without_effect: Some("each shard compacts its own logs, a step at a time between requests"),
+        help: "Internals of log compaction.",
+        without_effect: Some("each shard compacts its own logs incrementally between requests"),
         rows: &[
             long("log.cleaner.backoff.ms")
                 .is("15000")
@@ -25,8 +25,8 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Files and indexes of a log.",
-        without_effect: Some("logs have a layout of their own, with nothing of this to set"),
+        help: "Log files and indexes.",
+        without_effect: Some("Millrace has its own log format, to which this does not apply"),
         rows: &[
             long("log.dir.failure.timeout.ms").is("30000").from(1),
             int("log.flush.offset.checkpoint.interval.ms")
@@ -56,9 +56,9 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "Threads, and queues between them.",
+        help: "Thread pools and request queues.",
         without_effect: Some(
-            "each core has one shard that does all, without threads or queues to set",
+            "each core runs one shard, which has no thread pools or queues to configure",
         ),
         rows: &[
             int("background.threads").is("10").from(1).everywhere(),
