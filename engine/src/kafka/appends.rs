@@ -1,11 +1,13 @@
-//! Batches on their way into the logs of a shard, in the order in which they came.
+//! Appends produced batches to the logs of a shard in arrival order.
 //!
-//! A partition may have to be opened first, or be handed to this broker, or have as much to write as it may, or a batch may
-//! take long to be looked at. What comes for it meanwhile waits in line behind what came before, so a producer that sends without waiting finds
-//! its sequence kept.
+//! A batch cannot always be appended at once: the partition may still be opening, this broker may
+//! be about to become its leader, the log may be at its limit of pending writes, or validation may
+//! be slow. Later batches for the partition then queue behind it, which preserves the sequence of a
+//! pipelining producer.
 //!
-//! The first batch of a transaction waits until the coordinator has admitted its producer. That is no business of other producers, so it
-//! waits in a line of its own, and what comes behind it of the same producer does so, too.
+//! The first batch of a transaction waits until the coordinator has admitted its producer. It waits
+//! in a separate queue, followed by that producer's later batches, so that other producers are not
+//! delayed.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
@@ -29,14 +31,14 @@ use crate::metrics::Stage;
 use crate::partition::{BatchRefusal, Partition, ProducedBatch, Scrutiny, Sent, stamp_of};
 use crate::shard::Shard;
 
-/// How a request with batches came.
+/// Timing and acks of a Produce request.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
-    /// How long it took.
+    /// Time taken to receive the request.
     pub(super) receive_nanos: u64,
     /// When its last byte was there.
     pub(super) whole: Instant,
-    /// Who must have the batches before their producer is told.
+    /// The replicas that must have the batches before they are acknowledged.
     pub(super) acks: Acks,
 }
 
@@ -44,28 +46,29 @@ pub(super) struct Arrival {
 pub(super) struct Append {
     pub(super) log: LogId,
     pub(super) batch: Bytes,
-    /// How closely its records are looked at.
+    /// How thoroughly its records are validated.
     pub(super) scrutiny: Scrutiny,
-    /// In whose transaction it is, if in one.
+    /// The transaction that the batch belongs to, if any.
     pub(super) transaction: Option<InTransaction>,
-    /// With which the coordinator was asked about that.
+    /// The guard under which the coordinator verified that transaction.
     pub(super) guard: Option<Guard>,
-    /// What the broker refused of its producer before it knew of the partition.
+    /// An earlier batch of the same producer that was rejected before this broker knew the
+    /// partition.
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
-    /// Where its fate is gathered.
+    /// Collects the results of the request's batches.
     pub(super) batch_fates: Rc<BatchFates>,
     pub(super) place: Place,
-    /// What the batch holds beyond what was sent, where the topic stores it longer.
+    /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,
-    /// What was sent holds, unless another shard has paid for it.
+    /// The memory of the request, unless another shard accounts for it.
     pub(super) _memory: Option<Rc<Memory>>,
 }
 
-/// Who waits together: all that is for a partition, or what one producer has for it.
+/// The key of a queue: a whole partition, or one producer within it.
 type Line = (LogId, Option<ProducerId>);
 
-/// Batches that wait in line. What they hold is part of the memory of requests.
+/// Queued batches. Their memory is accounted to their requests.
 #[derive(Default)]
 pub(crate) struct Appends {
     lines: RefCell<HashMap<Line, VecDeque<Append>>>,
@@ -76,13 +79,13 @@ impl Appends {
         let mut lines = self.lines.borrow_mut();
         let next = lines.get_mut(&line)?.pop_front();
         if next.is_none() {
-            // From now on batches go to the log at once again.
+            // With the queue removed, batches are appended directly again.
             lines.remove(&line);
         }
         next
     }
 
-    /// Puts a batch behind others, if there are some.
+    /// Adds the batch to the queue if one exists; otherwise returns the batch.
     fn queue(&self, line: Line, append: Append) -> Option<Append> {
         match self.lines.borrow_mut().get_mut(&line) {
             Some(waiting) => {
@@ -103,7 +106,7 @@ impl Appends {
 }
 
 impl Append {
-    /// The line of its producer; of those in transactions alone.
+    /// Returns the key of its producer's queue. Only transactional batches have one.
     fn line(&self) -> Option<Line> {
         self.transaction.as_ref()?;
         let stamp = stamp_of(&self.batch)?;
@@ -111,7 +114,7 @@ impl Append {
     }
 }
 
-/// Appends a batch, now or once its partition takes it. Its place is settled in any case.
+/// Appends a batch, now or once its partition accepts it. Its place is always settled.
 pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     let log = append.log;
     let receive_nanos = append.arrival.receive_nanos;
@@ -141,7 +144,8 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     }
 }
 
-/// Puts a batch behind others of its producer that wait for the coordinator.
+/// Queues the batch if earlier batches of its producer are waiting for the coordinator; otherwise
+/// returns it.
 fn behind_its_producer(shard: &Shard, append: Append) -> Option<Append> {
     match append.line() {
         Some(line) => shard.kafka().appends().queue(line, append),
@@ -149,13 +153,14 @@ fn behind_its_producer(shard: &Shard, append: Append) -> Option<Append> {
     }
 }
 
-/// Whether a batch needs no coordinator: it is in no transaction, or in one that is open here.
+/// Returns whether a batch can be appended without the coordinator: it is not transactional, or its
+/// transaction is already open in this partition.
 fn is_admitted(partition: &Partition, append: &Append) -> bool {
     append.transaction.is_none()
         || stamp_of(&append.batch).is_none_or(|stamp| partition.is_in_transaction(&stamp))
 }
 
-/// A batch begins the line of its producer.
+/// Starts the producer's queue with this batch.
 fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
     let line = append.line().expect("it is in a transaction, and stamped");
     shard.kafka().appends().begin(line, append);
@@ -163,7 +168,7 @@ fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
     shard.spawn(async move { serve_producer(&server, line).await });
 }
 
-/// Appends what waits of a producer, once the coordinator has admitted it.
+/// Appends a producer's queued batches once the coordinator has admitted the producer.
 async fn serve_producer(shard: &Rc<Shard>, line: Line) {
     while let Some(mut next) = shard.kafka().appends().next(line) {
         let partition = match shard.partition(next.log).await {
@@ -185,7 +190,7 @@ async fn serve_producer(shard: &Rc<Shard>, line: Line) {
     }
 }
 
-/// Refuses a batch, and so what is on its way behind it.
+/// Rejects a batch and records that, so that the producer's following batches are rejected too.
 fn refuse_in_line(shard: &Rc<Shard>, append: Append, refusal: Refusal) {
     if let Some(stamp) = stamp_of(&append.batch) {
         let refused_sequences = &shard.replicas().refused_sequences;
@@ -194,12 +199,12 @@ fn refuse_in_line(shard: &Rc<Shard>, append: Append, refusal: Refusal) {
     refuse(append, refusal);
 }
 
-/// Whether this broker, which does not lead a partition, is about to.
+/// Returns whether this broker is about to become the leader of the partition.
 fn is_coming(shard: &Shard, partition: &Partition) -> bool {
     partition.is_about_to_lead() || shard.metadata().succeeds(partition.id())
 }
 
-/// Appends what waits in line for a partition until nothing does.
+/// Appends the batches queued for a partition until the queue is empty.
 async fn serve_line(shard: &Rc<Shard>, log: LogId) {
     shard.metadata().succession(log).await;
     let opened = shard.partition(log).await;
@@ -222,7 +227,8 @@ async fn serve_line(shard: &Rc<Shard>, log: LogId) {
     }
 }
 
-/// Waits while the log has as much to write as it may. It is written meanwhile, so the wait ends.
+/// Appends a batch, waiting while the log is at its limit of pending writes. The wait ends because
+/// those writes complete.
 async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budget: &MemoryBudget) {
     let checked = partition.check_records(&mut next.batch, next.scrutiny, budget);
     match checked.await {
@@ -242,7 +248,7 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
     }
 }
 
-/// Appends, or refuses, or gives the batch back because that cannot be done at once.
+/// Appends or rejects a batch. Returns it if neither is possible without waiting.
 fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
     match partition.look_at_records(&mut append.batch, append.scrutiny) {
         Some(Ok(())) => {
@@ -257,15 +263,15 @@ fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
     }
 }
 
-/// Appends a batch whose records the topic takes, or refuses it, or gives it back because the log takes
-/// no more for now.
+/// Appends or rejects a batch whose records are validated. Returns it if the log cannot accept more
+/// yet.
 fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
     let produced = ProducedBatch {
         sent: match append.transaction {
             None => Sent::Batch(&append.batch),
             Some(_) => Sent::InTransaction(&append.batch, append.guard),
         },
-        // It is that of the request.
+        // The request holds the memory.
         memory: None,
         growth: None,
         receive_nanos: append.arrival.receive_nanos,

@@ -1,7 +1,7 @@
-//! What a request costs its client, where quotas count for it.
+//! Charges requests to client quotas.
 //!
-//! What a request brings is charged when it begins; what it takes, records and a shard's time, once that is known. Whoever has used more
-//! than a quota gives is told the whole wait in the response (KIP-219).
+//! Produced bytes are charged when the request starts; fetched bytes and shard time once they are
+//! known. If the client exceeds a quota, the response reports the full throttle time (KIP-219).
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -15,22 +15,23 @@ use millrace_replication::Refusal;
 
 use crate::shard::quotas::ClientQuotas;
 
-/// The longest wait for a shard's time, as in Kafka: a long request is not the client's choice alone.
+/// Maximum throttle time for the request time quota, as in Kafka: a slow request is not only the
+/// client's fault.
 const LONGEST_FOR_TIME: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// The quota accounting of one request.
 #[derive(Debug)]
 pub(crate) struct Charge {
     quotas: Rc<ClientQuotas>,
     wait: Cell<Duration>,
-    /// A Fetch of whoever has consumed too much is answered without records.
+    /// Whether the client is over its fetch quota, so that a Fetch returns no records.
     withholds_records: bool,
     /// Whether only a delay can enforce the quota: the request can neither be refused nor answered empty.
     holds_next: Cell<bool>,
 }
 
 impl Charge {
-    /// Charges a request of so many bytes that is about to begin.
+    /// Charges a request of `len` bytes that is about to start.
     pub(super) fn begin(quotas: Rc<ClientQuotas>, request: &Request, len: usize) -> Self {
         let for_time = quotas.time.as_ref().map(|time| time.owed());
         let mut wait = for_time.unwrap_or_default().min(LONGEST_FOR_TIME);
@@ -56,7 +57,7 @@ impl Charge {
         }
     }
 
-    /// How long the client must wait until it is within its quotas.
+    /// Returns how long the client must wait until it is within its quotas.
     pub(super) fn wait(&self) -> Duration {
         self.wait.get()
     }
@@ -71,28 +72,30 @@ impl Charge {
         self.withholds_records
     }
 
-    /// Bytes of records that one Fetch takes at most: what the quota gives in a second, so that the client does not wait for long after
-    /// it. A batch that is longer comes alone.
+    /// Returns the maximum bytes of records for one Fetch: one second of quota, which keeps the
+    /// following throttle time short. A larger batch is returned alone.
     pub(super) fn most_to_fetch(&self) -> Option<usize> {
         let (_, rate) = self.quotas.consumed.as_ref()?;
         Some(whole(*rate))
     }
 
-    /// The response to a Fetch has so many bytes.
+    /// Charges a Fetch response of `len` bytes.
     pub(super) fn fetched(&self, len: usize) {
         if let Some((consumed, _)) = &self.quotas.consumed
             && !self.withholds_records
         {
             consumed.spend(amount(len));
-            // Settles with the account now: the meter ends with the client's last connection on this shard.
+            // Update the shared account now: the meter is dropped with the client's last connection
+            // on this shard.
             consumed.owed();
         }
     }
 
-    /// Refuses a change of topics while earlier ones are not paid for.
+    /// Rejects a topic change while the client is over its mutation quota.
     ///
     /// # Errors
-    /// `THROTTLING_QUOTA_EXCEEDED`, which clients take for final who do not know it: see [`Self::has_changed`].
+    /// `THROTTLING_QUOTA_EXCEEDED`. Older clients treat this error as fatal: see
+    /// [`Self::has_changed`].
     pub(super) fn admit_change(&self) -> Result<(), Refusal> {
         let Some(mutations) = &self.quotas.mutations else {
             return Ok(());
@@ -114,7 +117,8 @@ impl Charge {
         self.quotas.mutations.is_some()
     }
 
-    /// So many partitions were created or deleted. A client that does not know the refusal waits now.
+    /// Charges for created or deleted partitions. A client that does not understand the quota error
+    /// is throttled instead.
     pub(super) fn has_changed(&self, partitions: u32, knows_refusal: bool) {
         if let Some(mutations) = &self.quotas.mutations {
             mutations.spend(f64::from(partitions));
@@ -144,7 +148,7 @@ fn whole(rate: f64) -> usize {
     rate as usize
 }
 
-/// A request's work, whose time is charged.
+/// A future whose polling time is charged to the request time quota.
 pub(super) struct Timed<F> {
     charge: Option<Rc<Charge>>,
     work: Pin<Box<F>>,

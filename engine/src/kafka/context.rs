@@ -1,4 +1,4 @@
-//! Who asks, and how.
+//! The context of a request: client identity, connection and API version.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -17,45 +17,46 @@ use crate::audit::Audit;
 use crate::operations::{Caller, Intent, Protocol, Rights, Who};
 use crate::partition::Acquaintance;
 
-/// What a handler knows of a request besides the request itself.
+/// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestContext {
-    /// Who the client has proved to be, if it has logged in.
+    /// The authenticated principal, if any.
     pub(crate) user: Option<Principal>,
-    /// What holds for clients; none where nothing is refused.
+    /// The ACLs, or `None` if everything is allowed.
     pub(crate) rules: Option<Arc<Rules>>,
-    /// What its connection knows of its rights.
+    /// The connection's cached permissions.
     pub(crate) rights: Rc<RefCell<Remembered>>,
-    /// Where it is told what the client does.
+    /// The audit log.
     pub(crate) audit: Rc<Audit>,
-    /// What it costs the client; none where no quota counts for it.
+    /// The request's quota accounting, or `None` if no quota applies.
     pub(crate) charge: Option<Rc<Charge>>,
     /// `client.id`.
     pub(crate) client_id: Option<String>,
-    /// Name and version of the client's library, for requests that ask for them.
+    /// Name and version of the client's library. Set for telemetry requests only.
     pub(crate) software: Option<Arc<(String, String)>>,
     /// The client's address.
     pub(crate) peer: SocketAddr,
-    /// The name by which the client has called this broker, by TLS.
+    /// The TLS server name that the client connected to.
     pub(crate) called: Option<Arc<str>>,
     /// The address that the client connected to.
     pub(crate) local: SocketAddr,
-    /// Version of the request, which is that of the response.
+    /// The API version of the request and its response.
     pub(crate) version: i16,
     /// When the request's first bytes were seen.
     pub(crate) begun: Instant,
     /// When its last byte arrived.
     pub(crate) whole: Instant,
-    /// Whether the client lets a heartbeat wait for news.
+    /// Whether the client tolerates held heartbeats.
     pub(crate) is_patient: bool,
-    /// What comes behind it on its connection.
+    /// Watches for later requests on the same connection.
     pub(crate) behind: Behind,
-    /// How well the client's batches are known.
+    /// Decides which of the client's batches are fully validated.
     pub(crate) acquaintance: Rc<Acquaintance>,
 }
 
 impl RequestContext {
-    /// Refuses a change of topics to a client that has made too many lately, if its version knows the refusal.
+    /// Rejects a topic change if the client is over its mutation quota and the request version is
+    /// at least `known_from`.
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
@@ -73,7 +74,8 @@ impl RequestContext {
         self.charge.as_ref().is_some_and(|it| it.limits_changes())
     }
 
-    /// A change has created or deleted so many partitions. Clients that do not know the refusal wait now.
+    /// Charges for created or deleted partitions. Clients that do not understand the quota error
+    /// are throttled instead.
     pub(super) fn has_changed(&self, intent: Intent, known_from: i16, partitions: u32) {
         if let Some(charge) = &self.charge
             && intent == Intent::Make
@@ -82,7 +84,7 @@ impl RequestContext {
         }
     }
 
-    /// Who asks, as operations know it.
+    /// Returns the caller to pass to operations.
     pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
             who: self.user.as_ref().map_or(Who::Anonymous, Who::User),

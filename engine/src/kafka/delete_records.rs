@@ -15,7 +15,7 @@ use crate::operations::names::{self, Asked};
 use crate::operations::records;
 use crate::shard::Shard;
 
-/// DeleteRecords.
+/// Handles DeleteRecords.
 pub(super) async fn delete_records(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -59,10 +59,10 @@ pub(super) async fn delete_records(
     }
 }
 
-/// What stands for "all there is".
+/// The offset that means "up to the high watermark".
 const TO_HIGH_WATERMARK: i64 = -1;
 
-/// The first offset to keep; none for the high watermark.
+/// Returns the first offset to keep, or `None` for the high watermark.
 fn before(offset: i64) -> Result<Option<Offset>, Refusal> {
     match (offset, u64::try_from(offset)) {
         (TO_HIGH_WATERMARK, _) => Ok(None),

@@ -1,8 +1,8 @@
-//! Which handler answers which request.
+//! Routes requests to their handlers.
 //!
-//! A handler is `async fn name(shard, context, request) -> response`. To add an API: name it in
-//! [`OFFERED`] and give it an arm in [`handle`]. Handlers are dropped when their connection ends, so
-//! what must go on without the client goes on in a task of its own.
+//! A handler is `async fn name(shard, context, request) -> response`. To add an API, list it in
+//! [`OFFERED`] and add an arm to [`handle`]. Handlers are dropped when their connection ends, so
+//! work that must outlive the client needs its own task.
 
 use std::rc::Rc;
 
@@ -81,16 +81,16 @@ pub(super) const OFFERED: &[ApiKey] = &[
     ApiKey::DescribeTopicPartitions,
 ];
 
-/// What a frame holds.
+/// The result of decoding a frame.
 pub(super) enum Decoded {
     Request(RequestHeader, Request),
-    /// No request that can be served, but one that has an answer.
+    /// The request cannot be served, but has an error response: correlation id, response, version.
     Answer(i32, Response, i16),
-    /// Nothing to answer: the connection is closed.
+    /// The request is invalid, and the connection is closed without a response.
     Refused(RequestError),
 }
 
-/// Looks into a frame.
+/// Decodes a frame.
 pub(super) fn decode(frame: Bytes) -> Decoded {
     match decode_request(frame) {
         Ok((header, request)) if OFFERED.contains(&header.api) => Decoded::Request(header, request),
@@ -99,8 +99,8 @@ pub(super) fn decode(frame: Bytes) -> Decoded {
             version: header.version,
             correlation_id: header.correlation_id,
         }),
-        // A client that is newer than the broker begins with a version that is not known here; the
-        // answer is in the form of version 0, which every client reads.
+        // A client newer than the broker starts with an unknown version. Respond in version 0,
+        // which every client can read.
         Err(RequestError::UnsupportedVersion {
             api: ApiKey::ApiVersions,
             correlation_id,
@@ -116,10 +116,10 @@ pub(super) fn decode(frame: Bytes) -> Decoded {
     }
 }
 
-/// How a request ends.
+/// The outcome of a request.
 pub(super) enum Reply {
     Response(Response),
-    /// A response that is encoded already.
+    /// An already encoded response.
     Encoded(Vec<Bytes>),
     /// The client wants no response.
     Silence,
@@ -127,14 +127,14 @@ pub(super) enum Reply {
     Close,
 }
 
-/// Serves a request. `memory` is what its bytes hold.
+/// Serves a request. `memory` is the permit for its bytes.
 pub(super) async fn serve(
     shard: Rc<Shard>,
     context: RequestContext,
     request: Request,
     memory: Memory,
 ) -> Reply {
-    // Here, so that their futures stay small: these two are most of all requests.
+    // Produce and Fetch are most of the traffic. Handling them here keeps their futures small.
     match request {
         Request::Produce(request) => {
             match produce::produce(&shard, &context, request, Rc::new(memory)).await {
@@ -148,7 +148,7 @@ pub(super) async fn serve(
             Reply::Response(fetch::fetch(&shard, &context, request).await.into())
         }
         request => {
-            // Others would wait for what members hold while they wait for each other.
+            // Release the memory of a request that waits for other members, which may need it.
             let memory = (!groups::waits_for_members(&request)).then_some(memory);
             let handled = Box::pin(handle(&shard, &context, request)).await;
             drop(memory);
@@ -157,7 +157,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Every request but the two that [`serve`] handles itself. `None` closes the connection.
+/// Handles every request except Produce and Fetch, which [`serve`] handles. `None` closes the
+/// connection.
 async fn handle(shard: &Rc<Shard>, context: &RequestContext, request: Request) -> Option<Response> {
     Some(match request {
         Request::ApiVersions(request) => {
@@ -314,15 +315,15 @@ async fn handle(shard: &Rc<Shard>, context: &RequestContext, request: Request) -
         Request::ListTransactions(request) => admin::list_transactions(shard, context, request)
             .await
             .into(),
-        // What is part of a login does not come here.
+        // SASL requests that belong to a login are handled by the connection.
         Request::SaslHandshake(_) => handshake_out_of_turn().into(),
         Request::SaslAuthenticate(_) => authentication_out_of_turn().into(),
-        // Not offered, so never here.
+        // Unreachable: decoding rejects APIs that are not offered.
         _ => return None,
     })
 }
 
-/// A response as bytes. `None`, after a line in the log, when it cannot be said in this version.
+/// Encodes a response. Logs an error and returns `None` if this version cannot represent it.
 pub(super) fn encode(version: i16, correlation_id: i32, response: &Response) -> Option<Vec<Bytes>> {
     encode_response(version, correlation_id, response)
         .inspect_err(|error| {

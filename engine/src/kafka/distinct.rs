@@ -1,11 +1,12 @@
-//! What a request names, each once.
+//! Deduplicates the items of a request.
 //!
-//! The answer to a name is far longer than the name: a short request that repeats one would have an answer without a limit.
+//! A response entry is much larger than the name that requests it, so a short request that repeats
+//! a name could otherwise cause an unbounded response.
 
 use millrace_runtime::collections::HashSet;
 use std::hash::Hash;
 
-/// The first of all that have the same `key`.
+/// Keeps the first item for each `key`.
 pub(super) fn distinct<T, K: Hash + Eq>(
     named: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> K,
@@ -14,7 +15,7 @@ pub(super) fn distinct<T, K: Hash + Eq>(
     named.into_iter().filter(move |one| known.insert(key(one)))
 }
 
-/// What stands in a request more than once.
+/// Returns the items that occur more than once.
 pub(super) fn doubles<T: Eq + Hash>(items: impl Iterator<Item = T>) -> HashSet<T> {
     let mut seen = HashSet::default();
     let mut doubles = HashSet::default();

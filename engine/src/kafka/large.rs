@@ -1,7 +1,7 @@
 //! Requests and responses that grow with the number of topics, partitions, groups or transactions.
 //!
-//! They are decoded, encoded and freed beside the shard. A shard builds one complete listing of each kind at a time, because many
-//! that advance in turns would all be in memory at once.
+//! Large ones are decoded, encoded and freed on a blocking thread. A shard builds one complete
+//! listing of each kind at a time, because interleaved listings would all be in memory at once.
 
 use std::cell::RefCell;
 
@@ -12,10 +12,10 @@ use super::dispatch::{self, Decoded, Reply};
 use crate::budget::{MemoryBudget, Permit};
 use crate::shard::pace::beside;
 
-/// Bytes of a request for each name or partition in it, roughly.
+/// Approximate request bytes per name or partition.
 const ITEM_LEN: usize = 32;
 
-/// The turns of a shard's listings, by API.
+/// Limits a shard to one listing per API at a time.
 #[derive(Default)]
 pub(super) struct Listings(RefCell<Vec<(ApiKey, MemoryBudget)>>);
 
@@ -39,7 +39,7 @@ impl Listings {
     }
 }
 
-/// Whether the response may be large although the request is short.
+/// Returns whether a short request may have a large response.
 fn is_listing(request: &Request) -> bool {
     match request {
         Request::Metadata(request) => request.topics.is_none(),
@@ -52,7 +52,8 @@ fn is_listing(request: &Request) -> bool {
     }
 }
 
-/// Decodes a frame. Records are not copied, so the length of a Produce request says nothing of the work.
+/// Decodes a frame. Produce is always decoded on the shard: records are not copied, so its cost
+/// does not depend on its length.
 pub(super) async fn decode(frame: Bytes) -> Decoded {
     let items = frame.len() / ITEM_LEN;
     match frame.starts_with(&ApiKey::Produce.key().to_be_bytes()) {
@@ -74,7 +75,8 @@ pub(super) async fn encode(version: i16, correlation_id: i32, reply: Reply) -> R
     chunks.map_or(Reply::Close, Reply::Encoded)
 }
 
-/// The entries of a response. `None` for Fetch in particular, whose pages must be dropped on their shard.
+/// Counts the entries of a response. Returns `None` for other APIs, notably Fetch, whose pages must
+/// be dropped on their shard.
 fn items(response: &Response) -> Option<usize> {
     fn nested<T>(outer: &[T], inner: impl Fn(&T) -> usize) -> usize {
         outer.len() + outer.iter().map(inner).sum::<usize>()

@@ -1,8 +1,9 @@
-//! Who leads instead (KIP-951): a broker that refuses a request because it does not lead a partition says who
-//! does, and where that is. So clients go on there at once, without a pause and without asking for metadata.
+//! Leader hints (KIP-951): a broker that rejects a request because it is not the leader returns the
+//! current leader and its address. Clients switch at once, without a backoff or a metadata request.
 //!
-//! A broker that is about to stop names its successors with what it still stores. librdkafka then waits for what it has on
-//! the way and goes there, where it is awaited; refused, it would pause for `retry.backoff.ms`. Others wait to be refused.
+//! A broker that is shutting down also names the next leader in successful Produce responses.
+//! librdkafka then finishes its requests in flight and switches to that broker, which expects it;
+//! after an error it would pause for `retry.backoff.ms`. Other clients switch only after an error.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::context::RequestContext;
 use crate::operations::names::{self, Asked};
 use crate::shard::Shard;
 
-/// The leaders that one response names.
+/// The leader hints of one response.
 pub(super) struct Leaders<'a> {
     shard: &'a Shard,
     context: &'a RequestContext,
@@ -21,7 +22,7 @@ pub(super) struct Leaders<'a> {
     named: BTreeSet<BrokerId>,
 }
 
-/// A leader and its epoch, as clients know them.
+/// A leader and its epoch in wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Leader {
     pub(super) id: i32,
@@ -29,7 +30,7 @@ pub(super) struct Leader {
 }
 
 impl<'a> Leaders<'a> {
-    /// For an API that has room for them from version `first` on.
+    /// Creates an empty set for an API that supports hints from version `first`.
     pub(super) fn new(shard: &'a Shard, context: &'a RequestContext, first: i16) -> Self {
         Self {
             shard,
@@ -39,7 +40,7 @@ impl<'a> Leaders<'a> {
         }
     }
 
-    /// Who leads a partition that was refused with this code, where that helps the client.
+    /// Returns the current leader of a partition that failed with `code`, if that helps the client.
     pub(super) fn instead(
         &mut self,
         code: ErrorCode,
@@ -58,13 +59,13 @@ impl<'a> Leaders<'a> {
         let partition = cluster.partition(log.ok()?)?;
         let leader = partition.leader?;
         if leader == self.shard.broker() && code == ErrorCode::NotLeaderOrFollower {
-            // It is about to lead, or to give that up: the client has to wait for either.
+            // This broker is about to gain or give up leadership, so the client has to wait.
             return None;
         }
         Some(self.name(leader, partition.leader_epoch))
     }
 
-    /// Who leads a partition of this broker next, if this broker is about to stop.
+    /// Returns the next leader of a partition, if this broker is shutting down.
     pub(super) fn next(&mut self, topic: Asked<'_>, partition: i32) -> Option<Leader> {
         if !self.are_told || !self.shard.metadata().is_leaving() {
             return None;
@@ -84,7 +85,7 @@ impl<'a> Leaders<'a> {
         }
     }
 
-    /// Where the leaders that were named are.
+    /// Returns the addresses of the hinted leaders.
     pub(super) fn brokers(&self) -> Vec<KnownBroker> {
         if self.named.is_empty() {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Accepts connections on a shard, within limits, and closes those that are idle.
+//! Accepts connections on a shard, enforces connection limits, and closes idle connections.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -20,25 +20,25 @@ use crate::metrics::{Counter, Gauge};
 use crate::notice::Notice;
 use crate::shard::Shard;
 
-/// Pause after `accept` failed, for example because the process has no descriptor left: the
-/// waiting client stays in the backlog, so trying again at once would be a busy loop.
+/// Pause after a failed `accept`, for example when file descriptors run out. The client stays in
+/// the backlog, so an immediate retry would be a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a connection is held that is closed because its address opens too many.
+/// Maximum delay before closing a connection whose address exceeds its connection rate.
 const LONGEST_REFUSAL: Duration = Duration::from_secs(1);
 
-/// Looks at the connections in the time after which an idle one is closed: it then lives at most
-/// an eighth longer.
+/// Idle checks per idle timeout. An idle connection is closed at most an eighth of the timeout
+/// late.
 const LOOKS: u32 = 8;
 
-/// The shortest pause between two looks.
+/// Minimum interval between idle checks.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the Kafka protocol until the shard drains.
 pub(crate) fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
     let connections = Rc::clone(shard.kafka().connections());
     let shards = u64::from(shard.shards().get());
-    // `max.connections` may change while the broker runs, and is asked for with each connection.
+    // `max.connections` is dynamic, so it is checked for each connection instead of here.
     let most = crate::checks::kafka_connections(&shard.config(), shards, usize::MAX);
     connections.limit.set(most);
     shard.kafka().renew_identity(shard);
@@ -55,15 +55,16 @@ pub(crate) fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
 pub(crate) struct Connections {
     all: RefCell<Vec<Weak<Connection>>>,
     open: Cell<usize>,
-    /// Of those that were accepted here, wherever they are served now.
+    /// The number of open connections accepted here, including those that moved to other shards.
     permits: Arc<AtomicUsize>,
-    /// As many as there may be open files for. More are closed at once, and so are those above `max.connections`.
+    /// The limit imposed by available file descriptors. Connections above it or above
+    /// `max.connections` are closed at once.
     limit: Cell<usize>,
     buffers: SocketBuffers,
     first_opened: Notice,
 }
 
-/// The place of a connection among those that the shard may accept. It is free again when this is dropped, on whichever shard.
+/// A slot in the accepting shard's connection limit. It is released on drop, on any shard.
 pub(crate) struct ConnectionPermit {
     permits: Arc<AtomicUsize>,
     buffers: Option<BufferShare>,
@@ -77,7 +78,7 @@ impl Drop for ConnectionPermit {
 
 impl Connections {
     fn permit(&self, wanted: usize, buffers: Option<ByteSize>) -> Option<ConnectionPermit> {
-        // Who has set it to 0 can still change it.
+        // Allow at least one connection, so that a limit of 0 can be reverted.
         let limit = wanted.max(1).min(self.limit.get());
         if self.permits.load(Ordering::Relaxed) >= limit {
             return None;
@@ -101,12 +102,12 @@ impl Connections {
         }
     }
 
-    /// Those that there are, and some that have ended.
+    /// Returns all connections, including some that have ended.
     pub(super) fn all(&self) -> Vec<Weak<Connection>> {
         self.all.borrow().clone()
     }
 
-    /// Ends those of users who are gone.
+    /// Closes the connections of deleted users.
     pub(super) fn end_revoked(&self, users: &Cluster) {
         let all = self.all.borrow();
         let revoked = all.iter().filter_map(Weak::upgrade);
@@ -115,7 +116,8 @@ impl Connections {
         }
     }
 
-    /// Ends those on which anything was sent. The silent ones include those by which other brokers watch this process.
+    /// Closes connections that have had traffic. Silent ones stay open, because other brokers use
+    /// them to monitor this process.
     pub(super) fn end_used(&self) {
         let all = self.all.borrow();
         let open = all.iter().filter_map(Weak::upgrade);
@@ -136,7 +138,8 @@ impl Connections {
 }
 
 async fn accept(shard: Rc<Shard>, acceptor: TcpAcceptor) {
-    // Kafka's clients take what they are told for the whole truth, so nobody is told anything before.
+    // Kafka clients treat metadata as complete, so accept none until the broker has joined the
+    // cluster.
     or(shard.joined().wait(), shard.draining().wait()).await;
     let mut stint = Stint::default();
     loop {
@@ -173,7 +176,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
             metrics.count(Counter::KafkaConnectionsRefused);
             tracing::debug!(peer = %socket.peer(), "a Kafka connection over connection_creation_rate is closed");
             shard.spawn(async move {
-                // Closed at once, it would come again at once.
+                // Delay the close, or the client would reconnect immediately.
                 sleep(owed.min(LONGEST_REFUSAL)).await;
                 drop((socket, permit));
             });
@@ -190,7 +193,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     begin(shard, socket, Handoff::new(permit));
 }
 
-/// Goes on with a connection that another shard has served.
+/// Takes over a connection from another shard.
 pub(crate) fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
     match TcpConnection::join(moving.socket, shard.spinner()) {
         Ok(socket) => {
@@ -216,7 +219,7 @@ fn begin(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
     shard.spawn_session(named(Work::KafkaConnection, serving));
 }
 
-/// Closes connections on which nothing happens, for ever. Has no timer while there are none.
+/// Closes idle connections. Never returns, and sets no timer while there are no connections.
 async fn close_idle(shard: Rc<Shard>, connections: Rc<Connections>) {
     loop {
         connections.some_open().await;

@@ -1,29 +1,31 @@
-//! The Kafka protocol: connections over TCP, and the APIs that they ask for.
+//! The Kafka protocol: TCP connections and API handlers.
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! | --- | --- |
-//! | `listener` | accepts connections on every shard, within limits; closes idle ones |
-//! | `connection` | frames in, responses out in the order of the requests, many in flight |
-//! | `issuer` | the keys by which tokens are judged |
-//! | `charge` | what requests cost clients with quotas |
-//! | `guard` | what is refused of a request before its handler sees it |
-//! | `dispatch` | which handler answers which request |
+//! | `listener` | accepts connections on every shard, enforces limits, closes idle ones |
+//! | `connection` | reads pipelined requests and writes responses in request order |
+//! | `issuer` | the keys that verify OAUTHBEARER tokens |
+//! | `charge` | quota accounting |
+//! | `guard` | authorization before the handler runs |
+//! | `dispatch` | routes requests to handlers |
 //! | `large` | requests and responses that grow with the cluster |
-//! | `appends` | batches on their way into logs, in the order in which they came |
+//! | `appends` | appends batches in arrival order |
 //! | `admin` | topics, partitions, settings, the cluster |
-//! | `groups` | the APIs of consumer groups |
-//! | `transactions` | those of transactional producers |
-//! | `telemetry` | what clients tell of their own work |
+//! | `groups` | the consumer group APIs |
+//! | `transactions` | the transactional producer APIs |
+//! | `telemetry` | client metrics |
 //! | `produce`, `fetch`, ... | one API each |
 //!
-//! A connection is accepted by any shard, and moves to the one that owns what it is about, if that is
-//! one. What a request asks of partitions of other shards is asked there ([`Shard::on`](crate::shard::Shard::on)) and gathered.
+//! Any shard accepts a connection. If its requests concern a single other shard, the connection
+//! moves there. Otherwise, work on other shards' partitions runs on those shards
+//! ([`Shard::on`](crate::shard::Shard::on)) and the results are gathered.
 //!
-//! **Invariant:** the first poll of a request's handler happens in the order of the requests of its
-//! connection, so what a handler does before it first awaits keeps that order. Produce does all of
-//! its appends then. The exception is a listing, which changes nothing and may wait for its turn.
+//! **Invariant:** the handlers of a connection are first polled in request order, so the work
+//! before a handler's first await keeps that order. Produce does all its appends in that poll. The
+//! exception is a listing, which changes nothing and may wait for its turn.
 //!
-//! What a request needs is asked for by the operations and by `guard`, before a handler looks whether a thing exists.
+//! Authorization is checked by the operations and by `guard`, before a handler looks up whether a
+//! resource exists.
 
 mod admin;
 mod appends;

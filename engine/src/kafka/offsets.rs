@@ -1,4 +1,4 @@
-//! What stands where in a partition: ListOffsets and OffsetForLeaderEpoch.
+//! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::operations::names::{self, Asked};
 use crate::operations::records::{self, Position};
 use crate::shard::Shard;
 
-/// Timestamps that stand for a place in the log.
+/// Special timestamps that select a position in the log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -28,12 +28,12 @@ const LATEST_TIERED: i64 = -5;
 /// The first version that knows `OFFSET_NOT_AVAILABLE`.
 const FIRST_WITH_NOT_AVAILABLE: i16 = 5;
 
-/// The first versions that know the last three.
+/// The first versions that support the last three special timestamps.
 const FIRST_WITH_MAX_TIMESTAMP: i16 = 7;
 const FIRST_WITH_EARLIEST_LOCAL: i16 = 8;
 const FIRST_WITH_LATEST_TIERED: i16 = 9;
 
-/// ListOffsets.
+/// Handles ListOffsets.
 pub(super) async fn list(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -106,7 +106,7 @@ pub(super) async fn list(
     }
 }
 
-/// What a client is told whose leader is new and does not know yet what is committed.
+/// Returns the error code for a new leader that does not know the high watermark yet.
 fn not_available(version: i16) -> ErrorCode {
     match version >= FIRST_WITH_NOT_AVAILABLE {
         true => ErrorCode::OffsetNotAvailable,
@@ -131,18 +131,18 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
     }
 }
 
-/// What a timestamp stands for.
+/// Converts a request timestamp to a log position.
 fn position(timestamp: i64) -> Position {
     match timestamp {
         LATEST => Position::Latest,
-        // All that there is is local. Of what is tiered only the partition is looked at.
+        // All data is local. For `LATEST_TIERED` the lookup only validates the partition.
         EARLIEST | EARLIEST_LOCAL | LATEST_TIERED => Position::Earliest,
         MAX_TIMESTAMP => Position::LargestTimestamp,
         timestamp => Position::Since(Timestamp(timestamp)),
     }
 }
 
-/// OffsetForLeaderEpoch.
+/// Handles OffsetForLeaderEpoch.
 pub(super) async fn for_leader_epoch(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -158,7 +158,7 @@ pub(super) async fn for_leader_epoch(
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|named| named.partition(partition.partition));
-            // Below zero a client asks for an epoch that will never be.
+            // Treat a negative epoch as one that never occurs.
             let asked = epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX));
             let current = epoch(partition.current_leader_epoch);
             questions.push(log.map(|log| (log, (asked, current))));

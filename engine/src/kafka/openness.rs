@@ -1,14 +1,14 @@
-//! Says in the log at the start whether everybody who reaches the broker may do everything, or nobody anything.
+//! Warns at startup if the broker is open to all clients, or if no client can log in.
 
 use std::rc::Rc;
 
 use crate::config::Security;
 use crate::shard::Shard;
 
-/// The setting that names who issues tokens.
+/// The setting that names the token issuer.
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 
-/// Tells it once the broker knows its cluster.
+/// Logs the warning, if any, once the broker has joined its cluster.
 pub(super) async fn tell(shard: Rc<Shard>) {
     shard.joined().wait().await;
     let config = shard.config();

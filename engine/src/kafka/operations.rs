@@ -1,10 +1,11 @@
-//! What a client may do, as Kafka tells it: a set of the numbers of operations.
+//! The authorized operations field of Kafka responses: a bit set of operation codes.
 
 use millrace_security::rules::Resource;
 
 use crate::operations::Caller;
 
-/// What a client may do with a resource, or the number that stands for "not asked for".
+/// Returns the operations that the caller may perform on a resource, or the value for "not
+/// requested".
 pub(super) fn told(caller: &Caller<'_>, with: Resource<'_>, is_asked_for: bool) -> i32 {
     match is_asked_for {
         true => caller.operations(with),

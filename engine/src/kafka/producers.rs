@@ -1,4 +1,4 @@
-//! Who produces: InitProducerId and DescribeProducers.
+//! InitProducerId and DescribeProducers.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::operations::producers::{self, Described};
 use crate::operations::{records, transactions};
 use crate::shard::Shard;
 
-/// InitProducerId. Without a transactional id: a new id, whatever id the producer had.
+/// Handles InitProducerId. Without a transactional id, it always allocates a new producer id.
 pub(super) async fn init(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -30,7 +30,7 @@ pub(super) async fn init(
         ..Default::default()
     };
     let given = producer(request.producer_id, request.producer_epoch);
-    // A producer has both or neither.
+    // Id and epoch must be both set or both unset.
     if (given.id == Producer::NONE.id) != (given.epoch == Producer::NONE.epoch) {
         return refused(ErrorCode::InvalidRequest);
     }
@@ -60,7 +60,7 @@ pub(super) async fn init(
     }
 }
 
-/// DescribeProducers.
+/// Handles DescribeProducers.
 pub(super) async fn describe(
     shard: &Rc<Shard>,
     context: &RequestContext,

@@ -19,7 +19,7 @@ const DIVISOR: usize = 32;
 #[derive(Default)]
 pub(super) struct SocketBuffers(Arc<AtomicUsize>);
 
-/// The share of one connection. It is returned on drop, on whichever shard.
+/// The share of one connection. It is released on drop, on any shard.
 pub(super) struct BufferShare {
     pool: Arc<AtomicUsize>,
     taken: usize,
@@ -28,7 +28,8 @@ pub(super) struct BufferShare {
 }
 
 impl SocketBuffers {
-    /// The share of a new connection, on a shard with `budget` bytes for up to `connections`.
+    /// Allocates the share of a new connection, on a shard with `budget` bytes for up to
+    /// `connections`.
     pub(super) fn share(&self, budget: usize, connections: usize) -> BufferShare {
         let even = MIN_LEN + budget / 2 / connections.max(1);
         let left = (budget / 2).saturating_sub(self.0.load(Ordering::Relaxed));

@@ -1,4 +1,4 @@
-//! What the Kafka side of a shard keeps beside its connections.
+//! The per-shard state of the Kafka protocol.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,17 +21,17 @@ use crate::shard::Shard;
 use crate::shard::certificates::CertificateFiles;
 use crate::shard::services::{Connected, Gathered, Service};
 
-/// Frames that wait for the overdraft at a time; more are closed. As many as there may be
+/// Maximum frames waiting for the overdraft; further connections are closed. Large enough for all
 /// connections.
 const MAX_OVERDRAFT_WAITERS: usize = 64 * 1024;
 
-/// Longer memory of a frame is not kept for the next: a shard has this much of it at most.
+/// Maximum size of the one frame buffer that a shard keeps for reuse.
 const SPARE_LEN: usize = 1 << 20;
 
-/// Memory of frames is made in whole pages, so that a slightly longer one fits into that of the last.
+/// Frame buffers are rounded up to whole pages, so that a slightly longer frame can reuse one.
 const PAGE: usize = 4096;
 
-/// See the module's documentation.
+/// The state shared by all Kafka connections of a shard.
 pub(crate) struct KafkaShard {
     connections: Rc<Connections>,
     overdraft: MemoryBudget,
@@ -40,11 +40,11 @@ pub(crate) struct KafkaShard {
     fetch_sessions: Sessions,
     issuer: Issuer,
     telemetry: Telemetry,
-    /// What clients are shown who come by TLS. None as long as the file of their authority cannot be used.
+    /// The TLS server configuration. `None` while the client CA file is unusable.
     identity: RefCell<Option<TcpIdentity>>,
-    /// Producers that had batches refused because nobody here knew the partition: topic and index.
+    /// Producers with batches rejected for an unknown partition, by topic and partition index.
     unplaced: RefusedSequences<(String, i32)>,
-    /// The last long frame. Once its batches are copied nobody else has it.
+    /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
 }
 
@@ -74,7 +74,7 @@ impl Service for KafkaShard {
     }
 
     fn configured(&self, shard: &Rc<Shard>) {
-        // Another authority may be meant, or the file of the same name have another one in it.
+        // The client CA path, or the contents of the file, may have changed.
         self.renew_identity(shard);
         self.issuer.configured();
     }
@@ -102,7 +102,7 @@ fn new_identity(shard: &Shard) -> Result<TcpIdentity, TlsError> {
 }
 
 impl Shard {
-    /// The Kafka side of this shard.
+    /// Returns this shard's Kafka state.
     pub(super) fn kafka(&self) -> &KafkaShard {
         self.service()
     }
@@ -114,19 +114,20 @@ impl KafkaShard {
         &self.connections
     }
 
-    /// The right to read one frame to its end although the memory budget is spent. One frame of the
-    /// shard has it at a time.
+    /// Acquires the right to finish reading one frame although the memory budget is exhausted. Only
+    /// one frame per shard holds it at a time.
     pub(crate) async fn overdraft(&self) -> Result<Permit, BudgetError> {
         self.overdraft.acquire(1).await
     }
 
-    /// Whether somebody waits for it.
+    /// Returns whether a frame is waiting for the overdraft.
     fn is_overdraft_awaited(&self) -> bool {
         self.overdraft.waiters() > 0
     }
 
-    /// Memory for a frame of `len` bytes: that of the last one if it is free, which the caches of the core still have. Not if it is much
-    /// longer: a short request may wait for long, and is counted by its length.
+    /// Returns a buffer for a frame of `len` bytes. Reuses the previous buffer if it is free,
+    /// because it is still in the CPU cache. A much larger buffer is not reused: a short request
+    /// may wait for a long time and is charged only for its length.
     pub(crate) fn frame_memory(&self, len: usize) -> BytesMut {
         let wanted = len.next_multiple_of(PAGE);
         match self.last_frame.take().try_into_mut() {
@@ -138,14 +139,15 @@ impl KafkaShard {
         }
     }
 
-    /// Keeps the memory of a frame for the next one, as far as it is free by then.
+    /// Keeps a frame's buffer for the next frame, which reuses it if it is free by then.
     pub(crate) fn reuse(&self, frame: &Bytes) {
         if frame.len() <= SPARE_LEN {
             self.last_frame.set(frame.clone());
         }
     }
 
-    /// Makes what clients are shown who come by TLS, before the first one does: a file that is half written later changes nothing then.
+    /// Builds the TLS configuration before any client connects, so that a file that is later half
+    /// written has no effect.
     pub(super) fn renew_identity(&self, shard: &Shard) {
         let new = new_identity(shard);
         let refused = new.as_ref().err().map(ToString::to_string);
@@ -163,10 +165,10 @@ impl KafkaShard {
         }
     }
 
-    /// What a client is shown who comes by TLS.
+    /// Returns the TLS server configuration.
     ///
     /// # Errors
-    /// A file of certificates cannot be used.
+    /// A certificate file is unusable.
     pub(super) fn identity(&self, shard: &Shard) -> Result<TcpIdentity, TlsError> {
         if let Some(known) = &*self.identity.borrow() {
             return Ok(known.clone());
@@ -180,17 +182,17 @@ impl KafkaShard {
         &self.listings
     }
 
-    /// Who issues tokens, on shard 0.
+    /// Returns the token issuer state. Used on shard 0 only.
     pub(super) fn issuer(&self) -> &Issuer {
         &self.issuer
     }
 
-    /// What clients tell of their own work.
+    /// Returns the metrics pushed by clients.
     pub(super) fn telemetry(&self) -> &Telemetry {
         &self.telemetry
     }
 
-    /// What consumers want, as far as it is remembered.
+    /// Returns the fetch session cache.
     pub(crate) fn fetch_sessions(&self) -> &Sessions {
         &self.fetch_sessions
     }
@@ -200,7 +202,7 @@ impl KafkaShard {
         &self.unplaced
     }
 
-    /// Batches that wait for their partition to be opened.
+    /// Returns the queues of batches that cannot be appended yet.
     pub(crate) fn appends(&self) -> &Appends {
         &self.appends
     }

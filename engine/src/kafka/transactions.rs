@@ -1,12 +1,14 @@
-//! Transactions in Kafka's words. Producers ask the coordinator of their transactional id, and that of their group:
+//! The Kafka transaction APIs. Producers send them to the transaction coordinator or the group
+//! coordinator.
 //!
-//! | API | what it does |
+//! | API | purpose |
 //! | --- | --- |
-//! | AddPartitionsToTxn, AddOffsetsToTxn | partitions, or that of a group's offsets, join the transaction |
-//! | EndTxn | commits or aborts it |
-//! | WriteTxnMarkers | an administrator ends one that hangs |
+//! | AddPartitionsToTxn, AddOffsetsToTxn | adds partitions, or a group's offsets partition, to the transaction |
+//! | EndTxn | commits or aborts the transaction |
+//! | WriteTxnMarkers | lets an administrator end a hanging transaction |
 //!
-//! (InitProducerId is in `producers`, TxnOffsetCommit in `groups`, ListTransactions and DescribeTransactions in `admin`.)
+//! InitProducerId is in `producers`, TxnOffsetCommit in `groups`, and ListTransactions and
+//! DescribeTransactions in `admin`.
 
 use std::rc::Rc;
 
@@ -31,7 +33,7 @@ use crate::operations::names::{self, Asked};
 use crate::operations::transactions;
 use crate::shard::Shard;
 
-/// The first version of EndTxn that gives each transaction an epoch of its own.
+/// The first version of EndTxn that bumps the producer epoch for every transaction.
 const FIRST_WITH_EPOCHS: i16 = 5;
 
 pub(super) fn producer(id: i64, epoch: i16) -> Producer {
@@ -41,7 +43,7 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
     }
 }
 
-/// AddPartitionsToTxn: all of them join, or none.
+/// Handles AddPartitionsToTxn. Either all partitions are added or none.
 pub(super) async fn add_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -104,7 +106,7 @@ pub(super) async fn add_partitions(
     }
 }
 
-/// AddOffsetsToTxn: the partition that has the offsets of a group joins.
+/// Handles AddOffsetsToTxn: adds the partition that stores the group's offsets.
 pub(super) async fn add_offsets(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -131,7 +133,7 @@ pub(super) async fn add_offsets(
     }
 }
 
-/// EndTxn.
+/// Handles EndTxn.
 pub(super) async fn end(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -166,7 +168,8 @@ pub(super) async fn end(
     }
 }
 
-/// WriteTxnMarkers, as administrators send it to the leader of a partition whose transaction hangs.
+/// Handles WriteTxnMarkers, which administrators send to the leader of a partition with a hanging
+/// transaction.
 pub(super) async fn write_markers(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -203,7 +206,7 @@ pub(super) async fn write_markers(
 fn to_write(marker: &WritableTxnMarker) -> MarkerToWrite {
     let partitions = marker.topics.iter().map(|topic| TopicPartitions {
         topic: topic.name.clone(),
-        // There is none below zero, nor at the end of the numbers.
+        // Map a negative index to `u32::MAX`, which does not exist either.
         partitions: topic
             .partition_indexes
             .iter()

@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls and DeleteAcls: access rules, as `kafka-acls.sh` knows them.
+//! DescribeAcls, CreateAcls and DeleteAcls: ACL administration, as used by `kafka-acls.sh`.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::operations::rules;
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// Answers DescribeAcls: the rules of one resource stand together.
+/// Handles DescribeAcls. The ACLs are grouped by resource.
 pub(in crate::kafka) async fn describe_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -50,7 +50,7 @@ fn by_resource(acls: &[Arc<Acl>]) -> Vec<DescribeAclsResource> {
         operation: acl.operation.number(),
         permission_type: acl.permission.number(),
     };
-    // They are sorted by resource, name and pattern.
+    // The ACLs are sorted by resource, name and pattern.
     let resources = acls.chunk_by(is_same).map(|acls| DescribeAclsResource {
         resource_type: acls[0].resource.number(),
         resource_name: acls[0].name.clone(),
@@ -60,7 +60,7 @@ fn by_resource(acls: &[Arc<Acl>]) -> Vec<DescribeAclsResource> {
     resources.collect()
 }
 
-/// Answers CreateAcls. What is no rule is refused by itself; the others come as one change.
+/// Handles CreateAcls. Invalid ACLs are rejected individually; the rest are added in one change.
 pub(in crate::kafka) async fn create_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -83,7 +83,7 @@ pub(in crate::kafka) async fn create_acls(
     }
 }
 
-/// Answers DeleteAcls with what each filter has removed.
+/// Handles DeleteAcls. Returns the ACLs that each filter removed.
 pub(in crate::kafka) async fn delete_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -97,7 +97,7 @@ pub(in crate::kafka) async fn delete_acls(
         Err(refusal) => (Vec::new().into_iter(), Err(refusal)),
     };
     let results = filters.into_iter().map(|filter| {
-        // Only those that are legal have removed anything.
+        // `removed` has entries for valid filters only.
         let found = filter.is_ok().then(|| removed.next()).flatten();
         let (error_code, error_message) = told(filter.and_then(|_| refused.clone()));
         DeleteAclsFilterResult {

@@ -1,7 +1,9 @@
-//! AlterConfigs, which replaces all settings of something, and IncrementalAlterConfigs, which changes those it names.
+//! AlterConfigs, which replaces all settings of a resource, and IncrementalAlterConfigs, which
+//! changes only the named ones.
 //!
-//! What a request says is read and judged in Kafka's order, so that clients are refused with the code they know: first its
-//! form ([`wanted`]), then the settings of the resource ([`Resource`]). Only then is anything changed.
+//! Requests are validated in the same order as in Kafka, so that clients get the error codes they
+//! expect: first the form of the request (`check_form`), then the settings of the resource
+//! ([`Resource`]). Nothing is changed until both checks pass.
 
 use millrace_runtime::collections::HashSet;
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use crate::operations::Intent;
 use crate::operations::settings::{Change, Resource};
 use crate::shard::Shard;
 
-/// Answers AlterConfigs.
+/// Handles AlterConfigs.
 pub(in crate::kafka) async fn alter_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -62,7 +64,7 @@ pub(in crate::kafka) async fn alter_configs(
     }
 }
 
-/// Answers IncrementalAlterConfigs.
+/// Handles IncrementalAlterConfigs.
 pub(in crate::kafka) async fn incremental_alter_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -101,10 +103,10 @@ pub(in crate::kafka) async fn incremental_alter_configs(
     }
 }
 
-/// What a request says of one setting: its name, the operation and a value.
+/// A requested change to one setting: name, operation and value.
 type Asked<'a> = (&'a str, i8, Option<&'a str>);
 
-/// Kafka's operations.
+/// The operation codes of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -179,13 +181,13 @@ async fn change(
     mut changes: Vec<Change>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    // A setting that there is not needs no reset: Kafka's tools take back what they may have set.
+    // Ignore resets of unknown settings: Kafka's tools delete settings that they may have set.
     changes.retain(|(name, value)| value.is_some() || resource.knows(name));
     let intent = Intent::of(validate_only);
     resource.change(&context.caller(), changes, intent).await
 }
 
-/// Levels of loggers are of this process: they are not kept, and no other broker hears of them.
+/// Changes log levels of this process only. They are neither persisted nor sent to other brokers.
 fn alter_loggers(asked: &[Asked<'_>], validate_only: bool) -> Result<(), Refusal> {
     let mut changes = Vec::with_capacity(asked.len());
     for &(name, operation, value) in asked {
@@ -208,7 +210,7 @@ fn alter_loggers(asked: &[Asked<'_>], validate_only: bool) -> Result<(), Refusal
     })
 }
 
-/// Refuses what Kafka refuses whatever is asked for: names that stand there twice, and nulls.
+/// Rejects duplicate names and null values, which Kafka rejects for every resource type.
 fn check_form(asked: &[Asked<'_>]) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
@@ -230,7 +232,7 @@ fn twice() -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-/// A list with these elements added that it does not have, or without them.
+/// Returns the list with the `changed` elements added (without duplicates) or removed.
 fn list_with(present: &str, changed: &str, adds: bool) -> String {
     let elements = |text| -> Vec<&str> {
         let elements = str::split(text, ',').map(str::trim);

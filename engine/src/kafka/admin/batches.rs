@@ -1,19 +1,21 @@
-//! The changes of one request, made in batches.
+//! Applies the metadata changes of one request in batches.
 //!
-//! The changes of a batch are submitted together, so they share a write of the metadata log and one image for the shards.
+//! The changes of a batch are submitted together, so they share one write to the metadata log and
+//! one new image for the shards.
 
 use millrace_net::Stint;
 
 use crate::join::all;
 use crate::kafka::context::RequestContext;
 
-/// Changes of one batch: as many as the controller takes in one round.
+/// Maximum changes per batch: as many as the controller accepts in one round.
 pub(super) const CHANGES_PER_BATCH: usize = 256;
 
 /// A batch ends once it has this many partitions, because placing and applying them does not yield.
 const PARTITIONS_PER_BATCH: u32 = 5_000;
 
-/// How many topics a client creates, grows or deletes in one batch. A quota is checked before each topic and charged after it.
+/// Returns how many topics a client may create, grow or delete in one batch. With a quota it is
+/// one, because the quota is checked before each topic and charged after it.
 pub(super) fn topics_per_batch(context: &RequestContext) -> usize {
     match context.limits_changes() {
         true => 1,
@@ -21,7 +23,8 @@ pub(super) fn topics_per_batch(context: &RequestContext) -> usize {
     }
 }
 
-/// The results of the changes, in their order. Each change comes with the number of partitions that it creates or deletes.
+/// Runs the changes and returns their results in order. Each change is paired with the number of
+/// partitions that it creates or deletes.
 pub(super) async fn in_batches<T, F: Future<Output = T>>(
     changes: impl IntoIterator<Item = (u32, F)>,
     batch_len: usize,

@@ -23,21 +23,21 @@ use crate::operations::Caller;
 use crate::operations::names::is_legal;
 use crate::shard::{Shard, partition_count};
 
-/// DescribeCluster asks for brokers (1) or controllers (2).
+/// The endpoint types of DescribeCluster: brokers (1) or controllers (2).
 const ENDPOINT_BROKERS: i8 = 1;
 const ENDPOINT_CONTROLLERS: i8 = 2;
 
-/// Partitions in one answer to DescribeTopicPartitions; what is left is asked for by cursor. Kafka's
-/// `max.request.partition.size.limit`.
+/// Maximum partitions in one DescribeTopicPartitions response (Kafka's
+/// `max.request.partition.size.limit`). The client requests the rest with a cursor.
 const MAX_PARTITIONS_AN_ANSWER: usize = 2_000;
 
-/// Answers DescribeCluster.
+/// Handles DescribeCluster.
 pub(in crate::kafka) async fn describe_cluster(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    // Version 0 asks for brokers, always.
+    // Version 0 has no endpoint type and always means brokers.
     let refusal = match request.endpoint_type {
         _ if context.version == 0 => None,
         ENDPOINT_BROKERS => None,
@@ -61,8 +61,8 @@ pub(in crate::kafka) async fn describe_cluster(
         true => known_brokers(shard, context),
         false => living_brokers(shard, context),
     };
-    // Who does not ask for fenced brokers is told of this one, fenced or not, and before version 2
-    // there is no word for it.
+    // This broker is listed even if it is fenced. Report that only to clients that asked for fenced
+    // brokers: the field does not exist before version 2.
     let tells_fenced = request.include_fenced_brokers;
     let brokers = brokers.into_iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.id,
@@ -85,7 +85,8 @@ pub(in crate::kafka) async fn describe_cluster(
     }
 }
 
-/// Answers DescribeTopicPartitions: topics by name, from the cursor on, as many partitions as fit.
+/// Handles DescribeTopicPartitions. Returns topics in name order, starting at the cursor, up to the
+/// partition limit.
 pub(in crate::kafka) async fn describe_topic_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -116,7 +117,7 @@ pub(in crate::kafka) async fn describe_topic_partitions(
         named.insert(topic.name);
     };
     pace.for_each(request.topics, add).await;
-    // No topic named: all of them, as the first page of a list.
+    // A request without topics lists all topics, page by page.
     let lists_all = named.is_empty();
     let all = cluster.topics().take_while(|_| lists_all);
     let all = all.map(|topic| &*topic.name);
@@ -143,7 +144,7 @@ pub(in crate::kafka) async fn describe_topic_partitions(
     }
 }
 
-/// Whether a list of these topics can go on there.
+/// Returns whether the cursor is valid for the requested topics.
 fn is_sound(cursor: &Cursor, topics: &[TopicRequest]) -> bool {
     let is_among = topics.iter().any(|topic| topic.name == cursor.topic_name);
     cursor.partition_index >= 0 && (topics.is_empty() || is_among)
@@ -170,7 +171,8 @@ struct Answer<'a> {
 }
 
 impl Answer<'_> {
-    /// Adds the partitions of a topic from `first` on, or says where to go on.
+    /// Adds the partitions of a topic starting at `first`. Sets the next cursor if they do not all
+    /// fit.
     fn topic(&mut self, name: String, first: u32) {
         let topic_authorized_operations = self.caller.operations(Resource::topic(&name));
         if !(self.caller).has_right(Operation::Describe, Resource::topic(&name)) {

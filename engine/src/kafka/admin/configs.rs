@@ -1,7 +1,7 @@
 //! DescribeConfigs and ListConfigResources.
 //!
-//! What a setting is (type, documentation, whether it can be changed) stands in the [`catalogue`]; which value
-//! it has and where that comes from is found by [`Layers`].
+//! The [`catalogue`] defines each setting (type, documentation, whether it can be changed).
+//! [`Layers`] resolves its value and source.
 
 use std::convert::identity;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ use crate::operations::names::is_legal;
 use crate::operations::settings::Subject;
 use crate::shard::{Shard, overrides, topic_settings_of};
 
-/// What has settings, by Kafka's number.
+/// A config resource type, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResourceType {
     Topic = 2,
@@ -47,7 +47,7 @@ impl ResourceType {
         Self::Group,
     ];
 
-    /// As access rules know it: what is no topic and no group is the cluster's.
+    /// Returns the ACL resource. Everything but topics and groups maps to the cluster.
     fn resource(self, name: &str) -> Resource<'_> {
         match self {
             Self::Topic => Resource::topic(name),
@@ -56,7 +56,8 @@ impl ResourceType {
         }
     }
 
-    /// Whether only single ones have settings; those of brokers can be set for all.
+    /// Returns whether the resource name is required. For brokers, an empty name means the
+    /// cluster-wide default.
     pub(super) const fn needs_name(self) -> bool {
         matches!(self, Self::Topic | Self::ClientMetrics | Self::Group)
     }
@@ -70,10 +71,10 @@ impl ResourceType {
     }
 }
 
-/// What is meant by a resource whose settings are to be changed.
+/// Resolves the resource whose settings are to be changed.
 ///
 /// # Errors
-/// They cannot be changed here: nothing has them, or another broker.
+/// The name is missing or invalid, the resource is a logger, or it is another broker.
 pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<Subject, Refusal> {
     let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let named = |kind| {
@@ -99,14 +100,14 @@ pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<S
     }
 }
 
-/// A setting of a topic in force.
+/// The effective value of a topic setting.
 pub(super) struct TopicEntry {
     pub(super) name: String,
     pub(super) value: String,
     pub(super) source: ConfigSource,
 }
 
-/// A topic's settings, each with its source.
+/// Returns a topic's settings, each with its source.
 pub(super) fn topic_entries(
     layers: &Layers,
     settings: &TopicSettings,
@@ -122,12 +123,12 @@ pub(super) fn topic_entries(
     })
 }
 
-/// Where a topic's setting comes from, the nearest first.
+/// Returns the sources of a topic setting, highest precedence first.
 fn topic_chain(layers: &Layers, name: &str, value: &str, is_override: bool) -> Vec<Layer> {
     let mut chain = layers.default_of_topics(name).to_vec();
     let nearest = match chain.first() {
         _ if is_override => Layer::new(name, value, ConfigSource::Topic),
-        // The broker that leads the metadata is configured otherwise, and speaks for all.
+        // The metadata leader is configured differently, and its default applies to all brokers.
         Some(default) if default.value != value => {
             Layer::new(&default.name, value, ConfigSource::StaticBroker)
         }
@@ -143,7 +144,7 @@ fn source_of(chain: &[Layer]) -> ConfigSource {
         .map_or(ConfigSource::Default, |layer| layer.source)
 }
 
-/// Answers DescribeConfigs.
+/// Handles DescribeConfigs.
 pub(in crate::kafka) async fn describe_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -195,9 +196,9 @@ pub(in crate::kafka) async fn describe_configs(
     }
 }
 
-/// What a client wants to know of a resource.
+/// The options of a DescribeConfigs request for one resource.
 struct Wants<'a> {
-    /// Only these. Kafka reads an empty list as all.
+    /// The settings to return. As in Kafka, an empty list means all.
     keys: HashSet<&'a str>,
     synonyms: bool,
     documentation: bool,
@@ -208,7 +209,7 @@ impl Wants<'_> {
         self.keys.is_empty() || self.keys.contains(name)
     }
 
-    /// A setting with its value and where that comes from.
+    /// Builds the response entry for a setting, with its value and source.
     fn described(
         &self,
         setting: Described,
@@ -239,7 +240,7 @@ fn synonym(layer: Layer, is_sensitive: bool) -> DescribeConfigsSynonym {
     }
 }
 
-/// What does not depend on a setting's value.
+/// The attributes of a setting that do not depend on its value.
 struct Described {
     name: String,
     kind: Kind,
@@ -295,7 +296,7 @@ fn broker_configs(
     let described = described.filter_map(|name| {
         let mut chain = layers.chain(&name);
         if of_all {
-            // What was set for all brokers, and nothing else.
+            // Keep only cluster-wide dynamic defaults.
             chain.retain(|layer| layer.source == ConfigSource::DynamicDefaultBroker);
             chain.first()?;
         }
@@ -318,7 +319,7 @@ fn broker_configs(
     Ok(described.collect())
 }
 
-/// The levels of what the broker logs, by module.
+/// Returns the broker's log levels by module.
 fn loggers(wants: &Wants<'_>) -> Vec<DescribeConfigsResourceResult> {
     let loggers = logging::loggers().into_iter();
     let wanted = loggers.filter(|(name, _)| wants.key(name));
@@ -335,7 +336,7 @@ fn loggers(wants: &Wants<'_>) -> Vec<DescribeConfigsResourceResult> {
     described.collect()
 }
 
-/// Of a group, or of a subscription to clients' metrics. Neither has to exist.
+/// Returns the settings of a group or a client metrics subscription. Neither has to exist.
 fn named_configs(
     shard: &Shard,
     layers: &Layers,
@@ -380,7 +381,7 @@ fn named_configs(
     Ok(described.collect())
 }
 
-/// Whether `name` is this broker's id.
+/// Checks that `name` is this broker's id.
 pub(super) fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
     if name.parse() == Ok(node_id(shard)) {
         return Ok(());
@@ -389,7 +390,7 @@ pub(super) fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// Answers ListConfigResources. Version 0 asks for client metrics only.
+/// Handles ListConfigResources. Version 0 lists client metrics only.
 pub(in crate::kafka) async fn list_config_resources(
     shard: &Rc<Shard>,
     context: &RequestContext,

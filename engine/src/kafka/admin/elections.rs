@@ -1,4 +1,4 @@
-//! ElectLeaders: partitions go back to their preferred leaders, or get any leader at all.
+//! ElectLeaders: preferred and unclean leader elections.
 
 use std::rc::Rc;
 
@@ -16,19 +16,19 @@ use crate::operations::cluster;
 use crate::operations::names::{self, Asked};
 use crate::shard::Shard;
 
-/// Kinds of elections, as the request names them.
+/// The election types of the request.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// A partition that shall have another leader.
+/// A partition for which a leader is to be elected.
 struct PartitionElection {
     topic: String,
     partition: i32,
     log: Result<LogId, Refusal>,
 }
 
-/// Answers ElectLeaders. Of all partitions, where none is named, those are told of that had
-/// something to elect.
+/// Handles ElectLeaders. If the request names no partitions, the response lists only those that
+/// needed an election.
 pub(in crate::kafka) async fn elect_leaders(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -109,7 +109,7 @@ async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<P
     wanted
 }
 
-/// The partitions that have something to elect, as far as this broker knows.
+/// Returns the partitions that need an election, according to this broker's metadata.
 async fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
     let is_needed = |partition: &Partition| match kind {
         ElectionKind::Preferred => partition.leader != partition.target().first().copied(),

@@ -1,9 +1,10 @@
-//! UpdateFeatures, and what ApiVersions tells of features.
+//! UpdateFeatures, and the features listed by ApiVersions.
 //!
-//! There are two. The feature level of the cluster has a name of Millrace's own: Kafka's names, such
-//! as `metadata.version`, promise at each level what Kafka's brokers do there, and clients act on
-//! some of them. Kafka's `transaction.version` is kept as it is there: at level 2 clients leave it to the leader of a partition to
-//! add it to a transaction. It is told where every broker can do that.
+//! There are two features. The cluster's feature level has a name specific to Millrace, because
+//! Kafka's names, such as `metadata.version`, imply specific broker behaviour at each level, and
+//! clients rely on some of it. `transaction.version` has the same meaning as in Kafka: at level 2,
+//! clients rely on the partition leader to add the partition to a transaction. It is reported only
+//! if every broker supports that.
 
 use std::rc::Rc;
 
@@ -21,16 +22,16 @@ use crate::kafka::context::RequestContext;
 use crate::operations::cluster;
 use crate::shard::Shard;
 
-/// The feature level, as Kafka's tools know it.
+/// The name under which Kafka's tools see the feature level.
 pub(in crate::kafka) const FEATURE: &str = "millrace.version";
 
 /// The highest level of `transaction.version`.
 const LAST_TRANSACTION_VERSION: u8 = 2;
 
-/// The first version whose response has no result for each feature.
+/// The first version whose response has no per-feature results.
 const FIRST_WITHOUT_RESULTS: i16 = 2;
 
-/// Adds to the answer to ApiVersions what this broker and its cluster can do.
+/// Adds the supported and finalized features to an ApiVersions response.
 pub(in crate::kafka) fn with_features(
     cluster: &Cluster,
     response: ApiVersionsResponse,
@@ -75,7 +76,7 @@ fn level(level: u16) -> i16 {
     i16::try_from(level).unwrap_or(i16::MAX)
 }
 
-/// Answers UpdateFeatures: all that is asked for, or nothing.
+/// Handles UpdateFeatures. No update is applied unless all are valid.
 pub(in crate::kafka) async fn update_features(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -95,7 +96,7 @@ pub(in crate::kafka) async fn update_features(
         }
     }
     let failed = results.iter().find_map(|result| result.as_ref().err());
-    // Later versions have no other place for it.
+    // Later versions have only the top-level error field.
     let top = failed.filter(|_| context.version >= FIRST_WITHOUT_RESULTS);
     let (error_code, error_message) = told(top.cloned().map_or(Ok(()), Err));
     let results = request.feature_updates.into_iter().zip(results);
@@ -132,7 +133,7 @@ async fn set(
     }
 }
 
-/// What a client wants to have finalized.
+/// A feature level that a client wants to finalize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finalization {
     FeatureLevel(u16),
@@ -153,7 +154,7 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
     Ok(Finalization::TransactionVersion(level))
 }
 
-/// The level that is asked for, if the cluster could work at it.
+/// Returns the requested level, if the cluster supports it.
 fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Refusal> {
     if update.feature != FEATURE {
         let message = format!(

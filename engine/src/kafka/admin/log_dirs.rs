@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the data directory, its partitions' sizes, and the room on its file system.
+//! DescribeLogDirs: the data directory, the sizes of its partitions, and its free space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::kafka::context::RequestContext;
 use crate::operations::owners::ask_owners;
 use crate::shard::{Shard, partition_count};
 
-/// Answers DescribeLogDirs. A topic that does not exist is left out, as in Kafka.
+/// Handles DescribeLogDirs. Unknown topics are omitted, as in Kafka.
 pub(in crate::kafka) async fn describe_log_dirs(
     shard: &Rc<Shard>,
     _: &RequestContext,
@@ -30,7 +30,7 @@ pub(in crate::kafka) async fn describe_log_dirs(
         Ok(topics) => (topics, ErrorCode::None),
         Err(refusal) => (Vec::new(), refusal.code),
     };
-    // A file system that does not say is one of unknown size, which Kafka writes as -1.
+    // If the file system does not report its size, return -1 (unknown), as Kafka does.
     let space = space(&data_dir).ok();
     let bytes = |of: fn(Space) -> u64| {
         space.map_or(-1, |space| i64::try_from(of(space)).unwrap_or(i64::MAX))
@@ -47,10 +47,10 @@ pub(in crate::kafka) async fn describe_log_dirs(
     }
 }
 
-/// Partitions by topic, each once and in order.
+/// Partitions by topic, sorted and without duplicates.
 type Wanted = BTreeMap<Arc<str>, BTreeSet<LogId>>;
 
-/// The partitions that are asked for and that this broker holds.
+/// Returns the requested partitions that have a replica on this broker.
 async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> Wanted {
     let cluster = shard.metadata().cluster().clone();
     let (mut wanted, mut pace) = (Wanted::new(), shard.pace());
@@ -87,7 +87,7 @@ async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> Wanted {
     wanted
 }
 
-/// The size of each log, asked of the shards that own them.
+/// Collects the size of each log from the shard that owns it.
 async fn described(
     shard: &Rc<Shard>,
     wanted: Wanted,

@@ -1,7 +1,7 @@
-//! Administration: topics, partitions and who holds them, settings, features, the cluster, its quorum
-//! and its disks.
+//! Admin APIs: topics, partitions and their replicas, settings, features, the cluster, the metadata
+//! quorum and log directories.
 //!
-//! Handlers translate; what may be done and what it means is decided in [`crate::operations`].
+//! The handlers only translate requests. Authorization and semantics are in [`crate::operations`].
 
 mod acls;
 mod alter_configs;
@@ -39,7 +39,7 @@ pub(super) use topics::{create_topics, delete_topics};
 pub(super) use transactions::{describe_transactions, list_transactions};
 pub(super) use users::{alter_users, describe_users};
 
-/// A result as code and message.
+/// Converts a result to an error code and message.
 fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {
     match result {
         Ok(()) => (ErrorCode::None as i16, None),
@@ -47,8 +47,8 @@ fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {
     }
 }
 
-/// The replicas that a client names for partitions. Whether there are such brokers is judged
-/// where the change is.
+/// Parses the replica assignments of a request. Whether the brokers exist is checked when the
+/// change is applied.
 fn assignments<'a>(
     assignments: impl Iterator<Item = &'a [i32]>,
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {

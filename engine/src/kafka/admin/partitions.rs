@@ -17,10 +17,10 @@ use crate::operations::names::{self, Asked};
 use crate::operations::{Intent, topics};
 use crate::shard::Shard;
 
-/// The first version whose clients know that `controller_mutation_rate` is used up.
+/// The first version whose clients understand the error for exceeding `controller_mutation_rate`.
 const KNOWS_QUOTA: i16 = 3;
 
-/// Answers CreatePartitions.
+/// Handles CreatePartitions.
 pub(in crate::kafka) async fn create_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -71,7 +71,7 @@ async fn grow(
             context.has_changed(intent, KNOWS_QUOTA, wanted.1.saturating_sub(present));
             Ok(())
         }
-        // Whether there is such a topic, and may have so many, comes first.
+        // An unknown topic or an invalid partition count takes precedence over this error.
         Err(refusal) => topics::grow(shard, &caller, wanted, None, Intent::Rehearse)
             .await
             .and(Err(refusal)),

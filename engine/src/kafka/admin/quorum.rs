@@ -19,10 +19,11 @@ use crate::kafka::context::RequestContext;
 use crate::operations::cluster;
 use crate::shard::Shard;
 
-/// What Kafka's clients call the log of the metadata: its one partition is number 0.
+/// The name of the metadata log for Kafka clients. Its only partition is 0.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Answers DescribeQuorum. The leader of the metadata quorum knows; whoever is asked asks it.
+/// Handles DescribeQuorum. Any broker accepts the request and queries the leader of the metadata
+/// quorum.
 pub(in crate::kafka) async fn describe_quorum(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -78,7 +79,7 @@ fn is_about_metadata(request: &DescribeQuorumRequest) -> bool {
     topic.topic_name == METADATA_TOPIC && partition.partition_index == 0
 }
 
-/// Every other partition is replicated without a quorum.
+/// Builds the error response for any other partition: only the metadata has a quorum.
 fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| DescribeQuorumResponseTopic {
@@ -104,7 +105,8 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     }
 }
 
-/// Clients take `NOT_CONTROLLER` as news of another controller, which here nobody need look for.
+/// Replaces `NOT_CONTROLLER`, which would make clients look for another controller. That is
+/// unnecessary here, because any broker accepts the request.
 fn retriable(refusal: Refusal) -> Refusal {
     match refusal.code {
         ErrorCode::NotController => Refusal::new(ErrorCode::LeaderNotAvailable, refusal.message),
@@ -120,7 +122,7 @@ fn state(member: &MemberReport, now: i64) -> QuorumReplicaState {
         replica_id: signed_id(Some(member.id)),
         log_end_offset: signed(member.matched),
         last_fetch_timestamp: heard,
-        // When a member that is behind was last not, nobody has written down.
+        // The time at which a lagging member was last caught up is not recorded.
         last_caught_up_timestamp: match member.is_caught_up {
             true => heard,
             false => -1,
@@ -151,7 +153,7 @@ fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
-/// Answers UnregisterBroker: a broker that has stopped and holds nothing is struck off.
+/// Handles UnregisterBroker. The broker must be stopped and have no replicas.
 pub(in crate::kafka) async fn unregister_broker(
     shard: &Rc<Shard>,
     context: &RequestContext,

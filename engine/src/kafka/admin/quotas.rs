@@ -1,4 +1,4 @@
-//! DescribeClientQuotas and AlterClientQuotas: how much clients may use, as `kafka-configs.sh` knows it.
+//! DescribeClientQuotas and AlterClientQuotas: quota administration, as used by `kafka-configs.sh`.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::kafka::context::RequestContext;
 use crate::operations::{Intent, quotas};
 use crate::shard::Shard;
 
-/// Answers DescribeClientQuotas.
+/// Handles DescribeClientQuotas.
 pub(in crate::kafka) async fn describe_client_quotas(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -49,7 +49,7 @@ pub(in crate::kafka) async fn describe_client_quotas(
     }
 }
 
-/// Answers AlterClientQuotas, with one result for each entry.
+/// Handles AlterClientQuotas. Returns one result per entry.
 pub(in crate::kafka) async fn alter_client_quotas(
     shard: &Rc<Shard>,
     context: &RequestContext,

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments and ListPartitionReassignments: partitions move to other brokers.
+//! AlterPartitionReassignments and ListPartitionReassignments: moving partitions between brokers.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,11 +21,12 @@ use crate::operations::cluster;
 use crate::operations::names::{self, Asked, Named};
 use crate::shard::Shard;
 
-/// Commands of one request on their way at a time: many share a write of the metadata's log, and
-/// others have changes to make as well.
+/// Maximum commands in flight per request: enough to share writes to the metadata log, without
+/// starving other clients.
 const COMMANDS_AT_A_TIME: usize = 64;
 
-/// Answers AlterPartitionReassignments: each partition by itself, moved or called back.
+/// Handles AlterPartitionReassignments. Each partition's reassignment is started or cancelled
+/// independently.
 pub(in crate::kafka) async fn alter_partition_reassignments(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -94,7 +95,8 @@ async fn reassign(
     cluster::reassign(shard, &context.caller(), log, target).await
 }
 
-/// Refuses another number of replicas than the partition has without the move that may be under way.
+/// Rejects a change of the replication factor. Replicas being added by an ongoing reassignment are
+/// not counted.
 fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Refusal> {
     let present = partition.replicas.len() - partition.adding.len();
     match target.len() == present {
@@ -109,8 +111,8 @@ fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Refusal>
     }
 }
 
-/// Answers ListPartitionReassignments: of the partitions named, or of all, those whose replicas are
-/// changing.
+/// Handles ListPartitionReassignments. Returns the ongoing reassignments of the named partitions,
+/// or of all partitions.
 pub(in crate::kafka) async fn list_partition_reassignments(
     shard: &Rc<Shard>,
     _: &RequestContext,

@@ -25,24 +25,23 @@ use crate::operations::names::{self, Asked};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::shard::Shard;
 
-/// The first versions whose clients know that `controller_mutation_rate` is used up.
+/// The first versions whose clients understand the error for exceeding `controller_mutation_rate`.
 const CREATE_KNOWS_QUOTA: i16 = 6;
 const DELETE_KNOWS_QUOTA: i16 = 5;
 
 /// The first version of CreateTopics whose response has the settings of each topic.
 const FIRST_WITH_SETTINGS: i16 = 5;
 
-/// Kafka's way to leave a number to the broker.
+/// The value that selects the broker's default.
 const BROKER_DEFAULT: i32 = -1;
 
-/// Answers CreateTopics.
+/// Handles CreateTopics.
 pub(in crate::kafka) async fn create_topics(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let doubles = doubles(request.topics.iter().map(|topic| topic.name.as_str()));
-    // Only later versions have a topic's settings in the response.
     let layers = (context.version >= FIRST_WITH_SETTINGS).then(|| Layers::of(shard));
     let result = async |topic: &CreatableTopic| {
         let created = match doubles.contains(topic.name.as_str()) {
@@ -187,7 +186,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
     })
 }
 
-/// Of a setting that is named twice the last value counts.
+/// Returns the requested settings. If a setting appears twice, the last value wins.
 fn settings_of(topic: &CreatableTopic) -> Result<Vec<(String, String)>, Refusal> {
     let configs = topic.configs.iter();
     let settings = configs.map(|config| match &config.value {
@@ -201,7 +200,7 @@ fn settings_of(topic: &CreatableTopic) -> Result<Vec<(String, String)>, Refusal>
     settings.map(|settings| settings.into_iter().collect())
 }
 
-/// Answers DeleteTopics. Topics are named, or from version 6 on identified.
+/// Handles DeleteTopics. Topics are given by name or, from version 6, by id.
 pub(in crate::kafka) async fn delete_topics(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -215,7 +214,7 @@ pub(in crate::kafka) async fn delete_topics(
             ..DeleteTopicState::default()
         });
     let wanted: Vec<DeleteTopicState> = named.chain(request.topics).collect();
-    // A topic may be named once and identified once: that is twice, too.
+    // A topic given once by name and once by id is also a duplicate.
     let said = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     let meant = |topic: &DeleteTopicState| {
         let known = asked(topic).and_then(|asked| names::find(shard, asked));
@@ -269,7 +268,7 @@ async fn delete(
     Ok(deleted)
 }
 
-/// How a topic is meant: by its name or by its id.
+/// Returns the topic's name or id. Exactly one must be given.
 fn asked(topic: &DeleteTopicState) -> Result<Asked<'_>, Refusal> {
     let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     match &topic.name {

@@ -16,7 +16,7 @@ use crate::kafka::distinct::distinct;
 use crate::operations::transactions;
 use crate::shard::Shard;
 
-/// Answers ListTransactions: those that this broker coordinates.
+/// Handles ListTransactions. Returns the transactions that this broker coordinates.
 pub(in crate::kafka) async fn list_transactions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -55,7 +55,7 @@ pub(in crate::kafka) async fn list_transactions(
     }
 }
 
-/// Answers DescribeTransactions.
+/// Handles DescribeTransactions.
 pub(in crate::kafka) async fn describe_transactions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -73,7 +73,7 @@ pub(in crate::kafka) async fn describe_transactions(
             Response::Described(described) => told(described),
             other => DescribedTransaction {
                 error_code: match other {
-                    // Of a broker that has had no transaction at all.
+                    // Returned by a broker that has never had a transaction.
                     Response::Failed(ErrorCode::InvalidProducerIdMapping) => {
                         ErrorCode::TransactionalIdNotFound
                     }

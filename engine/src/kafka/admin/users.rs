@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials: users and their passwords, as `kafka-configs.sh` knows them.
+//! DescribeUserScramCredentials and AlterUserScramCredentials: user administration, as used by
+//! `kafka-configs.sh`.
 
 use std::rc::Rc;
 
@@ -16,7 +17,8 @@ use crate::kafka::distinct::distinct;
 use crate::operations::users::{self, Login};
 use crate::shard::Shard;
 
-/// Answers DescribeUserScramCredentials: mechanisms and rounds, and nothing that helps to find a password.
+/// Handles DescribeUserScramCredentials. Returns only mechanisms and iteration counts, nothing that
+/// would help to recover a password.
 pub(in crate::kafka) async fn describe_users(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -41,7 +43,7 @@ pub(in crate::kafka) async fn describe_users(
         }
     };
     let results = names.into_iter().map(|user| {
-        // Who may ask was decided for all of them.
+        // The request was already authorized as a whole.
         let logins = users::logins(shard, &caller, &user).unwrap_or_default();
         let (code, why) = match (doubles.contains(&user), logins.is_empty()) {
             (true, _) => (
@@ -73,7 +75,7 @@ fn told_login(login: Login) -> ScramCredentialInfo {
     }
 }
 
-/// Answers AlterUserScramCredentials, with one result for each user.
+/// Handles AlterUserScramCredentials. Returns one result per user.
 pub(in crate::kafka) async fn alter_users(
     shard: &Rc<Shard>,
     context: &RequestContext,

@@ -1,5 +1,4 @@
-//! Metadata: brokers, topics, partitions and their leaders; and the creation of topics that are
-//! asked for and do not exist.
+//! Metadata: brokers, topics, partitions and their leaders, and automatic topic creation.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,14 +23,14 @@ use crate::operations::topics::{self, NewTopic};
 use crate::operations::{Caller, Intent};
 use crate::shard::Shard;
 
-/// Topics that one request creates. Each takes a durable write; what is asked for beyond is told to
-/// come again.
+/// Maximum topics created by one request, because each needs a durable write. Further topics get a
+/// retriable error.
 const MAX_CREATED: usize = 100;
 
-/// The first version that may leave a topic unnamed.
+/// The first version in which a topic name may be null.
 const FIRST_WITHOUT_NAMES: i16 = 12;
 
-/// Metadata.
+/// Handles Metadata.
 pub(in crate::kafka) async fn metadata(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -42,7 +41,7 @@ pub(in crate::kafka) async fn metadata(
     let tells_operations = request.include_topic_authorized_operations;
     let asks_for_all = match &request.topics {
         None => true,
-        // Version 0 has no null.
+        // Version 0 has no null: an empty list means all topics.
         Some(topics) => topics.is_empty() && context.version == 0,
     };
     let topics = if asks_for_all {
@@ -156,24 +155,25 @@ async fn by_name(
     };
     *left_to_create = left;
     match create(shard, context, name.clone()).await {
-        // Somebody else may have been faster.
+        // Another client may have created the topic first.
         Ok(()) | Err(ErrorCode::TopicAlreadyExists) => {
             known(shard, &name).unwrap_or_else(|| refused(name, ErrorCode::LeaderNotAvailable))
         }
-        // What Kafka's controllers keep for themselves is no topic.
+        // Names reserved for Kafka's controllers are reported as unknown topics.
         Err(ErrorCode::InvalidRequest) => refused(name, ErrorCode::UnknownTopicOrPartition),
         Err(code) => refused(name, code),
     }
 }
 
-/// For topics that are asked for: clients that are refused here ask for nothing else, so this is what the log has to tell.
+/// Authorizes an explicitly requested topic and logs a denial. A client that is denied here sends
+/// no further requests, so this is the only denial that can be logged.
 fn may_describe(caller: &Caller<'_>, topic: &str) -> bool {
     caller.has_right(Operation::Describe, Resource::topic(topic))
 }
 
 async fn create(shard: &Shard, context: &RequestContext, name: String) -> Result<(), ErrorCode> {
     let (caller, wanted) = (context.caller(), NewTopic::named(name));
-    // No version of this API knows a refusal of quotas; with this code clients come again.
+    // No version of this API has a quota error. Clients retry on this code.
     let admitted = context.admit_change(Intent::Make, i16::MIN);
     admitted.map_err(|_| ErrorCode::LeaderNotAvailable)?;
     let created = topics::create(shard, &caller, wanted, Intent::Make).await;

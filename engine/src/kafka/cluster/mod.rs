@@ -1,4 +1,4 @@
-//! What clients ask about the cluster: which APIs there are, which topics, and where.
+//! Cluster discovery: ApiVersions, Metadata and FindCoordinator.
 
 mod metadata;
 
@@ -22,10 +22,10 @@ use crate::operations::transactions;
 use crate::shard::Shard;
 pub(super) use metadata::metadata;
 
-/// Longest name or version of a client's software that is taken.
+/// Maximum length of a client's software name or version.
 const MAX_SOFTWARE_LEN: usize = 256;
 
-/// What ApiVersions lists of every broker of this version.
+/// Returns the APIs that every broker of this version offers.
 pub(super) fn versions() -> ApiVersionsResponse {
     offered(|api| !telemetry::APIS.contains(&api))
 }
@@ -45,7 +45,7 @@ fn offered(is_offered: impl Fn(ApiKey) -> bool) -> ApiVersionsResponse {
     }
 }
 
-/// ApiVersions.
+/// Handles ApiVersions.
 pub(super) async fn api_versions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -62,7 +62,8 @@ pub(super) async fn api_versions(
         };
     }
     let cluster = shard.metadata().cluster();
-    // Else clients would ask what is wanted of them, again and again.
+    // Offer telemetry only if there is a subscription; otherwise clients would keep polling for
+    // one.
     let versions = match telemetry::is_wanted(&cluster) {
         true => offered(|_| true),
         false => versions(),
@@ -70,8 +71,8 @@ pub(super) async fn api_versions(
     with_features(&cluster, versions)
 }
 
-/// Whether Kafka takes this as the name or the version of a client's software: letters, digits, dots
-/// and dashes, none of the latter two at its ends.
+/// Returns whether Kafka accepts this as a client software name or version: letters, digits, dots
+/// and dashes, starting and ending with a letter or digit.
 fn is_software(name: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-');
     let ends = [name.bytes().next(), name.bytes().next_back()];
@@ -82,11 +83,12 @@ fn is_software(name: &str) -> bool {
             .all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
 }
 
-/// Where clients reach this broker: as configured, else as this one has.
+/// Returns this broker's advertised address: the configured one, or else the one that the client
+/// connected to.
 pub(crate) fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
     match &shard.config().advertised_listeners.0 {
         Some((host, port)) => (host.clone(), i32::from(*port)),
-        // A certificate has names, and seldom addresses.
+        // Prefer the TLS server name: certificates rarely contain IP addresses.
         None => match &context.called {
             Some(name) => (name.to_string(), i32::from(context.local.port())),
             None => reached(context.local),
@@ -94,7 +96,7 @@ pub(crate) fn advertised(shard: &Shard, context: &RequestContext) -> (String, i3
     }
 }
 
-/// An IPv4 address that came over an IPv6 socket is told as the former.
+/// Returns host and port. An IPv4-mapped IPv6 address is converted to IPv4.
 fn reached(local: SocketAddr) -> (String, i32) {
     let ip = match local.ip() {
         IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(IpAddr::V6(v6), IpAddr::V4),
@@ -103,20 +105,20 @@ fn reached(local: SocketAddr) -> (String, i32) {
     (ip.to_string(), i32::from(local.port()))
 }
 
-/// This broker's id, as clients know it.
+/// Returns this broker's id in wire format.
 pub(crate) fn node_id(shard: &Shard) -> i32 {
     i32::try_from(shard.broker().0).unwrap_or(i32::MAX)
 }
 
-/// A broker's id, as clients know it; -1 for nobody.
+/// Converts a broker id to wire format; `None` becomes -1.
 pub(crate) fn signed_id(broker: Option<BrokerId>) -> i32 {
     broker.map_or(NOBODY, |broker| i32::try_from(broker.0).unwrap_or(i32::MAX))
 }
 
-/// Kafka's id of a broker that is not there.
+/// Wire value for "no broker".
 const NOBODY: i32 = -1;
 
-/// What clients are told of a partition, which may have no leader.
+/// Returns the error code of a partition: `LEADER_NOT_AVAILABLE` if it has no leader.
 pub(crate) fn leader_error(partition: &Partition) -> i16 {
     match partition.leader {
         Some(_) => ErrorCode::None as i16,
@@ -124,12 +126,12 @@ pub(crate) fn leader_error(partition: &Partition) -> i16 {
     }
 }
 
-/// The ids of brokers, as clients know them.
+/// Converts broker ids to wire format.
 pub(crate) fn signed_ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| signed_id(Some(*id))).collect()
 }
 
-/// The replicas of a partition whose brokers are not there.
+/// Returns the replicas whose brokers are fenced or unregistered.
 pub(crate) fn offline_replicas(cluster: &Cluster, partition: &Partition) -> Vec<i32> {
     let is_there = |id: &BrokerId| {
         let broker = cluster.broker(*id);
@@ -140,18 +142,18 @@ pub(crate) fn offline_replicas(cluster: &Cluster, partition: &Partition) -> Vec<
     offline.map(|id| signed_id(Some(*id))).collect()
 }
 
-/// The leader epoch that a client names; below zero it names none.
+/// Parses a client's leader epoch. A negative value means none.
 pub(crate) fn epoch(signed: i32) -> Option<LeaderEpoch> {
     u32::try_from(signed).ok().map(LeaderEpoch)
 }
 
-/// A leader epoch, as clients know it.
+/// Converts a leader epoch to wire format.
 pub(crate) fn signed_epoch(epoch: LeaderEpoch) -> i32 {
     i32::try_from(epoch.0).unwrap_or(i32::MAX)
 }
 
-/// Where Kafka clients reach a broker of the cluster, if it has said so. This broker is where the
-/// client has reached it, unless it advertises something else.
+/// Returns a broker's Kafka address, if it has registered one. For this broker, it is the
+/// advertised address or else the one that the client connected to.
 pub(crate) fn address_of(
     shard: &Shard,
     context: &RequestContext,
@@ -175,14 +177,14 @@ pub(crate) struct KnownBroker {
     pub(crate) has_just_gone: bool,
 }
 
-/// The brokers that clients are told of: those that are not fenced, and this one.
+/// Returns the unfenced brokers and this broker.
 pub(crate) fn living_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
     let mut brokers = known_brokers(shard, context);
     brokers.retain(|broker| !broker.is_fenced || broker.id == node_id(shard));
     brokers
 }
 
-/// The same, and for a while those that were fenced: see [`crate::shard::presence`].
+/// Like `living_brokers`, but includes recently fenced brokers: see [`crate::shard::presence`].
 pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
     let mut brokers = known_brokers(shard, context);
     brokers
@@ -190,7 +192,7 @@ pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<Kno
     brokers
 }
 
-/// Every registered broker that has an address for Kafka clients.
+/// Returns every registered broker that has an address for Kafka clients.
 pub(crate) fn known_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
     let cluster = shard.metadata().cluster();
     let known = |broker: &Broker| {
@@ -207,19 +209,20 @@ pub(crate) fn known_brokers(shard: &Shard, context: &RequestContext) -> Vec<Know
     cluster.brokers().filter_map(known).collect()
 }
 
-/// Whom clients take for the controller. Any broker passes changes on, so it is this one.
+/// Returns the controller id reported to clients: this broker, because any broker forwards changes.
 pub(crate) fn controller_id(shard: &Shard) -> i32 {
     node_id(shard)
 }
 
-/// Kinds of coordinators, as FindCoordinator names them.
+/// The key types of FindCoordinator.
 const OF_GROUPS: i8 = 0;
 const OF_TRANSACTIONS: i8 = 1;
 
-/// The first version that asks for many coordinators at once.
+/// The first version that can look up several coordinators at once.
 const FIRST_WITH_MANY_KEYS: i16 = 4;
 
-/// FindCoordinator: of a group or a transactional id, whoever leads the log of its coordinator. Share groups have none.
+/// Handles FindCoordinator. The coordinator of a group or transactional id is the leader of its
+/// coordinator partition. Share groups have no coordinator.
 pub(super) async fn find_coordinator(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -287,7 +290,7 @@ async fn coordinator(
     }
 }
 
-/// Where clients reach the broker that was found.
+/// Adds the Kafka address to the result of a coordinator lookup.
 fn at(
     shard: &Shard,
     context: &RequestContext,

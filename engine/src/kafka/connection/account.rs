@@ -1,7 +1,7 @@
-//! What a connection has done and who is at its other end, for whoever asks who is connected.
+//! Per-connection statistics and client identity, for the connection listing.
 //!
-//! A request costs an addition and a copy of the time that was taken for it anyway. It all goes with the connection when it moves
-//! to another shard.
+//! Each request costs one increment and a copy of a timestamp that was already taken. The data
+//! moves with the connection to another shard.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::clock;
 use crate::shard::Shard;
 use crate::shard::services::Connected;
 
-/// Characters of a name that are kept.
+/// Names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 256;
 
-/// See the module's documentation.
+/// The statistics and client identity of one connection.
 pub(super) struct Account {
     since: Timestamp,
     begun: Instant,
-    /// When the last request was whole.
+    /// When the last request was fully received.
     last: Instant,
     requests: u64,
     client_id: Option<String>,
     /// Name and version of the client's library.
     software: Option<Arc<(String, String)>>,
     group: Option<String>,
-    /// Bytes that came and went on the shards where it was before.
+    /// Bytes received and sent on previous shards.
     elsewhere: (u64, u64),
 }
 
@@ -52,7 +52,7 @@ impl Default for Account {
 }
 
 impl Account {
-    /// A request is about to be served, which was whole at `whole`.
+    /// Records a request that was fully received at `whole`.
     pub(super) fn note(&mut self, client_id: Option<&str>, request: &Request, whole: Instant) {
         self.requests += 1;
         self.last = whole;
@@ -67,7 +67,7 @@ impl Account {
             Request::JoinGroup(join) => self.speaks_for(&join.group_id),
             Request::SyncGroup(sync) => self.speaks_for(&sync.group_id),
             Request::Heartbeat(heartbeat) => self.speaks_for(&heartbeat.group_id),
-            // Below zero it leaves.
+            // A negative epoch means that the member is leaving.
             Request::ConsumerGroupHeartbeat(heartbeat) if heartbeat.member_epoch >= 0 => {
                 self.speaks_for(&heartbeat.group_id);
             }
@@ -81,7 +81,7 @@ impl Account {
         self.software.clone()
     }
 
-    /// Whether a member of a group speaks by this connection.
+    /// Returns whether a group member uses this connection.
     pub(super) fn is_of_a_member(&self) -> bool {
         self.group.is_some()
     }
@@ -92,7 +92,7 @@ impl Account {
         }
     }
 
-    /// The account for the next shard: what has passed here stays counted.
+    /// Takes the account for the next shard, including the bytes transferred on this one.
     pub(super) fn carry(&mut self, socket: &TcpConnection) -> Self {
         let (received, sent) = self.elsewhere;
         Self {
@@ -106,7 +106,7 @@ fn short(text: &str) -> String {
     text.chars().take(MAX_NAME_CHARS).collect()
 }
 
-/// The Kafka connections that a shard serves.
+/// Lists the Kafka connections of a shard.
 pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
     let (mut told, mut stint) = (Vec::new(), Stint::default());
     for connection in shard.kafka().connections().all() {

@@ -1,42 +1,42 @@
-//! Tells a request when another has come behind it on its connection. Responses leave in the order of the requests, so who
-//! waits for news only must not keep the others waiting.
+//! Notifies a request when another one arrives on its connection. Responses are sent in request
+//! order, so a long poll must not delay the requests behind it.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use crate::notice::Notice;
 
-/// The requests of a connection, as they come.
+/// Counts the requests that arrive on a connection.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
     count: Cell<u64>,
-    /// Those among them that are no Fetch.
+    /// The number of requests other than Fetch.
     others: Cell<u64>,
-    /// No more will come: the client says so, or is gone.
+    /// Whether the client has stopped sending or disconnected.
     has_ended: Cell<bool>,
     came: Notice,
 }
 
 impl Arrivals {
-    /// A request is here, or those that are here shall be answered soon.
+    /// Records a request other than Fetch. Also used to make waiting requests complete soon.
     pub(super) fn note(&self) {
         self.others.set(self.others.get() + 1);
         self.note_fetch();
     }
 
-    /// A Fetch is here.
+    /// Records a Fetch.
     pub(super) fn note_fetch(&self) {
         self.count.set(self.count.get() + 1);
         self.came.notify();
     }
 
-    /// No more will come.
+    /// Records that no more requests will arrive.
     pub(super) fn end(&self) {
         self.has_ended.set(true);
         self.came.notify();
     }
 
-    /// For the request that came last.
+    /// Returns a handle that watches for requests after the latest one.
     pub(super) fn behind(self: &Rc<Self>) -> Behind {
         Behind {
             arrivals: Rc::clone(self),
@@ -46,7 +46,7 @@ impl Arrivals {
     }
 }
 
-/// What comes behind one request of a connection.
+/// Watches for requests that arrive after a given request.
 #[derive(Clone, Debug)]
 pub(crate) struct Behind {
     arrivals: Rc<Arrivals>,
@@ -55,19 +55,19 @@ pub(crate) struct Behind {
 }
 
 impl Behind {
-    /// Resolves once nothing will come any more.
+    /// Resolves once no more requests can arrive.
     pub(crate) async fn ended(self) {
         self.until(|arrivals| arrivals.has_ended.get()).await;
     }
 
-    /// Resolves once there is something behind the request.
+    /// Resolves once a later request has arrived.
     pub(crate) async fn came(self) {
         self.until(|arrivals| arrivals.count.get() != self.seen)
             .await;
     }
 
-    /// Resolves once there is something behind the request that is no Fetch. Who asks for records again before he has an answer
-    /// can wait for both.
+    /// Resolves once a later request other than Fetch has arrived. A client that pipelines Fetch
+    /// requests can wait for both.
     pub(crate) async fn other_than_fetch_came(self) {
         self.until(|arrivals| arrivals.others.get() != self.seen_others)
             .await;

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// The longest that a request may have waited when it is read. Below librdkafka's default `socket.timeout.ms`.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(45);
 
-/// Bytes that can be between a client and the broker: Linux's largest default send and receive buffers, and two batches.
+/// Maximum bytes in transit from a client: Linux's largest default send and receive buffers, plus
+/// two batches.
 const MAX_IN_TRANSIT: u64 = 12 << 20;
 
 /// Bytes between two marks.
@@ -24,12 +25,13 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// The socket is empty.
+    /// Resets the estimate when the socket is empty.
     pub(super) fn clear(&mut self) {
         self.marks.clear();
     }
 
-    /// A request is waiting, and `read` bytes were read before it. Returns when it may be [`MAX_AGE`] old.
+    /// Returns when the waiting request may reach [`MAX_AGE`]. `read` is the number of bytes read
+    /// before it.
     pub(super) fn deadline(&mut self, read: u64, now: Instant) -> Instant {
         let last = self.marks.back();
         if last.is_none_or(|(at, _)| read - at >= MARK_INTERVAL) {
@@ -47,7 +49,8 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    /// The second in which a connection is closed that is read at this rate, within ten minutes.
+    /// Returns after how many seconds a connection read at this rate is closed, if within ten
+    /// minutes.
     fn closed_after(bytes_per_second: u64, is_drained: bool) -> Option<u64> {
         let (mut backlog, begun) = (Backlog::default(), Instant::now());
         (0..600).find(|second| {

@@ -1,11 +1,11 @@
-//! Frames out of a connection: four bytes of length, then as many of a request.
+//! Reads request frames from a connection: a four-byte length, then the request.
 //!
-//! Memory is asked for before it is filled. A frame of up to [`FIRST_PIECE`] is asked for as a
-//! whole, a longer one piece by piece as it arrives, so a client that promises much and sends
-//! little holds little. Two who wait for their next piece while each holds what the other needs
-//! would wait for ever; so whoever finds no memory for a further piece waits for the shard's one
-//! overdraft ([`KafkaShard::overdraft`]), and with it reads its frame to the end. So the shard's
-//! requests hold the memory budget and one frame at most.
+//! Memory is acquired before it is filled: all at once for a frame of up to [`FIRST_PIECE`], and
+//! piece by piece for a longer one, so a client that announces a large frame and sends little holds
+//! little. Two readers that each hold part of the budget and wait for more would deadlock. A reader
+//! that gets no memory for its next piece therefore waits for the shard's single overdraft
+//! ([`KafkaShard::overdraft`]), which lets it finish its frame. The requests of a shard thus hold
+//! at most the memory budget plus one frame.
 //!
 //! [`KafkaShard::overdraft`]: crate::kafka::KafkaShard
 
@@ -25,52 +25,53 @@ use crate::metrics::Counter;
 use crate::shard::Shard;
 use crate::stall::{Held, Watch};
 
-/// Bytes read at a time while it is not known how long the frame is: a request without records
-/// fits, and so do several. Of a longer frame no more than this is copied once more, into the
-/// frame's own buffer.
+/// Bytes per read while the frame length is unknown: enough for several requests without records.
+/// At most this much of a longer frame is copied again, into the frame's own buffer.
 const READ_LEN: usize = 8 << 10;
 
-/// Bytes read behind a frame while it is read to its end: the length of the next one, so that who sends without a pause costs one
-/// call a frame. More would be copied once more.
+/// Bytes read past the end of a frame. They include the next frame's length, so a pipelining client
+/// costs one system call per frame. A larger value would mean more copying.
 const AHEAD: usize = 256;
 
-/// Bytes of a frame that are asked for as a whole: a batch of 64 KiB, the largest that many clients make, with what is around it.
-/// Small beside a shard's memory, for anyone may promise that much.
+/// Bytes of a frame that are acquired at once: a 64 KiB batch, the largest that many clients send,
+/// plus overhead. Small relative to a shard's memory, because any client can announce this much.
 const FIRST_PIECE: usize = 72 << 10;
 
-/// Bytes of a request that has no records and is not stored as one. The longest that is known: a consumer without a session that names all
-/// of its 200,000 partitions.
+/// Maximum size of a request that has no records and is not stored as one. The largest known case
+/// is a sessionless Fetch for 200,000 partitions.
 const LONGEST_WITHOUT_RECORDS: usize = 16 << 20;
 
-/// Bytes of what a member of a group says of itself. While it waits for the others nobody pays for it. Kafka cannot store a group whose members
-/// say more than 1 MiB in all.
+/// Maximum size of a group member's request, which is not charged to any budget while it waits for
+/// other members. Kafka cannot store a group whose member metadata exceeds 1 MiB in total.
 const LONGEST_OF_A_MEMBER: usize = 2 << 20;
 
-/// Address space that is taken for a frame before it has arrived. A longer one grows in place.
+/// Address space reserved for a frame before it arrives. A longer frame grows in place.
 const RESERVED: usize = 1 << 20;
 
-/// Bytes of a request before its client has logged in: only a token with many groups is above 4 KiB.
+/// Maximum request size before authentication. Only a token with many groups exceeds 4 KiB.
 const LONGEST_OF_A_STRANGER: usize = 64 << 10;
 
-/// Bytes of length before each frame.
+/// Size of the length prefix.
 const PREFIX_LEN: usize = 4;
 
-/// How a client begins that comes by TLS: a handshake, of any version 3. As a length it is above all that a frame may have.
+/// The first bytes of a TLS handshake record (any version 3.x). Read as a length, they exceed the
+/// maximum frame size.
 const TLS_HELLO: [u8; 2] = [0x16, 0x03];
 
-/// Whose frame is read.
+/// The authentication state of a frame's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
-    /// A client that has logged in, or need not.
+    /// A client that is authenticated or does not need to be.
     Known,
-    /// One that has to log in. Its frames are short, and only what has arrived of them takes memory.
+    /// A client that has yet to authenticate. Its frames must be short, and only received bytes
+    /// take memory.
     Stranger,
 }
 
-/// A whole request as bytes.
+/// The bytes of a complete request.
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
-    /// The memory that they hold.
+    /// The memory permit for `bytes`.
     pub(super) memory: Memory,
     /// When its first bytes were seen.
     pub(super) begun: Instant,
@@ -84,57 +85,57 @@ pub(crate) struct Memory {
     _overdraft: Option<Permit>,
 }
 
-/// Why no more frames are read.
+/// The reason why reading has stopped.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadEnd {
     /// The connection broke.
     #[error(transparent)]
     Broken(#[from] io::Error),
-    /// The broker has no certificate to show.
+    /// The broker has no usable TLS certificate.
     #[error(transparent)]
     Identity(#[from] TlsError),
-    /// The client left in the middle of a frame.
+    /// The client disconnected in the middle of a frame.
     #[error("the connection ended inside of a frame")]
     CutShort,
     /// A throttled client has kept sending, and its unread requests are about to time out.
     #[error("requests have waited too long for the client's quota")]
     Backlog,
-    /// A length that no request may have.
+    /// The frame length is negative or too large.
     #[error("a frame of {0} bytes is not between 0 and socket.request.max.bytes")]
     Length(i32),
-    /// Only requests with records are as long as that.
+    /// The frame exceeds the size limit of its API.
     #[error("a request for the API {api} of {len} bytes")]
     TooLong {
-        /// The API's number.
+        /// The API key.
         api: i16,
         /// The frame's length.
         len: usize,
     },
-    /// The frame is over the shard's whole memory budget.
+    /// The frame exceeds the shard's entire memory budget.
     #[error(transparent)]
     Memory(#[from] BudgetError),
-    /// The client has to log in, and takes too long.
+    /// The client did not authenticate in time.
     #[error("the client does not log in")]
     NoLogin,
-    /// The client is slow, and others need the memory that it holds.
+    /// The client is slow, and other requests need the memory that it holds.
     #[error("others need the memory of a frame that the client does not finish")]
     Stalled,
 }
 
-/// See the module's documentation.
+/// Reads the frames of one connection within the shard's memory budget.
 pub(super) struct Frames<'a> {
     shard: &'a Rc<Shard>,
     socket: &'a TcpConnection,
     watch: Rc<Watch>,
-    /// What has arrived and is not part of a frame yet.
+    /// Received bytes that are not yet part of a frame.
     pending: BytesMut,
-    /// Less was there than would have been read: waiting costs less than another look.
+    /// Whether the last read was short. Waiting for readiness is then cheaper than reading again.
     is_drained: bool,
     stint: Stint,
 }
 
 impl<'a> Frames<'a> {
-    /// `pending` was read before.
+    /// Creates a reader. `pending` holds bytes that were already read from the socket.
     pub(super) fn new(shard: &'a Rc<Shard>, socket: &'a TcpConnection, pending: BytesMut) -> Self {
         Self {
             shard,
@@ -146,7 +147,7 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// Returns when there is something of the next frame, or the client sends no more.
+    /// Waits for the first bytes of the next frame, or for the end of the stream.
     pub(super) async fn first_bytes(&mut self) -> Result<(), ReadEnd> {
         if self.pending.is_empty() {
             self.pending = BytesMut::new();
@@ -155,7 +156,8 @@ impl<'a> Frames<'a> {
         Ok(())
     }
 
-    /// The API of the next request, as soon as that much of it is here. None when the client sends no more.
+    /// Returns the API key of the next request as soon as it has arrived, or `None` at the end of
+    /// the stream.
     pub(super) async fn next_api(&mut self) -> Result<Option<i16>, ReadEnd> {
         const API_LEN: usize = 2;
         while self.pending.len() < PREFIX_LEN + API_LEN {
@@ -167,12 +169,12 @@ impl<'a> Frames<'a> {
         Ok(Some(i16::from_be_bytes(api)))
     }
 
-    /// The next frame, or `None` when the client sends no more.
+    /// Returns the next frame, or `None` at the end of the stream.
     pub(super) async fn next(&mut self, sender: Sender) -> Result<Option<Frame>, ReadEnd> {
         self.stint.go_on().await;
         while self.pending.len() < PREFIX_LEN {
             match self.pending.is_empty() {
-                // Nothing is begun: an idle connection holds no memory.
+                // Free the buffer: an idle connection holds no memory.
                 true => self.pending = BytesMut::new(),
                 false => self.watch.begin_once(),
             }
@@ -186,7 +188,7 @@ impl<'a> Frames<'a> {
         if self.pending.starts_with(&TLS_HELLO) && !self.socket.has_tls() {
             let identity = self.shard.kafka().identity(self.shard)?;
             self.socket.begin_tls(&identity, self.pending.split())?;
-            // What was read has still to be decrypted.
+            // The bytes already read still have to be decrypted.
             self.is_drained = false;
             return Box::pin(self.next(sender)).await;
         }
@@ -210,7 +212,8 @@ impl<'a> Frames<'a> {
         }))
     }
 
-    /// What was read and not served, if `frame` is the last that was: for who goes on in another place.
+    /// Returns `frame`, which must be the last one read, and the bytes received after it, for the
+    /// shard that takes over the connection.
     pub(super) fn unserved(&mut self, frame: &Bytes) -> BytesMut {
         let len = i32::try_from(frame.len()).expect("a frame has stated its length in 31 bits");
         let mut unserved = BytesMut::with_capacity(PREFIX_LEN + frame.len() + self.pending.len());
@@ -233,9 +236,9 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// The body of a frame of `len` bytes.
+    /// Reads the body of a frame of `len` bytes.
     async fn body(&mut self, len: usize) -> Result<(Bytes, Memory), ReadEnd> {
-        // What is here already: a connection that moves brings it along.
+        // A connection that has moved from another shard brings buffered bytes with it.
         let here = self.pending.len().min(self.shard.budget().limit());
         let mut granted = len.min(here.max(FIRST_PIECE));
         let mut memory = Memory {
@@ -243,7 +246,7 @@ impl<'a> Frames<'a> {
             _overdraft: None,
         };
         if len <= self.pending.len() && len <= READ_LEN {
-            // A copy, so that the buffer can be used again while the request is answered.
+            // Copy, so that the buffer can be reused while the request is handled.
             let bytes = Bytes::copy_from_slice(&self.pending[..len]);
             self.pending.advance(len);
             return Ok((bytes, memory));
@@ -261,7 +264,7 @@ impl<'a> Frames<'a> {
                 self.watch.begin(millrace_runtime::now());
                 self.watch.holds(Held::Budget(match memory._overdraft {
                     None => granted,
-                    // Nobody else gets on without it.
+                    // Holding the overdraft blocks all other readers.
                     Some(_) => self.shard.budget().limit(),
                 }));
             }
@@ -289,19 +292,19 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// Memory for the start of a frame. Until it is there, nothing more is read.
+    /// Acquires memory for the start of a frame. Nothing is read until it is granted.
     async fn first_piece(&mut self, len: usize) -> Result<Permit, ReadEnd> {
         let budget = self.shard.budget();
         if let Some(permit) = budget.try_acquire(len)? {
             return Ok(permit);
         }
         self.shard.metrics().count(Counter::BudgetWaits);
-        // A client is not to blame while it waits for others.
+        // Time spent waiting for memory does not count as a client stall.
         self.watch.done();
         Ok(budget.acquire(len).await?)
     }
 
-    /// Grants as much again as has arrived; returns how much is granted in all.
+    /// Doubles the granted memory, up to `len`. Returns the new total.
     async fn next_piece(
         &self,
         granted: usize,
@@ -326,8 +329,8 @@ impl<'a> Frames<'a> {
         self.read(None, 0, READ_LEN).await
     }
 
-    /// Reads up to `len` bytes into `body`, if there is one, and up to `ahead` that come behind them into what is pending. At least a
-    /// byte, unless the client sends no more.
+    /// Reads up to `len` bytes into `body`, if given, and up to `ahead` further bytes into
+    /// `pending`. Returns 0 only at the end of the stream.
     async fn read(
         &mut self,
         mut body: Option<&mut BytesMut>,
@@ -370,14 +373,14 @@ impl<'a> Frames<'a> {
     }
 }
 
-/// Refuses a frame that is too long for its API, which its first two bytes name.
+/// Rejects a frame that is too long for its API. The API key is in the first two bytes.
 fn check_length(begun: &[u8], len: usize) -> Result<(), ReadEnd> {
     let [high, low, ..] = begun else {
         return Ok(());
     };
     let api = i16::from_be_bytes([*high, *low]);
     let longest = match ApiKey::from_key(api) {
-        // Records, and what a leader decides for a whole group.
+        // These carry records, or the assignments of a whole group.
         Some(ApiKey::Produce | ApiKey::SyncGroup) => len,
         Some(api) if speaks_for_itself(api) => LONGEST_OF_A_MEMBER,
         _ => LONGEST_WITHOUT_RECORDS,

@@ -1,12 +1,13 @@
-//! Where a connection belongs: on the shard that owns what its client reads or writes.
+//! Moves a connection to the shard that owns the partitions its client uses.
 //!
-//! The kernel gives a new connection to any shard. Where another one owns the partition, each batch goes through the mesh, and so
-//! does what becomes of it; that costs as much processor time again as all the rest of its way, and wakes two cores instead of one.
-//! So a connection moves: when a request is for partitions of one other shard only, that shard takes over the socket, with the
-//! request still to be served.
+//! The kernel assigns a new connection to any shard. If another shard owns the partition, every
+//! batch and its result cross the mesh, which doubles the CPU time and wakes two cores instead of
+//! one. So when a request concerns only partitions of one other shard, that shard takes over the
+//! socket and serves the request.
 //!
-//! **Invariant:** a connection moves between two exchanges only. Whatever was begun is answered and written, so nothing goes with it
-//! but bytes that were read and not served, and the order of requests and of responses stays what it was.
+//! **Invariant:** a connection moves only when all started requests are answered and their
+//! responses written. Only unprocessed bytes move with it, so the order of requests and responses
+//! is preserved.
 
 use bytes::BytesMut;
 use millrace_kafka::Request;
@@ -20,29 +21,30 @@ use super::login::Login;
 use crate::operations::names::{self, Asked};
 use crate::shard::Shard;
 
-/// How often a connection moves at most. Who reads and writes now here, now there, stays where it is.
+/// Maximum moves per connection, so that a client that alternates between shards eventually stays
+/// on one.
 const MOST_MOVES: u8 = 4;
 
-/// What goes with a connection.
+/// The state that moves with a connection.
 pub(crate) struct Handoff {
-    /// Its place among those that the broker lets in; gone with it when it moves.
+    /// Its slot in the broker's connection limit. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
-    /// What was read and is not served yet.
+    /// Bytes read but not yet processed.
     pub(super) unserved: BytesMut,
-    /// Whether the answers to its client's heartbeats may wait.
+    /// Whether heartbeat responses to this client may be held.
     pub(super) is_patient: bool,
-    /// Its client has begun a fetch session, of which this shard alone knows.
+    /// Whether the client has a fetch session, which exists on this shard only.
     pub(super) has_session: bool,
-    /// How often it has moved.
+    /// The number of moves so far.
     moves: u8,
-    /// Who its client is.
+    /// The authentication state.
     pub(super) login: Login,
-    /// What it has done, and for whom.
+    /// Statistics and client identity.
     pub(super) account: Account,
 }
 
 impl Handoff {
-    /// That of a connection that was just accepted.
+    /// Creates the state of a newly accepted connection.
     pub(crate) fn new(permit: ConnectionPermit) -> Self {
         Self {
             permit: Some(permit),
@@ -59,7 +61,7 @@ impl Handoff {
         self.moves < MOST_MOVES
     }
 
-    /// All of it, for another shard.
+    /// Takes the state for a move to another shard.
     pub(super) fn pack(&mut self, unserved: BytesMut, socket: &TcpConnection) -> Self {
         Self {
             permit: self.permit.take(),
@@ -73,15 +75,16 @@ impl Handoff {
     }
 }
 
-/// A connection on its way to another shard.
+/// A connection in transit to another shard.
 pub(crate) struct MovingConnection {
     pub(crate) socket: TcpSocket,
     pub(crate) tls: Option<TlsLayer>,
     pub(crate) handoff: Handoff,
 }
 
-/// The other shard that owns all that a request reads or writes, if the connection may go there with it. What is remembered of
-/// a fetch session, and of producers that were refused, this shard alone knows.
+/// Returns the other shard that owns all partitions of a request, if the connection may move there.
+/// Fetch sessions and the record of rejected producers are local to this shard, and can prevent a
+/// move.
 pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
     let owner = match request {
         Request::Produce(produce)
@@ -103,13 +106,13 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
     owner.filter(|owner| *owner != shard.id())
 }
 
-/// The owner of all of them. Of a partition that is not known here nobody is.
+/// Returns the common owner, or `None` if the owners differ or a partition is unknown.
 fn only(mut owners: impl Iterator<Item = Option<ShardId>>) -> Option<ShardId> {
     let first = owners.next()??;
     owners.all(|owner| owner == Some(first)).then_some(first)
 }
 
-/// Of partitions of a topic, which is named by its id where it has no name.
+/// Returns the owner of each partition. The topic is looked up by id if its name is empty.
 fn owners(
     shard: &Shard,
     (name, id): (&str, TopicId),

@@ -1,8 +1,9 @@
-//! Who is at the other end of a connection, and what it may send before it has said so.
+//! Authenticates the client of a connection and restricts it until then.
 //!
-//! Where clients have to log in ([`crate::shard::access`]), one that has not is heard for a bounded time, in short frames, and only in the
-//! three APIs by which it can. The time begins with its first byte: a connection over which nothing is said may stay, for brokers
-//! look by such connections whether others live.
+//! If authentication is required ([`crate::shard::access`]), an unauthenticated client has limited
+//! time, and may send only short frames of the three APIs needed to log in. The timeout starts with
+//! the first byte. A silent connection may stay open, because brokers use such connections to check
+//! that other brokers are alive.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -36,26 +37,27 @@ use crate::kafka::{issuer, logins};
 use crate::metrics::Counter;
 use crate::operations::Protocol;
 
-/// From the first byte of a client to the end of its login.
+/// Time allowed from a client's first byte to the end of its login.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
 
-/// What the log calls a login by a certificate.
+/// The mechanism name logged for certificate authentication.
 const CERTIFICATE: &str = "certificate";
 
-/// The setting that makes names of users of those in certificates.
+/// The setting that maps certificate subjects to user names.
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
-/// What a connection knows of who its client is. It moves with it.
+/// The authentication state of a connection. It moves with the connection.
 pub(super) struct Login {
-    /// None: the client was never asked, and has not begun to log in.
+    /// `None` if no login was required and the client has not started one.
     session: Option<Session>,
-    /// The name by which it has called, where it came by TLS. None before its first request.
+    /// The TLS server name (SNI), if any. The outer option is `None` before the first request over
+    /// TLS.
     tls: Option<Option<Arc<str>>>,
-    /// What the client calls itself while it logs in.
+    /// The user name that the client claims during login.
     claimed: String,
-    /// When the first bytes came of a client that has to log in.
+    /// When the first bytes arrived from a client that must log in.
     heard: Option<Instant>,
-    /// From when on the session counts its time.
+    /// The origin of the session's monotonic clock.
     begun: Instant,
 }
 
@@ -72,17 +74,18 @@ impl Default for Login {
 }
 
 impl Login {
-    /// Who the client has proved to be.
+    /// Returns the authenticated principal.
     pub(super) fn user(&self) -> Option<&Principal> {
         self.session.as_ref()?.principal()
     }
 
-    /// The name by which the client has called this broker.
+    /// Returns the TLS server name that the client connected to.
     pub(super) fn called(&self) -> Option<Arc<str>> {
         self.tls.clone().flatten()
     }
 
-    /// Takes up what the handshake of TLS has shown. Returns whom the client's certificate stands for, if it has one.
+    /// Records the results of the TLS handshake. Returns the principal of the client certificate,
+    /// if there is one.
     fn learn(
         &mut self,
         socket: &TcpConnection,
@@ -97,15 +100,16 @@ impl Login {
         Some(user)
     }
 
-    /// What becomes of a request, by its first bytes. `asks` says whether clients have to log in, `has_users` whether anybody can.
+    /// Decides from a request's first bytes whether it is served. `asks` is whether authentication
+    /// is required; `has_users` is whether any login is possible.
     fn admit(&mut self, frame: &[u8], at: Instant, (asks, has_users): (bool, bool)) -> Admission {
         let [k0, k1, v0, v1, ..] = *frame else {
-            // It is no request, and refused as such.
+            // Too short for a request: decoding rejects it.
             return Admission::Serve;
         };
         let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
         let begins = key == ApiKey::SaslHandshake.key() && has_users;
-        // Whoever logs in as well is who he says then, not whom his certificate names.
+        // A SASL login replaces the identity from the client certificate.
         let is_known =
             |session: &mut Session| session.mechanism().is_none() && session.principal().is_some();
         if begins {
@@ -129,7 +133,7 @@ impl Login {
 }
 
 impl Connection {
-    /// The next request.
+    /// Reads the next request, enforcing the login timeout.
     pub(super) async fn next_frame(
         &self,
         frames: &mut Frames<'_>,
@@ -155,19 +159,20 @@ impl Connection {
         or(frames.next(Sender::Stranger), late).await
     }
 
-    /// Whether the client has to log in and has not.
+    /// Returns whether the client must still authenticate.
     pub(super) fn is_strangers(&self) -> bool {
         self.shard.access().asks_for_logins() && self.handoff.borrow().login.user().is_none()
     }
 
-    /// Whether the client has logged in by the password of a user who has none any more.
+    /// Returns whether the client logged in with a password and the user's credentials have since
+    /// been removed.
     pub(in crate::kafka) fn is_revoked(&self, users: &Cluster) -> bool {
         let handoff = self.handoff.borrow();
         let session = handoff.login.session.as_ref();
         session.is_some_and(|session| session.is_revoked(users))
     }
 
-    /// What becomes of a request that was whole at this moment. To be asked before it is decoded.
+    /// Decides whether a request received at `whole` is served. Call this before decoding it.
     pub(super) fn admit(&self, frame: &[u8], whole: Instant) -> Admission {
         let asks = self.shard.access().asks_for_logins();
         let has_users =
@@ -189,7 +194,7 @@ impl Connection {
         login.admit(frame, whole, (asks, has_users))
     }
 
-    /// Answers a request that is part of a login, or comes before it.
+    /// Handles a request that is part of a login or precedes it.
     pub(super) async fn log_in(&self, admission: Admission, frame: Bytes) -> ControlFlow<Break> {
         if let Admission::Close(why) = admission {
             let peer = self.socket.peer();
@@ -217,14 +222,15 @@ impl Connection {
                     return ControlFlow::Break(Break::Close);
                 }
             },
-            // Nothing else comes between a handshake and its end.
+            // No other request is allowed during a SASL exchange.
             _ => return ControlFlow::Break(Break::Close),
         };
         self.arrivals.note();
         self.answer_at_once(header.version, header.correlation_id, &response)?;
         match closes {
             true => {
-                // Some clients, kafka-python among them, drop an answer that comes together with the connection's end.
+                // Some clients, including kafka-python, drop a response that arrives together with
+                // the close.
                 sleep(logins::REFUSAL_DELAY).await;
                 ControlFlow::Break(Break::Leave)
             }
@@ -280,13 +286,13 @@ impl Connection {
             let attempt = self.attempt(user, mechanism);
             self.shard.audit().logged_in(attempt);
         }
-        // What a connection knows of its rights and quotas is of one user.
+        // The cached permissions and quotas belong to the previous user.
         self.rights.take();
         self.throttle.forget();
         Ok(answer)
     }
 
-    /// How the client logs in at present.
+    /// Returns the mechanism of the login in progress.
     fn attempted(&self) -> Option<Mechanism> {
         self.handoff.borrow().login.session.as_ref()?.attempted()
     }
@@ -310,7 +316,7 @@ impl Connection {
     }
 }
 
-/// Whom a certificate stands for, by `ssl.principal.mapping.rules`.
+/// Maps a certificate to a principal using `ssl.principal.mapping.rules`.
 fn user_of(certificate: &[u8], config: &Config) -> Result<Principal, String> {
     let rules = config.settings_of_kafka.get(MAPPING_RULES);
     let rules = rules.map_or("", String::as_str);
@@ -339,7 +345,8 @@ fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse
     }
 }
 
-/// Tells a client that nobody has asked it to log in, or that it has.
+/// Returns the response to an unexpected SaslHandshake: no login is required, or it is already
+/// complete.
 pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
     SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
@@ -347,7 +354,7 @@ pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
     }
 }
 
-/// The same for the step behind it.
+/// Returns the response to an unexpected SaslAuthenticate.
 pub(in crate::kafka) fn authentication_out_of_turn() -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState as i16,

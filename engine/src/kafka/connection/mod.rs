@@ -1,20 +1,20 @@
-//! A connection: reads requests, has many of them answered at the same time, and writes the
-//! responses in the order of the requests.
+//! A Kafka connection: reads requests, handles them concurrently, and writes the responses in
+//! request order.
 //!
-//! Two halves run side by side in one task. The *reader* cuts frames, decodes them and begins each
-//! request; what is not answered at once goes on in a task of its own. The *writer* takes answers
-//! from the lane between the two, as many in one write as are known.
+//! Two halves run concurrently in one task. The *reader* splits frames, decodes them and starts
+//! each request; a request that does not complete at once continues in its own task. The *writer*
+//! takes responses from the lane between the two and sends all ready ones in one write.
 //!
-//! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are begun and not answered. At most one Fetch is
-//! begun whose response is not written, for a response holds pages of the log; the reader waits
-//! beyond, as Kafka does behind any request. A client that does not read its responses, or not go on with a request, is cut
-//! off only when the shard needs what it holds: see [`crate::stall`].
+//! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are in flight. At most one Fetch has an unwritten
+//! response, because the response holds log pages; on a second Fetch the reader waits, as Kafka
+//! does after every request. A client that stops reading responses or sending a request is
+//! disconnected only when the shard needs its memory: see [`crate::stall`].
 //!
-//! A connection moves to the shard that owns what its client reads or writes: see `home`.
+//! A connection moves to the shard that owns the partitions its client uses: see `home`.
 //!
-//! A connection ends by its client, by bytes that are no request, by silence, or by the shutdown
-//! of the broker. Of its client and of a broker in good order it takes leave: it answers what it has
-//! begun, and closes.
+//! A connection ends when the client closes it, sends an invalid request or stays idle, or when the
+//! broker shuts down. On a client close or an orderly shutdown, started requests are answered
+//! first.
 
 mod account;
 mod arrivals;
@@ -59,78 +59,80 @@ pub(crate) use home::{Handoff, MovingConnection};
 pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
 use throttle::Throttle;
 
-/// Requests of one connection that are begun and not answered. Clients have five or so on their
-/// way; the rest is for those that send without waiting.
+/// Maximum requests in flight per connection. Most clients use about five; the rest is for clients
+/// that pipeline without limit.
 const MAX_IN_FLIGHT: usize = 64;
 
-/// The longest request that a connection takes along to another shard: on the way nobody pays for it. Batches of up to 1 MiB are common.
+/// The largest request that a connection takes to another shard. It is not charged to any budget in
+/// transit. Batches of up to 1 MiB are common.
 const MAX_HANDOFF_LEN: usize = 2 << 20;
 
-/// Bytes of responses that wait to be written before another request is begun: the client does not read them.
+/// Bytes of unwritten responses at which no further request is started, because the client is not
+/// reading.
 const MAX_UNWRITTEN: usize = 8 << 20;
 
-/// How long a connection may answer what it had begun after the broker began to shut down. Produce
-/// requests take a write; who waits for others (a member of a group) comes again.
+/// Time to finish started requests after shutdown begins. Produce needs one write; a group member
+/// that is waiting for others retries.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How long it may when the client has said that it sends no more. Most of those are gone altogether,
-/// and their group should not wait for them: enough for a write, too short to be a member.
+/// Time to finish started requests after the client stops sending. Most such clients are gone, and
+/// their group should not wait for them: enough for a write, too short for a rebalance.
 const LEAVE_TIME: Duration = Duration::from_millis(200);
 
-/// What the requests of a connection share.
+/// The state shared by the requests of a connection.
 pub(super) struct Connection {
     shard: Rc<Shard>,
     socket: TcpConnection,
     answers: Lane<Answer>,
     in_flight: Cell<usize>,
-    /// Fetch requests whose response is not written.
+    /// Fetch requests whose response is not yet written.
     fetches: Cell<usize>,
-    /// Bytes of responses that are not written.
+    /// Bytes of unwritten responses.
     unwritten: Cell<usize>,
-    /// The same in the shard's budget for responses.
+    /// The permit for those bytes in the shard's response budget.
     unwritten_memory: RefCell<Permit>,
     arrivals: Rc<Arrivals>,
-    /// How well the client's batches are known.
+    /// Decides which of the client's batches are fully validated.
     acquaintance: Rc<Acquaintance>,
-    /// What the client may do with topics.
+    /// The client's cached topic permissions.
     rights: Rc<RefCell<Remembered>>,
-    /// How much it may use.
+    /// The client's quotas and throttle state.
     throttle: Throttle,
-    /// What goes with it to another shard.
+    /// The state that moves with the connection to another shard.
     handoff: RefCell<Handoff>,
-    /// Answers were taken from the lane and are not out yet.
+    /// Whether responses were taken from the lane and are still being written.
     is_writing: Cell<bool>,
-    /// Another shard goes on with the socket.
+    /// Whether another shard has taken over the socket.
     has_moved: Cell<bool>,
-    /// One of these three has become less.
+    /// Notified when `in_flight`, `fetches` or `unwritten` decreases.
     freed: Notice,
-    /// Nobody waits for answers any more.
+    /// Raised when the connection ends, which cancels its requests.
     ended: Signal<()>,
-    /// Bytes moved when [`Connection::is_idle`] last looked, and since when there are no more.
+    /// The traffic count at the last [`Connection::is_idle`] call, and since when it is unchanged.
     quiet: Cell<(u64, Option<Instant>)>,
 }
 
-/// What is done when no more is read.
+/// The action to take after reading stops.
 enum Last {
-    /// Nothing: the connection is closed.
+    /// Close immediately.
     Close,
-    /// What was begun is answered, as far as that takes no longer than this.
+    /// Answer the started requests, for at most this long.
     Drain(Duration),
-    /// This shard goes on, with what was read and not served.
+    /// Move to this shard, with the unprocessed bytes.
     Move(ShardId, BytesMut),
 }
 
-/// Why no more requests are begun.
+/// The reason why no more requests are started.
 enum Break {
-    /// The connection is to be closed.
+    /// Close the connection.
     Close,
-    /// It is to be closed once the client has been told why.
+    /// Close the connection after sending the error response.
     Leave,
-    /// This shard owns what this request is about.
+    /// Move to this shard, which owns the request's partitions.
     Move(ShardId, Bytes),
 }
 
-/// A response as bytes.
+/// An encoded response.
 struct Answer {
     chunks: Vec<Bytes>,
     is_fetch: bool,
@@ -181,8 +183,8 @@ impl Connection {
         self.socket.traffic() > 0 || self.in_flight.get() > 0
     }
 
-    /// Whether nothing was moved and nothing was in the making for `limit`. Looks at what has
-    /// happened since it looked last, so it is for one caller who comes again and again.
+    /// Returns whether there was no traffic and no request in flight for `limit`. It compares with
+    /// the previous call, so only one periodic caller may use it.
     pub(super) fn is_idle(&self, now: Instant, limit: Duration) -> bool {
         let (seen, since) = self.quiet.get();
         let moved = self.socket.traffic();
@@ -192,7 +194,7 @@ impl Connection {
         now.duration_since(since) >= limit
     }
 
-    /// Reads and begins requests. Returns when the connection is to be closed.
+    /// Reads and starts requests. Returns when the connection is to be closed.
     async fn read(self: &Rc<Self>) {
         let unserved = std::mem::take(&mut self.handoff.borrow_mut().unserved);
         let mut frames = Frames::new(&self.shard, &self.socket, unserved);
@@ -231,7 +233,7 @@ impl Connection {
         match or(reading, draining).await {
             Last::Close => {}
             Last::Drain(time) => {
-                // The writer ends after the last answer.
+                // The writer ends after the last response.
                 self.answers.close();
                 sleep(time).await;
             }
@@ -259,7 +261,7 @@ impl Connection {
         let taken = self.shard.on(to, move |shard| async move {
             listener::take_over(&shard, moving);
         });
-        // A shard that has ended has dropped it, and so closed it.
+        // If the target shard has ended, it has dropped and thereby closed the socket.
         let _ = taken.await;
     }
 
@@ -271,12 +273,12 @@ impl Connection {
         MAX_HANDOFF_LEN.min(budget.as_usize() / self.shard.connections_limit().max(1))
     }
 
-    /// Whether all that was begun is answered, and every answer out.
+    /// Returns whether all started requests are answered and all responses written.
     fn is_between_exchanges(&self) -> bool {
         self.in_flight.get() == 0 && self.answers.is_empty() && !self.is_writing.get()
     }
 
-    /// Waits until another request may be begun.
+    /// Waits until another request may be started.
     async fn room(&self) {
         loop {
             let freed = self.freed.notified();
@@ -307,7 +309,7 @@ impl Connection {
         }
     }
 
-    /// Begins a request. Breaks when the connection is to be closed.
+    /// Starts a request. Breaks if the connection is to be closed or moved.
     async fn begin(self: &Rc<Self>, frame: Frame) -> ControlFlow<Break> {
         let Frame {
             bytes,
@@ -345,7 +347,7 @@ impl Connection {
             && let Some(owner) = home::elsewhere(&self.shard, &self.handoff.borrow(), &request)
         {
             if let Request::Fetch(fetch) = &request {
-                // It begins anew, and there.
+                // The client starts a new session on the other shard.
                 let sessions = self.shard.kafka().fetch_sessions();
                 sessions.close(fetch.session_id);
             }
@@ -414,7 +416,7 @@ impl Connection {
                 charge.fetched(len);
             }
         });
-        // What is done before the first wait is done in the order of the requests.
+        // Poll once here, so that the work before the first await runs in request order.
         if poll_once(&mut serving).await.is_none() {
             let connection = Rc::clone(self);
             let serving = async move {
@@ -428,7 +430,7 @@ impl Connection {
         ControlFlow::Continue(())
     }
 
-    /// States in a response how long its client has to wait.
+    /// Sets the throttle time of a response and mutes the connection.
     fn tell_wait(&self, api: ApiKey, charge: &Charge, reply: &mut Reply) {
         let wait = self.mute(api, charge);
         if let Reply::Response(response) = reply
@@ -438,7 +440,7 @@ impl Connection {
         }
     }
 
-    /// A request has come to its end. Returns how long the answer is.
+    /// Completes a request and queues its response. Returns the response length.
     fn finish_request(
         &self,
         api: ApiKey,

@@ -1,10 +1,12 @@
-//! Connections of clients that have exceeded a quota (KIP-219).
+//! Throttles connections whose client has exceeded a quota (KIP-219).
 //!
-//! A request is answered at once, and `throttle_time_ms` states the whole wait. The connection is then *muted* for that long, but at
-//! most for a third of the shortest session timeout, so that heartbeats of group members arrive. Where only a delay can enforce the
-//! quota, as for Produce, the next request of the same API is *held* in the socket for the whole wait.
+//! A request is answered at once, with the full wait in `throttle_time_ms`. The connection is then
+//! *muted* for that long, but at most for a third of the minimum session timeout, so that
+//! heartbeats of group members get through. If only a delay can enforce the quota, as for Produce,
+//! the next request of the same API is *held* in the socket for the full wait.
 //!
-//! **Invariant:** a connection is never delayed beyond a wait that it was told, whatever other connections spend of the same quota.
+//! **Invariant:** a connection is never delayed longer than the wait reported to it, however much
+//! of the same quota other connections use.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -22,7 +24,7 @@ use crate::kafka::charge::Charge;
 use crate::metrics::Counter;
 use crate::shard::quotas::ClientQuotas;
 
-/// Parts of the shortest session timeout, of which a connection is muted for one.
+/// A connection is muted for at most the minimum session timeout divided by this.
 const PARTS_OF_SESSION: u32 = 3;
 
 /// The longest wait that `throttle_time_ms` can state.
@@ -31,10 +33,10 @@ const MAX_WAIT: Duration = Duration::from_millis(i32::MAX as u64);
 /// Time for a client to read its last responses before its connection is reset.
 const CLOSE_DELAY: Duration = Duration::from_secs(2);
 
-/// What a connection knows of the quotas of its client.
+/// The throttle state of a connection.
 #[derive(Default)]
 pub(super) struct Throttle {
-    /// They count for this client id.
+    /// The cached quotas and the client id they apply to.
     known: RefCell<Option<(Rc<str>, Rc<ClientQuotas>)>>,
     muted_until: Cell<Option<Instant>>,
     held_until: Cell<Option<(ApiKey, Instant)>>,
@@ -44,7 +46,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// The connection's user may be another one.
+    /// Clears the cached quotas, because the connection's user may have changed.
     pub(super) fn forget(&self) {
         self.known.take();
     }
@@ -56,15 +58,15 @@ impl Throttle {
 }
 
 impl Connection {
-    /// Charges a request to the quotas of its client, and mutes the connection if they are used up. Where nobody has a quota, this costs one
-    /// look.
+    /// Charges a request to its client's quotas and mutes the connection if they are exceeded.
+    /// Costs a single check if no quotas are configured.
     pub(super) fn charge(
         &self,
         client_id: Option<&str>,
         (api, request): (ApiKey, &Request),
         len: usize,
     ) -> Option<Rc<Charge>> {
-        // Whoever has to log in spends nobody's quota, and is not waited for.
+        // An unauthenticated client is neither charged nor throttled.
         if !self.shard.quotas().exist() || self.is_strangers() {
             return None;
         }
@@ -99,7 +101,7 @@ impl Connection {
         wait
     }
 
-    /// Returns when the next request may be read.
+    /// Waits until the next request may be read.
     ///
     /// # Errors
     /// The connection is broken, or its client is about to time out: see [`Backlog`].
@@ -143,7 +145,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Until when a request of this API has to wait. A change of quotas ends every wait: the next response states the new one.
+    /// Returns until when a request of this API must wait. A quota change ends all waits; the next
+    /// response reports the new one.
     fn delayed_until(&self, api: i16) -> Option<Instant> {
         let throttle = &self.throttle;
         let known = throttle.known.borrow();
@@ -179,7 +182,7 @@ impl Connection {
         (shortest / PARTS_OF_SESSION).max(Duration::from_millis(1))
     }
 
-    /// The quotas that count for the connection under this client id; none if there are none.
+    /// Returns the quotas that apply to the connection with this client id, if any.
     fn quotas_of(&self, client_id: &str) -> Option<Rc<ClientQuotas>> {
         let quotas = self.shard.quotas();
         let mut known = self.throttle.known.borrow_mut();

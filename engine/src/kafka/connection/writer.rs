@@ -1,4 +1,4 @@
-//! Writes answers in order, as many at a time as are known.
+//! Writes responses in order, combining all ready ones into one write.
 
 use std::io;
 use std::rc::Rc;

@@ -1,11 +1,12 @@
-//! Fetch: records of many partitions, of all shards, in one response; and the wait for them.
+//! Fetch: collects records from partitions on any shard into one response, waiting for them if
+//! necessary.
 //!
-//! Each shard involved reads its partitions. When all together have too little, each waits for an
-//! append to one of them, and whichever is first has its news read and taken; nobody polls on a
-//! timer. Records leave by reference to the pages of the log, those of other shards on loan.
+//! Each shard involved reads its own partitions. If the total is below `min_bytes`, each shard
+//! waits for an append, and the new records of the first one to wake are added; there is no
+//! polling. Records are sent by reference to the log's pages; pages of other shards are on loan.
 //!
-//! A client that can be sent to another replica (version 11 and later) is also served by one that follows,
-//! while that is in sync, up to its own high watermark (KIP-392).
+//! An in-sync follower also serves clients that can be redirected to it (version 11 and later), up
+//! to its own high watermark (KIP-392).
 
 mod read;
 mod records;
@@ -46,29 +47,30 @@ use read::{Found, PartitionRead, Terms, read_changed, read_changed_for};
 use session::{Asked, Item, TopicKey};
 pub(crate) use session::{Sessions, is_in_session, names_all};
 
-/// Bytes of records in one response at most, but for a first batch that is longer, whatever the
-/// client takes: what a connection can hold of the log's pages. A client that wants more asks again.
+/// Maximum bytes of records per response, whatever the client requests, unless the first batch is
+/// larger. This bounds the log pages that a connection can hold.
 const MAX_RESPONSE: usize = 8 << 20;
 
-/// One response takes at most this part of the shard's budget for responses, as a divisor.
+/// One response may use at most the shard's response budget divided by this.
 const RESPONSES_AT_A_TIME: usize = 4;
 
-/// What a Fetch reserves at least, because its first batch is read whatever the limits: the default of `max.message.bytes`.
+/// The minimum that a Fetch reserves, because its first batch is read regardless of limits: the
+/// default of `max.message.bytes`.
 const MIN_RESERVED: usize = 1 << 20;
 
 /// How long a Fetch waits for that memory before it is answered without records: well below the timeouts of clients.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
-/// The longest that a client waits, whatever it asks for. It comes again.
+/// Upper limit on the client's `max_wait_ms`.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// The first version with topic ids.
 const FIRST_WITH_IDS: i16 = 13;
 
-/// The first version that says in which rack the client is, and may be sent to another replica.
+/// The first version that carries the client's rack and supports redirection to another replica.
 const FIRST_WITH_RACK: i16 = 11;
 
-/// The first version that is told who leads instead.
+/// The first version whose response names the current leader.
 const FIRST_WITH_LEADERS: i16 = 16;
 
 /// `isolation_level` of a client that does not want records of open transactions.
@@ -98,7 +100,7 @@ pub(super) async fn fetch(
     {
         return sessions_kept(shard, &request, &asked);
     }
-    // Nobody has paid for these while it waits.
+    // Free these now: they are not charged to any budget while the Fetch waits.
     request.topics = Vec::new();
     request.forgotten_topics_data = Vec::new();
     let mut found = Gathering::new(shard, context, &request, &asked).run().await;
@@ -128,8 +130,8 @@ pub(super) async fn fetch(
     }
 }
 
-/// The answer without any partition to a client that has consumed more than its quota (KIP-219). It asks again, and begins its session
-/// anew if this was to begin one.
+/// Returns the empty response for a client that is over its fetch quota (KIP-219). If the request
+/// was to create a session, the client creates it with its next request.
 fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &Asked) -> FetchResponse {
     if names_all(request) {
         shard.kafka().fetch_sessions().close(asked.session);
@@ -141,8 +143,8 @@ fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &Asked) -> FetchR
     }
 }
 
-/// The code that stands for this one in a version of Fetch: clients of the older ones take an unknown code for final, and a
-/// failed disk is none of that, for another broker may lead soon.
+/// Maps an error code to one that this Fetch version knows. Older clients treat unknown codes as
+/// fatal, but a disk failure is retriable because another broker may soon lead.
 fn known_code(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::KafkaStorageError if version < FIRST_WITH_STORAGE_ERROR => {
@@ -152,7 +154,7 @@ fn known_code(code: ErrorCode, version: i16) -> ErrorCode {
     }
 }
 
-/// A request on its way to enough records.
+/// The state of a Fetch while it collects records.
 struct Gathering<'a> {
     shard: &'a Rc<Shard>,
     wanted: BTreeMap<ShardId, Vec<PartitionRead>>,
@@ -239,8 +241,9 @@ impl<'a> Gathering<'a> {
                 let timeout = async {
                     sleep(left).await;
                 };
-                // Its answer would have to wait for this one. librdkafka asks for the new coordinator of its group this way, and
-                // while that takes longer than its pause between two tries, it fails each commit of offsets that is due.
+                // Do not delay a later request. librdkafka looks up its new group coordinator
+                // behind a Fetch, and fails every due offset commit while that takes longer than
+                // its retry backoff.
                 let behind = self.behind.clone().other_than_fetch_came();
                 or(draining, or(timeout, behind)).await;
                 None
@@ -269,7 +272,7 @@ impl<'a> Gathering<'a> {
         or(reserved, given_up).await
     }
 
-    /// The offsets and errors of the partitions, for a client that has to ask again.
+    /// Returns only the partitions' offsets and errors, so the client has to fetch again.
     async fn without_records(mut self) -> Vec<Found> {
         let terms = Terms {
             max_bytes: 0,
@@ -294,7 +297,7 @@ impl<'a> Gathering<'a> {
         }
     }
 
-    /// Reads of all shards what is there.
+    /// Reads the available records from all shards.
     async fn look(&self, terms: Terms) -> Vec<Found> {
         let news = RefCell::new(Vec::new());
         let looks = self.wanted.iter().map(|(owner, wanted)| {
@@ -309,7 +312,7 @@ impl<'a> Gathering<'a> {
         news.into_inner()
     }
 
-    /// Waits until one of the shards has something new, and gives that.
+    /// Waits until one of the shards has new data, and returns it.
     async fn wait(&self) -> Vec<Found> {
         let terms = self.terms(true);
         let waits = self.wanted.iter().map(|(owner, wanted)| {
@@ -330,7 +333,7 @@ impl<'a> Gathering<'a> {
         if owner == self.shard.id() {
             return read_changed(Rc::clone(self.shard), wanted, terms).await;
         }
-        // Dropped with this future, which the owner notices.
+        // The sender is dropped with this future, which cancels the read on the owning shard.
         let (_alive, asker) = flume::bounded::<Infallible>(1);
         let places: Vec<usize> = wanted.iter().map(|wanted| wanted.at).collect();
         let found = self.shard.on(owner, move |shard| {
@@ -346,7 +349,7 @@ impl<'a> Gathering<'a> {
         for found in news {
             let before = &mut self.found[found.at];
             match before {
-                // Read again with the room that was left, it has come to less than before.
+                // The second read had less space left and returned less: keep the first.
                 Some(before)
                     if before.records.len() > found.records.len() && !found.is_urgent() =>
                 {
@@ -375,8 +378,8 @@ impl<'a> Gathering<'a> {
         found().any(Found::is_urgent) || available >= self.min_bytes
     }
 
-    /// What goes into the response: shards do not know of each other's records, so the limit is
-    /// held here, in the order of the request.
+    /// Applies `max_bytes` in request order. It is enforced here because each shard knows only its
+    /// own records.
     fn trim(self) -> Vec<Found> {
         let mut left = self.max_bytes;
         let mut is_first = true;
@@ -394,7 +397,7 @@ impl<'a> Gathering<'a> {
     }
 }
 
-/// What a client wants to see of transactions, by Kafka's number.
+/// Parses Kafka's `isolation_level`.
 pub(in crate::kafka) fn isolation(level: i8) -> Isolation {
     match level {
         READ_COMMITTED => Isolation::Committed,
@@ -402,7 +405,7 @@ pub(in crate::kafka) fn isolation(level: i8) -> Isolation {
     }
 }
 
-/// Where a client of this version may read from another replica than the leader's.
+/// Returns the client's rack if the client may be redirected to a follower.
 fn rack(shard: &Shard, version: i16, rack: &str) -> Option<Arc<str>> {
     let selects = shard.config().replica_selector == ReplicaSelector::Rack;
     (version >= FIRST_WITH_RACK && selects && !rack.is_empty()).then(|| rack.into())
@@ -432,7 +435,7 @@ fn locate(
     })
 }
 
-/// Puts what belongs to one topic and stands together into one element.
+/// Groups consecutive partitions of the same topic into one response element.
 fn by_topic(
     asked: &Asked,
     found: Vec<Found>,

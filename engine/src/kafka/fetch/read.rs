@@ -1,5 +1,5 @@
-//! The part of a Fetch that the owner of its partitions does: read what has changed, or wait until
-//! something has.
+//! The part of a Fetch that runs on the shard that owns the partitions: reads new data or waits for
+//! it.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,44 +21,45 @@ use crate::operations::readers::{Isolation, ReadSource};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// What is wanted of one partition.
+/// The read request for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PartitionRead {
-    /// Its place in the request.
+    /// The partition's index in the request.
     pub(super) at: usize,
     pub(super) log: LogId,
     pub(super) offset: i64,
     pub(super) max_bytes: usize,
-    /// The client's idea of the leader epoch, or -1.
+    /// The client's current leader epoch, or -1.
     pub(super) leader_epoch: i32,
-    /// The epoch of the last record that it has, or -1.
+    /// The epoch of the client's last fetched record, or -1.
     pub(super) last_fetched_epoch: i32,
-    /// Tells the client from others.
+    /// Identifies the client.
     pub(super) reader: u64,
-    /// The readable end that it has been told of already: nothing is read until there is another.
+    /// The readable end at the previous read. The partition is not read again until it changes.
     pub(super) seen: Option<Offset>,
     /// Bytes that the request already has of this partition. A new read replaces them.
     pub(super) held: usize,
 }
 
-/// What was found in one partition.
+/// The read result for one partition.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) at: usize,
     pub(super) code: ErrorCode,
     pub(super) high_watermark: i64,
     pub(super) last_stable_offset: i64,
-    /// Transactions that were aborted and have records among these, or end there. Of a client that does not want those.
+    /// Aborted transactions that have records or markers in `records`. For `read_committed` only.
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) log_start: i64,
-    /// The client's log has left this one's: the epoch that both have, and its end.
+    /// Set if the client's log has diverged: the last common epoch and its end offset.
     pub(super) diverging: Option<(i32, i64)>,
-    /// Another replica that the client is to read from.
+    /// The preferred read replica.
     pub(super) nearer: Option<BrokerId>,
     pub(super) records: RecordSet,
-    /// Estimated bytes that are readable behind `records` and did not fit. Zero where `min_bytes` is reached without them.
+    /// Estimated readable bytes after `records` that did not fit. Zero if `min_bytes` is reached
+    /// without them.
     pub(super) unread: usize,
-    /// The readable end when it was read.
+    /// The readable end at the time of the read.
     pub(super) seen: Offset,
 }
 
@@ -101,30 +102,30 @@ impl Found {
         }
     }
 
-    /// Whether it ends a wait whatever the number of bytes.
+    /// Returns whether this result completes the Fetch regardless of `min_bytes`.
     pub(super) fn is_urgent(&self) -> bool {
         self.code != ErrorCode::None || self.diverging.is_some() || self.nearer.is_some()
     }
 }
 
-/// How much may be read, from whom, and whether to wait for it.
+/// The limits and options of a read.
 #[derive(Clone, Debug)]
 pub(super) struct Terms {
-    /// Bytes of all partitions together, beyond those that are held.
+    /// Maximum bytes for all partitions together, in addition to those already held.
     pub(super) max_bytes: usize,
     /// Bytes that the request still lacks.
     pub(super) min_bytes: usize,
-    /// Whether the first batch is taken although it is longer.
+    /// Whether the first batch is returned even if it exceeds the limits.
     pub(super) at_least_one: bool,
-    /// Whether to wait until there is something that was not seen.
+    /// Whether to wait for new data.
     pub(super) waits: bool,
     pub(super) reads: ReadSource,
     pub(super) isolation: Isolation,
-    /// The leader sends the client to a replica in this rack.
+    /// The client's rack. The leader redirects the client to a replica in it.
     pub(super) rack: Option<Arc<str>>,
 }
 
-/// Reads of each partition what the client has not seen, on the shard that owns all of them.
+/// Reads the partitions that changed since the previous read. Runs on the shard that owns them.
 pub(super) async fn read_changed(
     shard: Rc<Shard>,
     wanted: Vec<PartitionRead>,
@@ -140,7 +141,7 @@ pub(super) async fn read_changed(
     }
     let mut waited = false;
     loop {
-        // Before the look, so that nothing passes between the two.
+        // Subscribe before reading, so that no change is missed.
         let mut changes: Vec<_> = match terms.waits {
             true => partitions.iter().map(|(_, p)| change(p)).collect(),
             false => Vec::new(),
@@ -148,7 +149,7 @@ pub(super) async fn read_changed(
         let (mut left, mut missing) = (terms.max_bytes, terms.min_bytes);
         let mut at_least_one = terms.at_least_one;
         for (wanted, partition) in &partitions {
-            // Another broker may lead since then, or this one have fallen behind.
+            // Leadership may have moved, or this replica may have fallen out of sync.
             if let Err(refusal) = terms.reads.check(&shard, wanted.log) {
                 found.push(Found::refused(wanted.at, refusal.code));
                 continue;
@@ -196,8 +197,8 @@ pub(super) async fn read_changed(
     }
 }
 
-/// As [`read_changed`], with records that may go to another shard, and ending without anything once
-/// nobody waits for it.
+/// Like [`read_changed`], but lends the records to another shard. Returns nothing if the requesting
+/// shard stops waiting.
 pub(super) async fn read_changed_for(
     shard: Rc<Shard>,
     wanted: Vec<PartitionRead>,
@@ -205,7 +206,7 @@ pub(super) async fn read_changed_for(
     asker: flume::Receiver<Infallible>,
 ) -> Vec<Found> {
     let gone = async {
-        // Nothing is ever sent: an answer means that the other end is gone.
+        // Nothing is ever sent: this resolves when the sender is dropped.
         let _ = across(asker.recv_async()).await;
         Vec::new()
     };
@@ -220,7 +221,7 @@ pub(super) async fn read_changed_for(
 
 type Change<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// Resolves when there may be something new in a partition, or it is gone.
+/// Resolves when the partition may have new data or has ended.
 fn change(partition: &Rc<Partition>) -> Change<'_> {
     let changed = partition.changed();
     Box::pin(async move {
@@ -231,7 +232,7 @@ fn change(partition: &Rc<Partition>) -> Change<'_> {
     })
 }
 
-/// Resolves when one of them does. Never, if there are none.
+/// Resolves when any of the changes resolves; never if there are none.
 async fn any(changes: &mut [Change<'_>]) {
     let mut relay = Relay::default();
     poll_fn(|cx| {

@@ -1,11 +1,10 @@
-//! Frames of the log as the records of a response: each batch without its frame's header and
-//! padding.
+//! Converts log frames to the records of a response by stripping frame headers and padding.
 //!
-//! A batch is a slice of the page that it lies in. Only small ones are copied together, for each slice
-//! costs a reference and an entry in the vector of the write.
+//! A batch is sent as a slice of its page. Small batches are copied into one buffer instead,
+//! because each slice costs a reference and an entry in the vectored write.
 //!
-//! Batches that compaction has left without records are left out. Clients pass over gaps between offsets, and a
-//! response without records is less sure to be read right: kafkajs takes one for the end of the log.
+//! Batches that compaction has emptied are omitted. Clients skip offset gaps, but may misread a
+//! response without records: kafkajs treats it as the end of the log.
 
 use bytes::{Bytes, BytesMut};
 use millrace_kafka::RecordSet;
@@ -13,14 +12,15 @@ use millrace_kafka::RecordSet;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run, records_in};
 
-/// Batches of a run are copied together when they are shorter than this on average: about where a
-/// copy costs as much as a slice.
+/// The batches of a run are copied if their average size is below this, roughly where a copy costs
+/// as much as a slice.
 const COPY_BELOW: usize = 2 << 10;
 
-/// Where a batch says how many bytes of it follow.
+/// The position of the length field in a batch.
 const LENGTH_AT: usize = 8;
 
-/// The batches of these runs that have records. Where none has, the last of them takes the client to the end.
+/// Returns the non-empty batches of these runs. If all are empty, returns the last one, so that the
+/// client advances to the end.
 pub(super) fn of(runs: Vec<Run>) -> RecordSet {
     let (mut records, last) = (RecordSet::default(), runs.last().cloned());
     for run in runs {
@@ -32,7 +32,7 @@ pub(super) fn of(runs: Vec<Run>) -> RecordSet {
     records
 }
 
-/// Adds the batches of a run that have records.
+/// Adds the non-empty batches of a run.
 fn add(records: &mut RecordSet, run: Run) {
     let bytes = run.as_bytes();
     let batches = run.batches();
@@ -55,13 +55,13 @@ fn add(records: &mut RecordSet, run: Run) {
     }
 }
 
-/// The last batch of a run, with records or without.
+/// Returns the last batch of a run, even if it is empty.
 fn last_batch(run: Run) -> Bytes {
     let last = run.batches().last();
     share(Frames(run)).slice(last.expect("a run has at least one frame"))
 }
 
-/// The batches at the front that have at most `limit` bytes together.
+/// Returns the leading batches that fit in `limit` bytes.
 pub(super) fn cut(records: &RecordSet, limit: usize) -> RecordSet {
     let mut cut = RecordSet::default();
     for chunk in records.chunks() {

@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): what a consumer wants is remembered, so that it only says, and is only
-//! told, what has changed.
+//! Fetch sessions (KIP-227): the broker caches a consumer's partitions, so that requests and
+//! responses carry only changes.
 //!
-//! A session belongs to the shard whose connection began it. A consumer that comes back over another
-//! shard's connection finds none and begins anew, which the protocol provides for.
+//! A session belongs to the shard whose connection created it. A consumer that reconnects to
+//! another shard finds no session and creates a new one, as the protocol allows.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
@@ -16,25 +16,25 @@ use millrace_model::{ErrorCode, TopicId};
 use super::names;
 use super::read::Found;
 
-/// Sessions of a shard: Kafka's `max.incremental.fetch.session.cache.slots` for a whole broker. A
-/// consumer beyond is served without one.
+/// Maximum sessions per shard; Kafka's `max.incremental.fetch.session.cache.slots` is per broker.
+/// Further consumers are served without a session.
 const MAX_SESSIONS: usize = 1_000;
 
-/// Partitions in all sessions of a shard, at some 150 bytes each.
+/// Maximum partitions in all sessions of a shard, at about 150 bytes each.
 const MAX_PARTITIONS: usize = 200_000;
 
-/// A session that was not used for so long makes room for another: Kafka's
+/// A session that has been idle this long may be evicted: Kafka's
 /// `min.incremental.fetch.session.eviction.ms`.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
-/// The epochs of a request: one that begins a session, and one without.
+/// The special session epochs: one creates a session, the other fetches without one.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
-/// No session.
+/// The session id that means "no session".
 const NO_SESSION: i32 = 0;
 
-/// How a request names a topic.
+/// A topic's name or id, as given in the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TopicKey {
     Name(Rc<str>),
@@ -55,25 +55,25 @@ impl TopicKey {
 pub(super) struct Item {
     pub(super) topic: TopicKey,
     pub(super) wanted: FetchPartition,
-    /// What the client was told of it in this session: high watermark and log start.
+    /// The high watermark and log start offset last reported in this session.
     told: Option<(i64, i64)>,
 }
 
 impl Item {
-    /// Whether the client must be told, in a session.
+    /// Returns whether an incremental response must include this partition.
     fn is_news(&self, found: &Found) -> bool {
         let tells = Some((found.high_watermark, found.log_start));
         !found.records.is_empty() || found.is_urgent() || self.told != tells
     }
 }
 
-/// What a session remembers.
+/// The cached state of one session.
 struct Session {
     /// Epoch of the next request.
     epoch: i32,
     /// Whether its topics are named by id.
     by_id: bool,
-    /// In the order in which they are served: whose records were just sent come last.
+    /// The partitions in serving order. A partition that returned records moves to the end.
     items: BTreeMap<u64, Item>,
     places: HashMap<(TopicKey, i32), u64>,
     next_place: u64,
@@ -112,18 +112,18 @@ pub(crate) struct Sessions {
     partitions: Cell<usize>,
 }
 
-/// What a request asks for, with its session.
+/// The partitions to fetch: the request merged with its session.
 pub(super) struct Asked {
     /// Partitions, in the order in which they are served.
     pub(super) items: Vec<Item>,
-    /// What the response names; 0 for none.
+    /// The session id for the response; 0 for none.
     pub(super) session: i32,
-    /// Whether what has not changed is left out.
+    /// Whether unchanged partitions are omitted from the response.
     is_incremental: bool,
 }
 
 impl Sessions {
-    /// What `request` asks for, with what its session remembers.
+    /// Applies `request` to its session and returns the partitions to fetch.
     pub(super) fn open(&self, request: &FetchRequest, by_id: bool) -> Result<Asked, ErrorCode> {
         let (session, epoch) = (request.session_id, request.session_epoch);
         if names_all(request) {
@@ -161,7 +161,7 @@ impl Sessions {
         let before = known.items.len();
         let room = MAX_PARTITIONS.saturating_sub(self.partitions.get());
         if known.items.len() + items(request, by_id).count() > before + room {
-            // The client begins anew, and is then served without a session.
+            // The client then sends a full request, which is served without a session.
             drop(sessions);
             self.close(session);
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -178,7 +178,7 @@ impl Sessions {
         })
     }
 
-    /// Leaves out of `found` what is no news to the client, and remembers the rest as told.
+    /// Removes unchanged partitions from `found` and records the rest as reported.
     pub(super) fn told(&self, asked: &Asked, found: &mut Vec<Found>) {
         if asked.is_incremental {
             found.retain(|found| asked.items[found.at].is_news(found));
@@ -205,7 +205,7 @@ impl Sessions {
         }
     }
 
-    /// A new session, or none when there is no room.
+    /// Creates a session and returns its id, or `NO_SESSION` if the cache is full.
     fn begin(&self, items: &[Item], by_id: bool) -> i32 {
         if !self.has_room(items.len()) {
             return NO_SESSION;
@@ -223,7 +223,7 @@ impl Sessions {
             .set(self.partitions.get() + session.items.len());
         let mut sessions = self.sessions.borrow_mut();
         loop {
-            // Random, so that another shard's or an earlier life's session is not taken for one.
+            // Random, so that an id from another shard or from before a restart does not match.
             let id = (millrace_runtime::random() % (i32::MAX as u64)) as i32 + 1;
             if let std::collections::hash_map::Entry::Vacant(slot) = sessions.entry(id) {
                 slot.insert(session);
@@ -253,7 +253,7 @@ impl Sessions {
         })
     }
 
-    /// Forgets a session, if there is one.
+    /// Removes a session, if it exists.
     pub(crate) fn close(&self, session: i32) {
         if let Some(closed) = self.sessions.borrow_mut().remove(&session) {
             self.partitions
@@ -262,17 +262,17 @@ impl Sessions {
     }
 }
 
-/// Whether a request names all that its client wants, not only what has changed in its session.
+/// Returns whether this is a full fetch request rather than an incremental one.
 pub(crate) fn names_all(request: &FetchRequest) -> bool {
     matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
 }
 
-/// Whether a request begins a session, or goes on with one.
+/// Returns whether a request creates or continues a session.
 pub(crate) fn is_in_session(request: &FetchRequest) -> bool {
     request.session_epoch != FINAL_EPOCH
 }
 
-/// Epochs go round, and never come by those that have a meaning of their own.
+/// Returns the next epoch. Wraps around to 1, skipping the special epochs.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
@@ -284,7 +284,7 @@ fn key(name: &str, id: TopicId, by_id: bool) -> TopicKey {
     }
 }
 
-/// The partitions that a request names.
+/// Returns the partitions listed in a request.
 fn items(request: &FetchRequest, by_id: bool) -> impl Iterator<Item = Item> {
     request.topics.iter().flat_map(move |topic| {
         let key = key(&topic.topic, topic.topic_id, by_id);

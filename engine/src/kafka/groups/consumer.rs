@@ -1,5 +1,4 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups whose coordinator does the assignment
-//! (KIP-848).
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups with server-side assignment (KIP-848).
 
 use std::rc::Rc;
 
@@ -21,14 +20,14 @@ use super::super::distinct::distinct;
 use super::{ask_group, failure, operations};
 use crate::shard::Shard;
 
-/// `member_type` of a member that speaks the classic protocol, and of one that does not.
+/// The `member_type` values for the classic and the consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// The first version whose members name themselves.
+/// The first version in which members generate their own ids.
 const FIRST_WITH_OWN_IDS: i16 = 1;
 
-/// ConsumerGroupHeartbeat.
+/// Handles ConsumerGroupHeartbeat.
 pub(in super::super) async fn consumer_group_heartbeat(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -40,7 +39,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
             message: Some(message.to_owned()),
         })
     };
-    // Named by the broker, it would be a member for ever that did not hear the answer (KIP-1082).
+    // With a broker-generated id, a lost response would leave an orphaned member (KIP-1082).
     if context.version >= FIRST_WITH_OWN_IDS && request.member_id.is_empty() {
         return illegal("the member id is empty");
     }
@@ -112,7 +111,7 @@ fn refused(failure: Failure) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-/// ConsumerGroupDescribe: groups of this protocol only, others are not found.
+/// Handles ConsumerGroupDescribe. Classic groups are reported as not found.
 pub(in super::super) async fn consumer_group_describe(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -198,7 +197,7 @@ fn undescribed(group: String, failure: Failure) -> ConsumerGroupDescribedGroup {
     }
 }
 
-/// Partitions as Kafka counts them; a topic has far less than 2^31.
+/// Converts partition numbers to wire format. A topic has far fewer than 2^31 partitions.
 fn numbers(partitions: Vec<u32>) -> Vec<i32> {
     let partitions = partitions.into_iter();
     partitions.filter_map(|p| i32::try_from(p).ok()).collect()

@@ -16,7 +16,7 @@ use super::super::distinct::distinct;
 use super::{ask_group, failure, operations};
 use crate::shard::Shard;
 
-/// DescribeGroups: classic groups only, others are not found.
+/// Handles DescribeGroups. Groups that are not classic are reported as not found.
 pub(in super::super) async fn describe_groups(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -65,7 +65,7 @@ fn described_group(group: groups::DescribedGroup) -> DescribedGroup {
     }
 }
 
-/// Up to version 5 a group that is not there is a dead one, and no error.
+/// Builds an error entry. Up to version 5, a missing group is reported as `Dead` without an error.
 fn undescribed(group: String, failure: groups::Failure, version: i16) -> DescribedGroup {
     let is_missing = failure.code == ErrorCode::GroupIdNotFound;
     let code = match is_missing && version < 6 {
@@ -86,7 +86,7 @@ fn undescribed(group: String, failure: groups::Failure, version: i16) -> Describ
     }
 }
 
-/// ListGroups: names of states and types that nobody knows match nothing.
+/// Handles ListGroups. Unknown state and type names match nothing.
 pub(in super::super) async fn list_groups(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -136,7 +136,7 @@ impl<'a> NameFilter<'a> {
     }
 }
 
-/// DeleteGroups.
+/// Handles DeleteGroups.
 pub(in super::super) async fn delete_groups(
     shard: &Rc<Shard>,
     context: &RequestContext,

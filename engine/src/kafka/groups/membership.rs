@@ -1,4 +1,4 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: groups whose members do the assignment.
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: classic groups, with client-side assignment.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use super::{ask_group, failure};
 use crate::operations::groups;
 use crate::shard::Shard;
 
-/// JoinGroup: the answer comes when the generation is complete.
+/// Handles JoinGroup. Responds when the generation is complete.
 pub(in super::super) async fn join_group(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -30,14 +30,14 @@ pub(in super::super) async fn join_group(
     let join = JoinGroup {
         group: request.group_id,
         member: request.member_id,
-        // A static member is known by its instance.
+        // A static member is identified by its instance id.
         needs_member_id: version >= 4 && request.group_instance_id.is_none(),
         instance: request.group_instance_id,
         protocol_type: request.protocol_type,
         protocols: protocols.map(|p| (p.name, p.metadata)).collect(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: match version {
-            // There was one timeout for both.
+            // Version 0 has one timeout for both.
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
         },
@@ -84,12 +84,12 @@ fn refused_join(code: ErrorCode, member_id: String, version: i16) -> JoinGroupRe
     }
 }
 
-/// The name of a protocol, which may be null from version 7 on.
+/// Returns the protocol name. It may be null only from version 7.
 fn nullable(name: Option<String>, version: i16) -> Option<String> {
     name.or_else(|| (version < 7).then(String::new))
 }
 
-/// SyncGroup: the answer comes when the leader has handed in the assignment.
+/// Handles SyncGroup. Responds when the group leader has sent the assignment.
 pub(in super::super) async fn sync_group(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -126,24 +126,27 @@ pub(in super::super) async fn sync_group(
     }
 }
 
-/// Clients, by the name of their software, to whose heartbeats the answer may wait for news.
+/// The software names of clients that tolerate held heartbeats.
 ///
-/// - `apache-kafka-java`: a thread of its own sends a heartbeat each interval, whether or not the one before was answered
-///   (so the next one releases it), on a connection that only the coordinator's requests use. Up to 100 requests may be in
-///   flight there, and the oldest fails after `request.timeout.ms`, 30 s by default. It counts its session from the last
-///   answer. On a rebalance it joins again if it is in the generation that it asked about, else it passes over the answer.
-///   Before it closes without leaving the group it waits for what is in flight.
+/// - `apache-kafka-java`: a dedicated thread sends a heartbeat every interval, even if the previous
+///   one is unanswered (so the next one releases it), on a connection used only for coordinator
+///   requests. Up to 100 requests may be in flight there, and the oldest fails after
+///   `request.timeout.ms`, 30 s by default. The client measures its session from the last response.
+///   On a rebalance it rejoins if it is still in the generation of the heartbeat, and otherwise
+///   ignores the response. It waits for requests in flight before closing without leaving the
+///   group.
 ///
-/// Not `kafkajs`, which reads nothing while it waits for the answer; nor `librdkafka`, which sends no heartbeat while one is
-/// in flight, so that one which waits too long makes the next come late.
+/// `kafkajs` is excluded because it consumes nothing while it waits for the response. `librdkafka`
+/// is excluded because it sends no heartbeat while one is in flight, so holding one too long delays
+/// the next.
 const HELD_HEARTBEAT_CLIENTS: [&str; 1] = ["apache-kafka-java"];
 
-/// Whether the client that says this of itself lets a heartbeat wait. Clients that say nothing are taken for those that do not.
+/// Returns whether this client tolerates held heartbeats. Unidentified clients are assumed not to.
 pub(in super::super) fn is_patient(hello: &ApiVersionsRequest) -> bool {
     HELD_HEARTBEAT_CLIENTS.contains(&hello.client_software_name.as_str())
 }
 
-/// Heartbeat: the answer may come with the next news of the group.
+/// Handles Heartbeat. The response may be held until the group changes.
 pub(in super::super) async fn heartbeat(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -163,7 +166,8 @@ pub(in super::super) async fn heartbeat(
             let behind = &context.behind;
             let (came, ended) = (behind.clone().came(), behind.clone().ended());
             let asked = groups::ask_until(shard, &caller, request, came);
-            // Who hangs up may not want to wait, and the coordinator shall know it.
+            // Withdraw the request if the client disconnects: it may not tolerate the wait, and the
+            // coordinator needs to know.
             let hung_up = async {
                 ended.await;
                 Response::Done
@@ -181,7 +185,7 @@ pub(in super::super) async fn heartbeat(
     }
 }
 
-/// LeaveGroup: one member up to version 2, any number later.
+/// Handles LeaveGroup: one member up to version 2, any number in later versions.
 pub(in super::super) async fn leave_group(
     shard: &Rc<Shard>,
     context: &RequestContext,

@@ -1,6 +1,6 @@
-//! Consumer groups in Kafka's words. Nothing is decided here: a request becomes a question to the
-//! group's coordinator ([`crate::coordinator`]), and what differs from version to version is
-//! smoothed out on the way there and back.
+//! The Kafka consumer group APIs. The handlers only translate: each request is passed to the
+//! group's coordinator ([`crate::coordinator`]), and differences between API versions are handled
+//! here.
 //!
 //! | file | APIs |
 //! | --- | --- |
@@ -33,8 +33,8 @@ pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync
 pub(super) use offsets::{offset_commit, offset_delete, offset_fetch};
 pub(super) use transactional::txn_offset_commit;
 
-/// Whether a request of a member may wait for other members: a rebalance, or news of one.
-/// A leader that brings assignments does not.
+/// Returns whether a request may wait for other members, during a rebalance or as a held heartbeat.
+/// A leader's SyncGroup with assignments does not.
 pub(super) fn waits_for_members(request: &Request) -> bool {
     match request {
         Request::SyncGroup(sync) => sync.assignments.is_empty(),
@@ -42,7 +42,7 @@ pub(super) fn waits_for_members(request: &Request) -> bool {
     }
 }
 
-/// Whether requests of this kind are of one member, and say nothing of others.
+/// Returns whether requests of this API carry the data of a single member only.
 pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
     matches!(
         api,
@@ -50,7 +50,7 @@ pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
     )
 }
 
-/// Asks the coordinator of the request's group.
+/// Sends a request to the coordinator of its group.
 async fn ask_group(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -63,7 +63,7 @@ fn operations(context: &RequestContext, group: &str, asked_for: bool) -> i32 {
     operations::told(&context.caller(), Resource::group(group), asked_for)
 }
 
-/// A failure; an answer of another kind than was asked for is a fault of the broker.
+/// Extracts the failure from a response. Any other response type is a bug in the broker.
 fn failure(response: Response) -> Failure {
     match response {
         Response::Failed(failure) => failure,
@@ -77,7 +77,7 @@ fn failure(response: Response) -> Failure {
     }
 }
 
-/// Whether a topic has this partition.
+/// Returns whether the topic has this partition.
 fn exists(shard: &Shard, topic: &str, partition: u32) -> bool {
     let cluster = shard.metadata().cluster();
     cluster

@@ -22,10 +22,10 @@ use super::{ask_group, exists, failure};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// What stands for an offset or an epoch that is not known.
+/// Wire value for an unknown offset or epoch.
 const NONE: i32 = -1;
 
-/// OffsetCommit. Partitions that do not exist are refused one by one, the others are committed
+/// Handles OffsetCommit. Unknown partitions are rejected individually; the rest are committed
 /// together.
 pub(in super::super) async fn offset_commit(
     shard: &Rc<Shard>,
@@ -67,7 +67,7 @@ pub(in super::super) async fn offset_commit(
         generation_or_epoch: request.generation_id_or_member_epoch,
         member: request.member_id,
         instance: request.group_instance_id,
-        // Without its own retention a commit has the broker's.
+        // A negative value selects the broker's retention.
         retention_ms: u64::try_from(request.retention_time_ms).ok(),
         offsets,
     };
@@ -90,7 +90,7 @@ pub(in super::super) async fn offset_commit(
     }
 }
 
-/// Stands in a response for the code that the coordinator will give.
+/// Placeholder for the error code that the coordinator will return.
 const TO_BE_COMMITTED: i16 = i16::MIN;
 
 pub(super) fn offset_to_commit(
@@ -109,7 +109,7 @@ pub(super) fn offset_to_commit(
     })
 }
 
-/// The fate of each offset.
+/// Commits the offsets and returns an error code for each.
 async fn commit_codes(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -120,7 +120,7 @@ async fn commit_codes(
     match asked.await {
         Response::Committed(codes) => codes,
         other => match failure(other).code {
-            // Clients of earlier versions do not know epochs of members.
+            // Clients of earlier versions do not know member epochs.
             ErrorCode::StaleMemberEpoch if context.version < 9 => {
                 vec![ErrorCode::UnsupportedVersion; count]
             }
@@ -129,7 +129,7 @@ async fn commit_codes(
     }
 }
 
-/// OffsetFetch: one group up to version 7, any number later.
+/// Handles OffsetFetch: one group up to version 7, any number in later versions.
 pub(in super::super) async fn offset_fetch(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -198,7 +198,7 @@ async fn fetch_group(
 
 type Topics = Vec<(String, Vec<u32>)>;
 
-/// What is committed, or why the fetch failed, with what it asked for.
+/// The committed offsets, or the error together with the requested partitions.
 type Fetched = Result<Vec<DescribedOffset>, (ErrorCode, Topics)>;
 
 async fn ask(shard: &Rc<Shard>, context: &RequestContext, fetch: FetchOffsets) -> Fetched {
@@ -230,14 +230,14 @@ fn named(topic: OffsetFetchRequestTopic) -> (String, Vec<u32>) {
     (topic.name, numbers(topic.partition_indexes))
 }
 
-/// The partitions that can exist; nothing is ever committed for others.
+/// Drops negative partition numbers, which cannot have committed offsets.
 fn numbers(partitions: Vec<i32>) -> Vec<u32> {
     let partitions = partitions.into_iter();
     partitions.filter_map(|p| u32::try_from(p).ok()).collect()
 }
 
-/// The response about one group. The first version has no room for a failure of the whole: each
-/// partition has it.
+/// Builds the response for a single group. Before version 2 there is no top-level error code, so
+/// the error is set on every partition.
 fn single_response(fetched: Fetched, version: i16) -> OffsetFetchResponse {
     let (offsets, code) = match fetched {
         Ok(offsets) => (offsets, ErrorCode::None),
@@ -267,7 +267,7 @@ fn nothing_but(error: ErrorCode, topics: Topics) -> Vec<DescribedOffset> {
     all.collect()
 }
 
-/// Offsets of one topic after the other, as `make` puts them.
+/// Groups consecutive offsets by topic and converts each group with `make`.
 fn by_topic<T>(
     offsets: Vec<DescribedOffset>,
     make: impl Fn(String, Vec<DescribedOffset>) -> T,
@@ -315,7 +315,7 @@ fn batched_partition(offset: DescribedOffset) -> OffsetFetchResponsePartitions {
     }
 }
 
-/// OffsetDelete.
+/// Handles OffsetDelete.
 pub(in super::super) async fn offset_delete(
     shard: &Rc<Shard>,
     context: &RequestContext,

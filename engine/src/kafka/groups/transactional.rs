@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets that a group has come to once a producer's transaction is committed.
+//! TxnOffsetCommit: group offsets that take effect when a producer's transaction commits.
 
 use std::rc::Rc;
 
@@ -18,17 +18,18 @@ use crate::coordinator::transactions::InTransaction;
 use crate::operations::groups;
 use crate::shard::Shard;
 
-/// The first version whose groups join the transaction with their first offsets.
+/// The first version in which the first offset commit implicitly adds the group to the transaction.
 const FIRST_THAT_JOINS: i16 = 5;
 
-/// Partitions that do not exist are refused one by one, the others are committed together.
+/// Handles TxnOffsetCommit. Unknown partitions are rejected individually; the rest are committed
+/// together.
 pub(in super::super) async fn txn_offset_commit(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let mut offsets = Vec::new();
-    // The code of each partition; none of those that are to be committed.
+    // The error of each partition, or `None` if it is to be committed.
     let mut refused = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {

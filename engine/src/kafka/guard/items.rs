@@ -1,4 +1,5 @@
-//! Requests that name topics, groups or transactions: what their client may not use is taken out, and has its refusal in the response.
+//! Authorizes requests that name topics, groups or transactional ids. Unauthorized items are
+//! removed from the request and reported as errors in the response.
 
 use millrace_kafka::{
     AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse,
@@ -27,11 +28,11 @@ use crate::shard::Shard;
 
 const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
-/// The kinds of coordinators that have rights of their own, as FindCoordinator names them.
+/// The FindCoordinator key types that require authorization.
 const OF_GROUPS: i8 = 0;
 const OF_TRANSACTIONS: i8 = 1;
 
-/// Takes out of a request what its client may not use, or refuses all of it.
+/// Removes unauthorized items from a request, or rejects the whole request.
 pub(super) fn judge(
     shard: &Shard,
     context: &RequestContext,
@@ -209,13 +210,13 @@ pub(super) fn judge(
             }
             .into()
         }
-        // They need nothing.
+        // These need no authorization.
         Request::ApiVersions(_)
         | Request::SaslHandshake(_)
         | Request::SaslAuthenticate(_)
         | Request::GetTelemetrySubscriptions(_)
         | Request::PushTelemetry(_)
-        // Their handlers leave out what may not be told, or ask for each thing before they look for it.
+        // These handlers filter their results, or authorize each item before looking it up.
         | Request::Fetch(_)
         | Request::Metadata(_)
         | Request::DescribeCluster(_)
@@ -226,7 +227,7 @@ pub(super) fn judge(
         | Request::CreateTopics(_)
         | Request::DeleteTopics(_)
         | Request::CreatePartitions(_)
-        // The operation that asks their coordinator does.
+        // These are authorized by the operation that calls the coordinator.
         | Request::OffsetFetch(_)
         | Request::JoinGroup(_)
         | Request::Heartbeat(_)
@@ -238,7 +239,7 @@ pub(super) fn judge(
         | Request::DeleteGroups(_)
         | Request::ConsumerGroupHeartbeat(_)
         | Request::ConsumerGroupDescribe(_)
-        // They need a right with the cluster, and have it: see `whole`.
+        // These need a cluster permission, which `whole` has already checked.
         | Request::ElectLeaders(_)
         | Request::AlterPartitionReassignments(_)
         | Request::ListPartitionReassignments(_)
@@ -259,7 +260,7 @@ pub(super) fn judge(
     Ok(Withheld::Refusals(Box::new(refusals)))
 }
 
-/// The response with the refusals behind what was served.
+/// Appends the errors for unauthorized items to the response.
 pub(super) fn with_refusals(response: Response, refusals: Response) -> Response {
     macro_rules! join {
         ($($api:ident: $list:ident),*) => {
@@ -279,8 +280,8 @@ pub(super) fn with_refusals(response: Response, refusals: Response) -> Response 
     )
 }
 
-/// With a transactional id the client needs a right with that, too. A producer without acknowledgements learns of a refusal by the end of
-/// its connection.
+/// Authorizes a Produce request, including its transactional id if it has one. With `acks=0`, a
+/// rejection closes the connection.
 fn produce(
     (shard, caller): (&Shard, &Caller<'_>),
     request: &mut ProduceRequest,
@@ -293,7 +294,7 @@ fn produce(
             false => Asked::Id(topic.topic_id),
         };
         let found = names::find_for(shard, caller, Operation::Write, asked);
-        // What is missing has a code of its own.
+        // The handler reports unknown topics with their own error code.
         found.map_or_else(
             |it| it.code != ErrorCode::TopicAuthorizationFailed,
             |_| true,
@@ -391,7 +392,7 @@ fn txn_offset_commit(
     Ok(Withheld::Refusals(Box::new(refusals.into())))
 }
 
-/// Clients up to version 3 ask for one coordinator, later ones for any number.
+/// Authorizes FindCoordinator: one key up to version 3, any number in later versions.
 fn find_coordinator(
     caller: &Caller<'_>,
     request: &mut FindCoordinatorRequest,
@@ -433,14 +434,14 @@ fn find_coordinator(
         coordinators: refused,
         ..Default::default()
     };
-    // Without a key a request looks like one of the earlier versions.
+    // With no keys left, the request would look like an earlier version.
     match request.coordinator_keys.is_empty() {
         true => refuse(refusals),
         false => Ok(Withheld::Refusals(Box::new(refusals.into()))),
     }
 }
 
-/// Takes out what is not allowed.
+/// Removes and returns the items that are not allowed.
 fn take<T>(all: &mut Vec<T>, is_allowed: impl Fn(&T) -> bool) -> Vec<T> {
     all.extract_if(.., |one| !is_allowed(one)).collect()
 }

@@ -1,15 +1,17 @@
-//! What the access rules refuse of a request before its handler sees it.
+//! Authorizes a request before its handler runs.
 //!
-//! A handler finds out whether a thing exists, and the operation behind it asks whether the client may use it. Whoever may not must not
-//! learn the first from the difference of two codes. So what a client may not use is taken out of its request here, and its refusal
-//! put into the response to the rest.
+//! A handler looks up a resource, and only then does the operation check the ACLs. The difference
+//! between the two error codes would reveal to an unauthorized client whether the resource exists.
+//! So unauthorized items are removed from the request here, and their errors are added to the
+//! response.
 //!
-//! | file | what |
+//! | file | authorizes |
 //! | --- | --- |
-//! | `whole` | requests that need a right with the cluster, and their refusals |
-//! | `items` | requests that name topics, groups or transactions, and the refusals of each |
+//! | `whole` | requests that need a cluster permission |
+//! | `items` | each topic, group or transactional id in a request |
 //!
-//! **Invariant:** [`items::judge`] decides for every API, so that one that is added does not compile without its decision.
+//! **Invariant:** [`items::judge`] matches on every API, so a new API does not compile until its
+//! authorization is defined.
 
 mod items;
 mod whole;
@@ -23,19 +25,19 @@ use super::context::RequestContext;
 use super::dispatch::{self, Reply};
 use crate::shard::Shard;
 
-/// What was taken out of a request.
+/// The items removed from a request.
 #[derive(Default)]
 enum Withheld {
     #[default]
     Nothing,
-    /// These refusals belong into the response.
+    /// Errors to add to the response.
     Refusals(Box<Response>),
 }
 
-/// How a request is refused: with this response, or by the end of its connection.
+/// The rejection of a whole request: a response, or `None` to close the connection.
 type Refused = Option<Box<Response>>;
 
-/// Serves what the client may have of a request.
+/// Serves the authorized part of a request.
 pub(super) async fn serve(
     shard: Rc<Shard>,
     context: RequestContext,

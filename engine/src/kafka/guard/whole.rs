@@ -1,4 +1,4 @@
-//! Requests that need a right with the cluster: which, says the table of needs.
+//! Authorizes requests that need a cluster permission, as listed in the requirements table.
 
 use millrace_kafka::{
     AclCreationResult, AlterClientQuotasResponse, AlterPartitionReassignmentsResponse,
@@ -20,7 +20,7 @@ use super::Refused;
 use crate::kafka::distinct::distinct;
 use crate::operations::Caller;
 
-/// Refuses a request whose client lacks the right with the cluster that it needs.
+/// Rejects a request if its client lacks the required cluster permission.
 pub(super) fn judge(caller: &Caller<'_>, request: &Request) -> Result<(), Refused> {
     let Some(operation) = needed(request.api()) else {
         return Ok(());
@@ -29,7 +29,7 @@ pub(super) fn judge(caller: &Caller<'_>, request: &Request) -> Result<(), Refuse
     allowed.map_err(|refusal| refused(request, &refusal))
 }
 
-/// The right with the cluster that each request of an API needs, if that is all.
+/// Returns the cluster permission that an API always requires, if that is its only requirement.
 fn needed(api: ApiKey) -> Option<Operation> {
     let Requirement::Needs(needs) = needs_of(api) else {
         return None;
@@ -52,7 +52,7 @@ fn needed(api: ApiKey) -> Option<Operation> {
     }
 }
 
-/// The response that tells it, where the API has a place for that.
+/// Builds the error response, if the API has an error field.
 fn refused(request: &Request, refusal: &Refusal) -> Refused {
     let error_code = refusal.code as i16;
     let error_message = Some(refusal.message.clone());
@@ -125,7 +125,7 @@ fn refused(request: &Request, refusal: &Refusal) -> Refused {
     Some(Box::new(response))
 }
 
-/// The same for an API that has a code only beside each thing that is asked for.
+/// Builds the error response for an API that has only per-item error codes.
 fn refused_each(request: &Request, (code, message): (i16, Option<String>)) -> Refused {
     let response: Response = match request {
         Request::CreateAcls(request) => {

@@ -1,4 +1,4 @@
-//! A short document from an address: over HTTPS, over HTTP, or out of a file. It blocks.
+//! Reads a small document from an HTTPS, HTTP or file URL. The calls block.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -6,34 +6,34 @@ use std::time::Duration;
 
 use crate::tls_client;
 
-/// The longest one that is read: sets of keys have some kilobytes.
+/// Maximum document size. Key sets are a few kilobytes.
 const MAX_LEN: u64 = 1 << 20;
 
-/// From the name's look-up to the last byte.
+/// Timeout for the whole request, from DNS lookup to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a document is not there.
+/// An error reading a document.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
-    /// Only these are known.
+    /// The URL scheme is not supported.
     #[error("an address begins with https://, http:// or file:///")]
     Scheme,
     /// The file cannot be read.
     #[error(transparent)]
     File(#[from] io::Error),
-    /// The server cannot be reached, or answers something else.
+    /// The server is unreachable or returned an error.
     #[error(transparent)]
     Http(#[from] ureq::Error),
-    /// It is no such document.
+    /// The document exceeds the size limit.
     #[error("it is longer than {MAX_LEN} bytes")]
     TooLong,
 }
 
-/// Reads it.
+/// Reads the document at `url`.
 pub(super) fn read(url: &str) -> Result<Vec<u8>, DocumentError> {
     let lower = url.to_ascii_lowercase();
     if lower.starts_with("file:/") {
-        // With one slash or, before an empty name of a host, three.
+        // Accept both `file:/path` and `file:///path`.
         let path = &url["file:".len()..];
         let path = path.strip_prefix("//").unwrap_or(path);
         return read_file(path);

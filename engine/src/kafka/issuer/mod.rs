@@ -1,7 +1,7 @@
-//! The issuer of tokens, by which clients log in with OAUTHBEARER: whom the configuration names, and the keys that it has at present.
+//! Keeps the signing keys of the configured OAUTHBEARER token issuer up to date.
 //!
-//! Shard 0 has the keys read beside it and hands them to every shard, so no login waits for the issuer. Keys stay good while it cannot be
-//! reached.
+//! Shard 0 fetches the keys on a blocking thread and distributes them to all shards, so a login
+//! never waits for the issuer. The keys remain valid while the issuer is unreachable.
 
 mod document;
 mod settings;
@@ -19,7 +19,7 @@ use crate::notice::Notice;
 use crate::shard::Shard;
 use settings::IssuerSettings;
 
-/// What shard 0 hears of while it waits.
+/// Notifications for the key refresh task on shard 0.
 #[derive(Default)]
 pub(crate) struct Issuer {
     configured: Notice,
@@ -27,13 +27,13 @@ pub(crate) struct Issuer {
 }
 
 impl Issuer {
-    /// The configuration may name another issuer.
+    /// Signals that the configuration was reloaded and may name another issuer.
     pub(super) fn configured(&self) {
         self.configured.notify();
     }
 }
 
-/// Has the keys looked for anew, for a token names one that is not known.
+/// Requests a key refresh because a token refers to an unknown key.
 pub(super) fn miss_key(shard: &Rc<Shard>) {
     let asking = Rc::clone(shard);
     let miss = async move |shard: Rc<Shard>| shard.kafka().issuer().key_is_missing.notify();
@@ -43,7 +43,7 @@ pub(super) fn miss_key(shard: &Rc<Shard>) {
     });
 }
 
-/// Keeps the keys of the issuer for all shards, for ever.
+/// Keeps the issuer's keys current on all shards. Never returns.
 pub(super) async fn keep_keys(shard: Rc<Shard>) {
     let mut known = None;
     loop {
@@ -65,7 +65,7 @@ pub(super) async fn keep_keys(shard: Rc<Shard>) {
     }
 }
 
-/// Reads the keys of an issuer when they are due.
+/// Fetches an issuer's keys whenever a refresh is due.
 async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
     let begun = millrace_runtime::now();
     let now = || u64::try_from(millrace_runtime::elapsed(begun).as_millis()).unwrap_or(u64::MAX);
@@ -113,6 +113,6 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
 
 async fn hand_over(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
     let learn = move |shard: Rc<Shard>| async move { shard.logins().take_tokens_of(verifier) };
-    // One that has ended has no logins.
+    // Ignore errors: a shard that has ended handles no logins.
     shard.on_all(learn).await;
 }

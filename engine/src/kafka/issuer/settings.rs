@@ -1,4 +1,4 @@
-//! Whose tokens are taken, in Kafka's words.
+//! Reads Kafka's `sasl.oauthbearer.*` settings.
 
 use std::str::FromStr;
 
@@ -6,10 +6,11 @@ use millrace_security::token::{RefreshIntervals, TokenRules};
 
 use crate::config::Config;
 
-/// An issuer that is named as a whole. Without its address, its name and an audience anybody's tokens would do, so there is none then.
+/// A fully configured issuer. The key URL, issuer name and audience are all required; otherwise
+/// tokens meant for other services would be accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct IssuerSettings {
-    /// Where its keys are.
+    /// The JWKS endpoint.
     pub(super) keys_url: String,
     pub(super) rules: TokenRules,
     pub(super) intervals: RefreshIntervals,

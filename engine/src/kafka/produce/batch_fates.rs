@@ -1,4 +1,4 @@
-//! Gathers the fates of the batches of one Produce request.
+//! Collects the results of the batches of one Produce request.
 
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
@@ -12,7 +12,7 @@ use crate::notice::Signal;
 use crate::partition::BatchRefusal;
 use crate::trace::Trace;
 
-/// What became of one batch.
+/// The result of appending one batch.
 #[derive(Clone, Debug)]
 pub(crate) struct Fate {
     pub(crate) code: ErrorCode,
@@ -21,11 +21,12 @@ pub(crate) struct Fate {
     /// The broker's clock at the append.
     pub(crate) append_timestamp: i64,
     pub(crate) log_start: u64,
-    /// Why it was refused, for a person.
+    /// The error message, if the batch was rejected.
     pub(crate) message: Option<String>,
-    /// The records that are to blame; none where all are, or nobody is.
+    /// The records that caused the rejection. Empty if it concerns the whole batch or no particular
+    /// record.
     pub(crate) records: Vec<RecordFault>,
-    /// Where its time went until it was stored, and when it was; `None` if it was refused before that.
+    /// The batch's trace and the time it was stored; `None` if it was rejected before that.
     pub(crate) settled: Option<(Trace, Instant)>,
 }
 
@@ -67,7 +68,7 @@ impl From<Outcome> for Fate {
     }
 }
 
-/// One place for each batch. See the module's documentation.
+/// The results of a request's batches, one slot per batch.
 pub(crate) struct BatchFates {
     fates: RefCell<Vec<Option<Fate>>>,
     missing: Cell<usize>,
@@ -79,11 +80,11 @@ pub(crate) struct BatchFates {
 /// The batch that a request waited for longest.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Last {
-    /// Its place.
+    /// Its index in the request.
     pub(super) place: Place,
-    /// Where its time went until it was stored.
+    /// Its stage timings until it was stored.
     pub(super) trace: Trace,
-    /// When it was.
+    /// When it was stored.
     pub(super) due: Instant,
 }
 
@@ -101,12 +102,12 @@ impl BatchFates {
         }
     }
 
-    /// The batch of this place was not stored.
+    /// Records that the batch at `place` was rejected.
     pub(crate) fn refuse(&self, place: Place, refusal: Refusal) {
         self.set(place, refusal.into());
     }
 
-    /// Says what became of the batch of this place.
+    /// Records the result of the batch at `place`.
     pub(crate) fn set(&self, place: Place, fate: Fate) {
         if let Some((trace, due)) = fate.settled
             && self.last.get().is_none_or(|last| last.due <= due)
@@ -122,17 +123,17 @@ impl BatchFates {
         }
     }
 
-    /// Resolves once the fate of every batch is known.
+    /// Resolves once every batch has a result.
     pub(crate) async fn complete(&self) {
         self.complete.wait().await;
     }
 
-    /// The fates in order of their places; `None` where it is not known yet.
+    /// Returns the results in request order; `None` where still pending.
     pub(crate) fn fates(&self) -> Vec<Option<Fate>> {
         self.fates.borrow().clone()
     }
 
-    /// The last batch that was stored, of all shards.
+    /// Returns the batch that was stored last, on any shard.
     pub(super) fn last(&self) -> Option<Last> {
         self.last.get()
     }

@@ -1,14 +1,13 @@
-//! Produce: every batch of a request to the shard that owns its partition, and their fates
-//! gathered into one response.
+//! Produce: sends each batch of a request to the shard that owns its partition, and gathers the
+//! results into one response.
 //!
-//! All batches are on their way when the handler first waits: those of this shard are appended,
-//! those of other shards lie in their inboxes. So the order of a connection's requests is the order
-//! in its logs. A batch is the client's bytes: it is copied once, into the append buffer, also when
-//! another shard owns the partition.
+//! All batches are dispatched before the handler first waits: local ones are appended, and the
+//! others are in the inboxes of their shards. The logs therefore see a connection's requests in
+//! order. A batch is copied once, into the append buffer, even if another shard owns the partition.
 //!
-//! The memory of a request is held until the response is made, so what waits for a device counts
-//! against the budget of the shard that received it; and as long as a batch of it waits in line, whether anybody waits for the response
-//! or not.
+//! A request's memory is held until the response is built, so data that waits for the device counts
+//! against the budget of the receiving shard. It is also held while any of its batches is queued,
+//! even if the client no longer waits for the response.
 
 mod batch_fates;
 mod transaction;
@@ -53,30 +52,30 @@ use crate::shard::Shard;
 use batch_fates::Last;
 pub(crate) use batch_fates::{BatchFates, Fate};
 
-/// The first version whose clients read zstd, by KIP-110.
+/// The first version that supports zstd (KIP-110).
 const FIRST_WITH_ZSTD: i16 = 7;
 
-/// The first version that is told who leads instead.
+/// The first version whose response names the current leader.
 const FIRST_WITH_LEADERS: i16 = 10;
 
-/// Enough for a write of this broker's own on a busy device.
+/// Lower limit on the request timeout: enough for a local write on a busy device.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a producer wants to hear.
+/// Whether the producer expects a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Acks {
-    /// Nothing, not even of errors.
+    /// No response, even for errors.
     None,
-    /// One answer, when those have the batches who must.
+    /// A response once the required replicas have the batches.
     Stored,
 }
 
-/// How a Produce request ends.
+/// The outcome of a Produce request.
 pub(super) enum ProduceReply {
     Answer(ProduceResponse),
-    /// The client wants no answer.
+    /// No response is sent (`acks=0`).
     Silence,
-    /// The client wants no answer and must learn of an error: by the end of its connection.
+    /// An error with `acks=0`, which is signalled by closing the connection.
     Close,
 }
 
@@ -114,7 +113,7 @@ pub(super) async fn produce(
     };
     plan.fill(shard, context, &request, &batch_fates, terms);
     let forwarded = plan.begin(shard, arrival, &batch_fates, &memory);
-    // What is appended is copied by now. The rest belongs to who will do it.
+    // Drop the request's references: appended batches are copied, and pending ones hold their own.
     let topics = request.topic_data.iter_mut();
     topics
         .flat_map(|topic| &mut topic.partition_data)
@@ -129,7 +128,7 @@ pub(super) async fn produce(
     let complete = batch_fates.complete();
     match arrival.acks {
         partition::Acks::All => or(complete, sleep(timeout(&request))).await,
-        // Told of a timeout, the client would send again what may be stored by then.
+        // No timeout: the client would resend batches that may be stored in the meantime.
         partition::Acks::Leader => complete.await,
     }
     let mut fates = batch_fates.fates();
@@ -161,7 +160,7 @@ pub(super) async fn produce(
     }
 }
 
-/// Adds what the broker knows to refusals of its disk, which come with a code only. Clients log it.
+/// Adds a message to storage errors, which carry only a code. Clients log it.
 async fn explain(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed]) {
     for (fate, placed) in fates.iter_mut().zip(placed) {
         let (Some(fate), Some(log)) = (fate, placed.log) else {
@@ -175,8 +174,9 @@ async fn explain(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed
     }
 }
 
-/// Some refusals end a producer, and they are judged by the log. That of a broker that was replaced and does not know it lacks what the
-/// producer has sent to others since; so the producer is sent there.
+/// Confirms leadership before reporting an error that is fatal to the producer and based on the
+/// log's state. The log of a deposed leader lacks the batches sent to the new leader, so the
+/// producer is redirected instead.
 async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed]) {
     for (fate, placed) in fates.iter_mut().zip(placed) {
         let (Some(fate), Some(log)) = (fate, placed.log) else {
@@ -211,30 +211,30 @@ fn count(request: &ProduceRequest) -> usize {
     topics.map(|topic| topic.partition_data.len()).sum()
 }
 
-/// How long other replicas may take. What this broker's own device takes is not the client's concern: Kafka does not
-/// wait for its own, so clients may state less than a write takes.
+/// Returns how long to wait for other replicas. Kafka does not wait for its own disk, so clients
+/// may set a timeout shorter than a local write; it is raised to allow for that.
 fn timeout(request: &ProduceRequest) -> Duration {
     let stated = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     stated.max(LEAST_TIMEOUT)
 }
 
-/// A batch on its way to the shard that owns its log.
+/// A batch and its index in the request, to be sent to the shard that owns its log.
 struct Forward {
     place: Place,
     placed: PlacedBatch,
 }
 
-/// A batch of which the log is known.
+/// A batch whose log has been resolved.
 struct PlacedBatch {
     log: LogId,
     batch: Bytes,
     scrutiny: Scrutiny,
     transaction: Option<InTransaction>,
-    /// What was refused of its producer before that was.
+    /// An earlier batch of the same producer that was rejected before the log was known.
     behind: Option<(ProducerStamp, ErrorCode)>,
 }
 
-/// Where the batches of a request go.
+/// The batches of a request, grouped by owning shard.
 #[derive(Default)]
 struct Plan {
     here: Vec<Forward>,
@@ -242,17 +242,17 @@ struct Plan {
     placed: Vec<Placed>,
 }
 
-/// What is known of the batch of one place.
+/// Per-batch information needed to build the response.
 #[derive(Clone, Copy)]
 struct Placed {
-    /// Where it goes, unless it is refused at once.
+    /// The target log, unless the batch was rejected immediately.
     log: Option<LogId>,
-    /// Whether the broker's clock is what its records have as their timestamp.
+    /// Whether the topic uses `LogAppendTime`.
     takes_append_time: bool,
 }
 
 impl Plan {
-    /// Finds the owner of every batch, and refuses what cannot be stored.
+    /// Finds the owner of every batch, and rejects those that cannot be stored.
     fn fill(
         &mut self,
         shard: &Rc<Shard>,
@@ -315,7 +315,7 @@ impl Plan {
         }
     }
 
-    /// Accounts for the time of a request by that of the batch that it waited for longest.
+    /// Records the request's latency, using the batch that it waited for longest.
     fn account(&self, shard: &Shard, context: &RequestContext, last: Last) {
         let at = usize::try_from(last.place.0).expect("places are few");
         let Some(log) = self.placed[at].log else {
@@ -336,8 +336,9 @@ impl Plan {
         });
     }
 
-    /// Appends what belongs here, and returns what hands the rest, if there is any, to its owners when it is first
-    /// polled and ends when all of them have answered. It holds the memory until then.
+    /// Appends the local batches. If there are others, returns a future that sends them to their
+    /// owners on its first poll and completes when all have responded. The future holds the
+    /// request's memory.
     fn begin(
         &mut self,
         shard: &Rc<Shard>,
@@ -365,7 +366,7 @@ impl Plan {
     }
 }
 
-/// Has batches appended by their owner.
+/// Appends batches on their owning shard and records the results.
 async fn forward(
     shard: &Rc<Shard>,
     owner: ShardId,
@@ -390,7 +391,7 @@ async fn forward(
     }
 }
 
-/// Appends on the owning shard, at once, and waits for the fates.
+/// Appends immediately on the owning shard, and returns a future for the results.
 fn append_all(
     shard: &Rc<Shard>,
     batches: Vec<PlacedBatch>,
@@ -436,7 +437,8 @@ fn asked<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> Asked<'a>
     }
 }
 
-/// The batch that a client sent, and its compression, if it is one and not of a kind that its version does not have.
+/// Checks that the data is exactly one batch that this API version allows. Returns it with its
+/// compression.
 fn check(
     partition: &PartitionProduceData,
     version: i16,
@@ -447,7 +449,7 @@ fn check(
         return refuse(ErrorCode::InvalidRecord, "the request has no record batch");
     };
     let header = BatchHeader::parse(records).map_err(|error| {
-        // Looked at whole, what was damaged on the way is told from what was sent so.
+        // Check the whole batch, to distinguish corruption in transit from a malformed batch.
         let error = RecordBatch::check(records).err().unwrap_or(error);
         Refusal::new(code_of(&error, records.len()), error.to_string())
     })?;
@@ -473,10 +475,10 @@ fn check(
     Ok((records.clone(), header.compression))
 }
 
-/// Kafka's code for `len` bytes that do not begin with a batch's header.
+/// Returns Kafka's error code for `len` bytes that do not start with a valid batch header.
 fn code_of(error: &BatchError, len: usize) -> ErrorCode {
     match error {
-        // It finds no batch in them, or an old one.
+        // Kafka would find no batch here, or one in an old format.
         BatchError::TooShort { .. } | BatchError::Magic(0 | 1) => ErrorCode::InvalidRecord,
         BatchError::Length { stated } if *stated > len => ErrorCode::InvalidRecord,
         BatchError::Length { stated } if *stated > MAX_BATCH_LEN => ErrorCode::MessageTooLarge,
@@ -574,8 +576,9 @@ fn partition_response(
     }
 }
 
-/// Of a batch that is older than those remembered the log knows that it was stored, and says so to native clients. Kafka's
-/// clients expect what Kafka tells them.
+/// Maps error codes to those that Kafka returns. The log recognizes a duplicate that is older than
+/// the cached batches and reports that to native clients, but Kafka clients expect an out-of-order
+/// error.
 fn as_kafka_says(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::DuplicateSequenceNumber => ErrorCode::OutOfOrderSequenceNumber,

@@ -1,4 +1,4 @@
-//! Whether the batches of a Produce request are in a transaction, and in whose.
+//! Determines the transaction of a Produce request.
 
 use millrace_kafka::ProduceRequest;
 use millrace_model::{BatchHeader, ErrorCode, TransactionFlow};
@@ -6,13 +6,14 @@ use millrace_replication::Refusal;
 
 use crate::coordinator::transactions::InTransaction;
 
-/// The first version whose leaders add a partition to the transaction with its first batch.
+/// The first version in which the leader adds a partition to the transaction on its first batch.
 const FIRST_THAT_JOINS: i16 = 12;
 
-/// The transaction of a request. None where it names no transactional id, or no batch is in a transaction.
+/// Returns the transaction of a request, or `None` if no batch is transactional.
 ///
 /// # Errors
-/// A batch is in a transaction and the request names none, or the batches are of several producers.
+/// A batch is transactional but the request has no transactional id, or the transactional batches
+/// are from different producers.
 pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTransaction>, Refusal> {
     let topics = request.topic_data.iter();
     let partitions = topics.flat_map(|topic| &topic.partition_data);
@@ -43,7 +44,7 @@ pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTran
     }))
 }
 
-/// Whether a batch is in a transaction.
+/// Returns whether a batch is transactional.
 pub(super) fn has(batch: &[u8]) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| header.attributes.is_transactional())
 }

@@ -1,6 +1,6 @@
-//! Batches of idempotent producers that were refused before their log was known: the broker has not heard
-//! yet of a topic or a partition that another broker told the client of. See [`crate::refused_sequences`]. The
-//! next batch of the producer takes what was noted to the log's shard.
+//! Tracks batches of idempotent producers that were rejected because this broker did not know the
+//! topic or partition yet, although another broker had reported it to the client. The producer's
+//! next batch carries this record to the log's shard. See [`crate::refused_sequences`].
 
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
 use millrace_model::{ErrorCode, ProducerStamp};
@@ -9,7 +9,7 @@ use crate::operations::names::is_legal;
 use crate::partition::stamp_of;
 use crate::shard::Shard;
 
-/// Notes that a batch was refused. A name that no topic can have is not kept: it may be 32 KiB long.
+/// Records a rejected batch. Invalid topic names are ignored, because they can be 32 KiB long.
 pub(super) fn note_refused(
     shard: &Shard,
     topic: &TopicProduceData,
@@ -25,7 +25,7 @@ pub(super) fn note_refused(
     }
 }
 
-/// What was noted of the producer of a batch.
+/// Takes the rejection recorded for this batch's producer, if any.
 pub(super) fn refused_before(
     shard: &Shard,
     topic: &TopicProduceData,
@@ -39,7 +39,7 @@ pub(super) fn refused_before(
     unplaced.take(key(topic, partition), stamp.id)
 }
 
-/// A partition as the client names it: by its topic's name, or since version 13 by its id.
+/// Returns the partition's key: the topic name, or from version 13 the topic id, and the index.
 fn key(topic: &TopicProduceData, partition: &PartitionProduceData) -> (String, i32) {
     let name = match topic.name.is_empty() {
         true => topic.topic_id.to_string(),

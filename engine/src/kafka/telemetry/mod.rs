@@ -1,9 +1,11 @@
-//! What clients tell of their own work (KIP-714): GetTelemetrySubscriptions and PushTelemetry.
+//! Client metrics (KIP-714): GetTelemetrySubscriptions and PushTelemetry.
 //!
-//! People subscribe to metrics with `kafka-client-metrics.sh`. Clients that connect while there is a subscription are offered the two
-//! APIs; where there is none, nothing is asked and nothing kept. What clients tell stands at `/clients`.
+//! Operators create subscriptions with `kafka-client-metrics.sh`. The two APIs are offered only to
+//! clients that connect while a subscription exists; without one, nothing is requested or stored.
+//! The metrics are served at `/clients`.
 //!
-//! **Bound:** a shard keeps [`MAX_NUMBERS`], those of the clients that told last.
+//! **Bound:** a shard keeps at most [`MAX_NUMBERS`] values, from the clients that pushed most
+//! recently.
 
 mod subscriptions;
 
@@ -28,41 +30,42 @@ use super::context::RequestContext;
 use crate::shard::Shard;
 use subscriptions::{RequestedMetrics, Subject};
 
-/// The longest message of a client, as it is sent: Kafka's default.
+/// Maximum size of a pushed message as sent: Kafka's default.
 const MAX_MESSAGE: usize = 1 << 20;
 
-/// The same unpacked.
+/// Maximum size after decompression.
 const MAX_UNPACKED: usize = 8 << 20;
 
-/// Numbers that a shard keeps, some hundred bytes each.
+/// Maximum metric values per shard, at a few hundred bytes each.
 const MAX_NUMBERS: usize = 50_000;
 
-/// A client that has not told anything for so many intervals is gone.
+/// A client expires after this many intervals without a push.
 const INTERVALS: u32 = 3;
 
 /// The APIs that are offered while there is a subscription.
 pub(super) const APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
-/// Whether anybody wants to know anything of clients.
+/// Returns whether any client metrics subscription exists.
 pub(super) fn is_wanted(cluster: &Cluster) -> bool {
     let mut owners = cluster.named_owners();
     owners.any(|owner| owner.kind == NamedKind::ClientMetrics)
 }
 
-/// What the clients of a shard have told.
+/// The latest metrics pushed by the clients of a shard.
 #[derive(Default)]
 pub(crate) struct Telemetry(RefCell<BTreeMap<ClientInstanceId, Told>>);
 
 struct Told {
     at: Instant,
     interval: Duration,
-    /// A client that has asked what is wanted may tell at once.
+    /// Whether the client has requested its subscription since the last push. It may then push at
+    /// once.
     has_asked: bool,
     client: ClientEntry,
 }
 
 impl Telemetry {
-    /// The clients that have told something lately.
+    /// Returns the clients that have pushed metrics recently.
     pub(super) fn clients(&self) -> Vec<ClientEntry> {
         let mut all = self.0.borrow_mut();
         all.retain(|_, told| elapsed(told.at) < told.interval * INTERVALS);
@@ -74,11 +77,11 @@ impl Telemetry {
         with_age.collect()
     }
 
-    /// Whether a client tells sooner than it was asked to.
+    /// Returns whether a client is pushing before its interval has passed.
     fn is_too_early(&self, id: ClientInstanceId) -> bool {
         let all = self.0.borrow();
         let told = all.get(&id).filter(|told| !told.has_asked);
-        // Clients spread their messages, and clocks differ a little.
+        // Allow for client jitter and clock differences.
         told.is_some_and(|told| elapsed(told.at) < told.interval / 2)
     }
 
@@ -98,7 +101,7 @@ impl Telemetry {
             client,
         };
         all.insert(id, told);
-        // One without any number takes room, too.
+        // An entry without metrics also takes memory.
         let size = |told: &Told| told.client.metrics.len() + 1;
         let mut numbers: usize = all.values().map(size).sum();
         while numbers > MAX_NUMBERS {
@@ -111,7 +114,7 @@ impl Telemetry {
     }
 }
 
-/// Answers GetTelemetrySubscriptions.
+/// Handles GetTelemetrySubscriptions.
 pub(super) async fn subscriptions(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -149,7 +152,7 @@ pub(super) async fn subscriptions(
     }
 }
 
-/// Answers PushTelemetry.
+/// Handles PushTelemetry.
 pub(super) async fn push(
     shard: &Rc<Shard>,
     context: &RequestContext,
@@ -207,7 +210,7 @@ async fn take(
 
 fn unpacked(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetric>, ErrorCode> {
     let mut decompressor = Decompressor::new();
-    // Nothing is told as no bytes at all, which not every decoder takes for the end.
+    // An empty push has no bytes at all, which some decompressors reject.
     let message = match message.is_empty() {
         true => &[][..],
         false => match decompressor.decompress(compression, message, MAX_UNPACKED) {

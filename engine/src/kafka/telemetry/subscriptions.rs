@@ -1,4 +1,5 @@
-//! Which clients are to tell of their work, how often, and what of it.
+//! Matches clients against metrics subscriptions, to determine which metrics they push and how
+//! often.
 
 use std::net::SocketAddr;
 
@@ -7,13 +8,14 @@ use millrace_replication::Override;
 use millrace_replication::cluster::{Cluster, NamedKind};
 use regex::Regex;
 
-/// How often a client that no subscription is about asks again, in milliseconds: Kafka's default.
+/// The interval in milliseconds at which a client without a subscription polls again: Kafka's
+/// default.
 const ASKS_AGAIN_MS: i32 = 300_000;
 
-/// What stands for all metrics.
+/// The wildcard for all metrics.
 const ALL: &str = "*";
 
-/// A client as subscriptions choose it.
+/// The client attributes that subscriptions match on.
 pub(super) struct Subject<'a> {
     pub(super) id: ClientInstanceId,
     pub(super) client_id: Option<&'a str>,
@@ -22,16 +24,16 @@ pub(super) struct Subject<'a> {
     pub(super) peer: SocketAddr,
 }
 
-/// What a client is asked for.
+/// The metrics requested from a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RequestedMetrics {
-    /// The beginnings of names. Empty where nothing is wanted.
+    /// Metric name prefixes. Empty if no metrics are requested.
     pub(super) metrics: Vec<String>,
     pub(super) interval_ms: i32,
 }
 
 impl RequestedMetrics {
-    /// What all subscriptions that are about this client want.
+    /// Merges all subscriptions that match this client.
     pub(super) fn of(cluster: &Cluster, client: &Subject<'_>) -> Self {
         let owners = cluster.named_owners();
         let owners = owners.filter(|owner| owner.kind == NamedKind::ClientMetrics);
@@ -70,7 +72,7 @@ impl RequestedMetrics {
         }
     }
 
-    /// A number that changes when another one is wanted.
+    /// Returns the subscription id: a checksum of the metrics and the interval.
     pub(super) fn id(&self) -> i32 {
         let mut sum = crc32c::crc32c(&self.interval_ms.to_be_bytes());
         for name in &self.metrics {
@@ -82,7 +84,8 @@ impl RequestedMetrics {
 }
 
 impl Subject<'_> {
-    /// Whether a `match` is about this client: pairs of a name and an expression, all of which have to be true.
+    /// Returns whether a `match` setting selects this client. It is a list of `name=regex` pairs,
+    /// all of which must match.
     fn is_meant(&self, patterns: &str) -> bool {
         list(patterns).all(|pattern| {
             let Some((name, expression)) = pattern.split_once('=') else {
@@ -92,7 +95,7 @@ impl Subject<'_> {
                 return false;
             };
             let whole = format!("^(?:{})$", expression.trim());
-            // One that is no expression is about nobody, as in Kafka.
+            // An invalid regular expression matches no client, as in Kafka.
             Regex::new(&whole).is_ok_and(|whole| whole.is_match(&value))
         })
     }
@@ -110,7 +113,7 @@ impl Subject<'_> {
     }
 }
 
-/// As Java writes it, and people copy it.
+/// Formats the id like Java's `UUID`, the form that operators copy.
 fn hyphenated(id: ClientInstanceId) -> String {
     let text = id.to_string();
     let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &text[part]);
