@@ -1,4 +1,4 @@
-//! Users and access rules in the native protocol.
+//! User and ACL administration in the native protocol.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use crate::operations::users::{self, Role};
 use crate::operations::{Caller, rules};
 use crate::shard::Shard;
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     shard: &Shard,
     caller: &Caller<'_>,

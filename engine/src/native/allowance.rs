@@ -1,6 +1,6 @@
-//! How many streams one connection may have open: few at first, for quinn reserves memory for
-//! each that it allows, and more as they come into use. A producer has a stream for each
-//! partition that it writes to, so some clients need thousands.
+//! The limit on open streams per connection. It starts low, because quinn reserves memory for every
+//! allowed stream, and grows with use. A producer has one stream per partition, so some clients
+//! need thousands.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,20 +9,20 @@ use millrace_net::TransportLimits;
 use millrace_net::transport::Connection;
 use quinn::VarInt;
 
-/// Streams of one connection at most: a client of every partition of a large topic.
+/// Maximum streams per connection: enough for every partition of a large topic.
 const MAX_STREAMS: u32 = 16 * 1024;
 
-/// How many times as many streams are allowed when half of those allowed are in use: a client that opens a thousand
-/// at once waits for the news of more three times.
+/// The factor by which the limit grows when half of it is in use. A client that opens a thousand
+/// streams at once waits for three increases.
 const GROWTH: u32 = 4;
 
-/// The allowance of one connection.
+/// The stream limit of one connection.
 pub(super) struct Allowance {
     open: Rc<Cell<u32>>,
     allowed: u32,
 }
 
-/// One open stream. It counts until it is dropped.
+/// Counts as one open stream until it is dropped.
 pub(super) struct OpenStream(Rc<Cell<u32>>);
 
 impl Allowance {
@@ -33,7 +33,7 @@ impl Allowance {
         }
     }
 
-    /// Counts a stream that was accepted, and allows more when half of what is allowed is in use.
+    /// Counts an accepted stream, and raises the limit if half of it is in use.
     pub(super) fn opened(&mut self, connection: &Connection) -> OpenStream {
         self.open.set(self.open.get() + 1);
         if self.open.get() >= self.allowed / 2 && self.allowed < MAX_STREAMS {

@@ -1,8 +1,8 @@
-//! Who asks by the native protocol, and which rules hold for him.
+//! Identifies native protocol callers and the ACLs that apply to them.
 //!
-//! A client that has logged in is that user. Of others, one on the broker's own machine administers the cluster all the same, unless
-//! `security = required` says that nobody does; any other is `User:ANONYMOUS`, for whom there may be rules. Brokers prove by certificate
-//! who they are, and no rule holds for them.
+//! A client that has logged in acts as that user. An unauthenticated client on the broker's own
+//! machine has full access, unless `security = required`. Any other client is `User:ANONYMOUS`,
+//! which ACLs may refer to. Brokers authenticate by certificate and are exempt from ACLs.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::config::Security;
 use crate::operations::{Caller, Protocol, Rights, Who, names};
 use crate::shard::Shard;
 
-/// Who is at the other end of a stream, and the rules that hold for him at this moment.
+/// The identity of a stream's client and the ACLs that currently apply to it.
 pub(super) struct Standing {
     user: Option<Principal>,
     broker: Option<BrokerId>,
@@ -60,13 +60,13 @@ impl Standing {
     }
 }
 
-/// Whether the client has to log in and has not.
+/// Returns whether the client must still authenticate.
 pub(super) fn is_stranger(shard: &Shard, connection: &NativeConnection) -> bool {
     let has_proof = connection.broker().is_some() || connection.login().user().is_some();
     shard.access().asks_for_logins() && !has_proof && !is_trusted(shard, connection.address())
 }
 
-/// The rules that hold for a caller; none where nothing is refused to him.
+/// Returns the ACLs that apply to a caller, or `None` if everything is allowed.
 pub(super) fn rules_for(shard: &Shard, caller: &Caller<'_>) -> Option<Arc<Rules>> {
     match caller.who {
         Who::Broker(_) => None,
@@ -75,29 +75,30 @@ pub(super) fn rules_for(shard: &Shard, caller: &Caller<'_>) -> Option<Arc<Rules>
     }
 }
 
-/// Whether a client at this address may do everything without a login.
+/// Returns whether a client at this address has full access without logging in.
 fn is_trusted(shard: &Shard, address: IpAddr) -> bool {
     let is_here = address.to_canonical().is_loopback();
     shard.access().rules().is_none() || is_here && shard.config().security != Security::Required
 }
 
-/// Whether rules may hold for a caller that a broker has not heard of yet, because it has not joined its cluster.
+/// Returns whether the caller may be subject to ACLs that this broker does not know yet, because it
+/// has not joined its cluster.
 pub(super) fn may_be_bound(shard: &Shard, caller: &Caller<'_>) -> bool {
     let is_here = caller.address.to_canonical().is_loopback();
     caller.broker().is_none() && !is_here && shard.config().security != Security::Open
 }
 
-/// What a stream of records needs as long as it is open.
+/// The permission that a produce or consume stream needs while it is open.
 #[derive(Clone, Copy)]
 pub(super) struct Need<'a> {
     pub(super) operation: Operation,
     pub(super) topic: TopicId,
-    /// In whose transactions it writes, if in any.
+    /// The transactional id that the stream writes under, if any.
     pub(super) transactional_id: Option<&'a str>,
 }
 
 impl Need<'_> {
-    /// Refuses a caller who has no such right.
+    /// Checks that the caller has this permission.
     pub(super) fn check(&self, shard: &Shard, caller: &Caller<'_>) -> Result<(), Refusal> {
         if let Some(id) = self.transactional_id {
             caller.may(Operation::Write, Resource::transactional_id(id))?;
@@ -105,7 +106,7 @@ impl Need<'_> {
         names::may_use(shard, caller, self.operation, self.topic)
     }
 
-    /// Resolves when the caller has no right any more to what it has begun.
+    /// Resolves when the caller loses this permission.
     pub(super) async fn lost(&self, shard: &Shard, caller: &Caller<'_>) -> Ending {
         loop {
             let changed = shard.access().changed();

@@ -1,4 +1,4 @@
-//! Administration of a cluster in the native protocol.
+//! Cluster administration in the native protocol.
 
 use std::rc::Rc;
 
@@ -21,7 +21,7 @@ use crate::observe::{Glance, count_partition, glance};
 use crate::operations::{Caller, cluster};
 use crate::shard::Shard;
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -101,7 +101,7 @@ fn standing(report: &QuorumReport) -> QuorumStanding {
         leader: report.leader,
         term: report.term,
         committed: report.commit,
-        // The leader has all of its own log.
+        // The leader matches its own log, so the maximum is its last index.
         last: report
             .members
             .iter()
@@ -135,7 +135,7 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     let (partitions, troubled) = look_over(shard, &cluster).await;
     let mut brokers = standings(&cluster, &glance(shard, &cluster).await);
     if shard.check_joined().is_err() {
-        // The image is of an earlier life, in which this broker served.
+        // The image is from an earlier broker epoch, in which this broker was active.
         let own = brokers.iter_mut().find(|it| it.info.id == shard.broker());
         own.into_iter().for_each(|it| it.mode = BrokerMode::Fenced);
     }

@@ -1,7 +1,8 @@
-//! The native connections of a shard, for whoever asks who is connected.
+//! Tracks the native connections of a shard, for the connection listing.
 //!
-//! Nothing is counted for them on the way of a batch: QUIC itself keeps how many bytes and frames have passed. It does not
-//! keep *when*, so that is found by looking: each minute in which something happens on the shard, and when somebody asks.
+//! Nothing is counted on the data path, because QUIC already counts bytes and frames. It does not
+//! record *when* they passed, so the counters are sampled: every minute in which the shard is
+//! active, and on each listing.
 
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -21,19 +22,20 @@ use crate::notice::Notice;
 use crate::shard::Shard;
 use crate::shard::services::{Connected, Gathered, Service};
 
-/// Characters of a name that are kept.
+/// Names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 256;
 
-/// Streams that a client who has not logged in may begin before it says what they are for: a shard has a bounded number for all.
+/// Maximum streams that an unauthenticated client may have without an opening message, because a
+/// shard's total number of streams is limited.
 const MAX_OPENING: usize = 64;
 
-/// See the module's documentation.
+/// The registry of a shard's native connections.
 #[derive(Default)]
 pub(crate) struct NativeConnections {
     all: RefCell<Vec<Weak<NativeConnection>>>,
 }
 
-/// What is known of one connection.
+/// The state of one connection.
 pub(super) struct NativeConnection {
     connection: Connection,
     broker: Option<BrokerId>,
@@ -41,20 +43,20 @@ pub(super) struct NativeConnection {
     since: Timestamp,
     begun: Instant,
     streams: Cell<u64>,
-    /// Streams whose client has not said yet what they are for.
+    /// Streams whose opening message has not arrived yet.
     opening: Cell<usize>,
     opened: Notice,
     ended: Cell<u64>,
-    /// What its client calls itself, if it has said so.
+    /// The client id, if the client has sent one.
     client_id: RefCell<Option<Rc<str>>>,
-    /// What a member of a group calls itself, and its group.
+    /// The client id and group from the last group heartbeat.
     member: RefCell<Option<(String, Option<String>)>>,
-    /// Frames with data that had passed at the last look, and the last look that found more of them.
+    /// The number of stream frames at the last sample, and when it last changed.
     moved: Cell<(u64, Instant)>,
 }
 
 impl Service for NativeConnections {
-    /// Ends the connections of users who are gone.
+    /// Closes the connections of deleted users.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_));
         if !changes.iter().any(is_of_a_user) {
@@ -95,7 +97,7 @@ impl Shard {
 }
 
 impl NativeConnections {
-    /// A connection has begun. It is known for as long as the caller keeps what is returned.
+    /// Registers a connection. It stays registered while the returned handle is alive.
     pub(super) fn add(
         &self,
         connection: &Connection,
@@ -124,7 +126,7 @@ impl NativeConnections {
         added
     }
 
-    /// Looks on which of them something has passed.
+    /// Samples the activity of all connections.
     async fn look(&self) {
         let mut stint = Stint::default();
         for connection in self.alive() {
@@ -135,7 +137,7 @@ impl NativeConnections {
         }
     }
 
-    /// All that there are.
+    /// Lists all connections.
     async fn told(&self, shard: &Shard) -> Vec<Connected> {
         let (mut told, mut stint) = (Vec::new(), Stint::default());
         for connection in self.alive() {
@@ -155,39 +157,39 @@ impl NativeConnections {
 }
 
 impl NativeConnection {
-    /// Who is at the other end, as far as it has logged in.
+    /// Returns the authentication state.
     pub(super) fn login(&self) -> &Login {
         &self.login
     }
 
-    /// The connection itself.
+    /// Returns the QUIC connection.
     pub(super) fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// The broker that has proved to be at the other end.
+    /// Returns the peer's broker id, if it has authenticated as a broker.
     pub(super) fn broker(&self) -> Option<BrokerId> {
         self.broker
     }
 
-    /// Where the client is. It may move, and its connection with it.
+    /// Returns the client's current address, which can change through connection migration.
     pub(super) fn address(&self) -> IpAddr {
         self.connection.remote_address().ip()
     }
 
-    /// A stream has begun.
+    /// Records a new stream.
     pub(super) fn stream_began(&self) {
         self.streams.set(self.streams.get() + 1);
         self.opening.set(self.opening.get() + 1);
     }
 
-    /// The client has said what a stream is for, or has given it up.
+    /// Records that a stream's opening message has arrived, or that the stream was abandoned.
     pub(super) fn stream_opened(&self) {
         self.opening.set(self.opening.get() - 1);
         self.opened.notify();
     }
 
-    /// Returns when few enough streams are begun and not opened.
+    /// Waits until the number of streams without an opening message is below the limit.
     pub(super) async fn room_to_open(&self) {
         loop {
             let opened = self.opened.notified();
@@ -198,17 +200,17 @@ impl NativeConnection {
         }
     }
 
-    /// A stream has ended.
+    /// Records the end of a stream.
     pub(super) fn stream_ended(&self) {
         self.ended.set(self.ended.get() + 1);
     }
 
-    /// What the client calls itself.
+    /// Returns the client id.
     pub(super) fn client_id(&self) -> Option<Rc<str>> {
         self.client_id.borrow().clone()
     }
 
-    /// Learns from a request who asks.
+    /// Records the client id and group from a request.
     pub(super) fn note(&self, request: &Request) {
         let short = |text: &str| -> String { text.chars().take(MAX_NAME_CHARS).collect() };
         if let Request::Introduce { client_id } = request {
@@ -231,12 +233,12 @@ impl NativeConnection {
         };
         let mut member = self.member.borrow_mut();
         if !member.as_ref().is_some_and(is_known) {
-            // Below zero it leaves.
+            // A negative epoch means that the member is leaving.
             *member = Some((short(client_id), (*epoch >= 0).then(|| short(group))));
         }
     }
 
-    /// Looks whether something has passed since the last time. Keeping a connection alive is nothing.
+    /// Records whether data has passed since the last sample. Keep-alives do not count.
     fn look(&self, now: Instant) {
         let stats = self.connection.stats();
         let frames = stats.frame_rx.stream + stats.frame_tx.stream;

@@ -1,13 +1,12 @@
-//! A consume stream: frames pushed as they become readable.
+//! A consume stream: frames are pushed as they become readable.
 //!
-//! Nothing is queued for a consumer but what quinn's send window holds: the next frames are
-//! read from the log when the stream has taken the last. A consumer that never reads costs a
-//! task and one window however much passes it by; when it reads again it finds its place in
-//! the log, or, if retention has taken that, the end of its stream with
-//! `OFFSET_OUT_OF_RANGE`.
+//! The only queue for a consumer is quinn's send window: the next frames are read from the log once
+//! the stream has accepted the previous ones. A consumer that never reads costs one task and one
+//! window, however far it falls behind. When it resumes, it continues at its position, or the
+//! stream ends with `OFFSET_OUT_OF_RANGE` if retention has deleted that.
 //!
-//! At the tail frames are slices of the pages that were just written. A consumer that fell
-//! behind reads from the device, in the shard's catch-up queue.
+//! At the tail, frames are slices of the pages just written. A lagging consumer reads from the
+//! device, on the shard's catch-up queue.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -37,16 +36,15 @@ use crate::pages::{Frames, Run};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// Bytes read from the log at a time (a longer frame comes alone): large enough that a read
-/// from the device is one of full speed, small enough that many streams take turns.
+/// Bytes read from the log at a time; a larger frame is read alone. Large enough for full device
+/// speed, small enough for fairness between streams.
 pub(super) const RUN_LEN: usize = 256 << 10;
 
-/// How long what was handed to the transport has for its way before the stream is reset: a
-/// reset takes back all that the client has not read yet, and the records before an error are
-/// as good as any. A client that needs longer comes back for them at its position.
+/// Time allowed for delivery before a stream is reset. A reset discards all unread data, but the
+/// records before an error are valid. A slower client fetches them again from its position.
 const DELIVERY: Duration = Duration::from_millis(250);
 
-/// The kinds of consume streams, and how each reads.
+/// The kinds of consume streams and their read options.
 const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
     (
         StreamKind::Consume,
@@ -70,14 +68,14 @@ const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
     ),
 ];
 
-/// How a consume stream of this kind reads.
+/// Returns the read options for a kind of consume stream.
 fn reading(kind: StreamKind) -> Reading {
     let found = KINDS.into_iter().find(|(of, ..)| *of == kind);
     let (_, source, isolation) = found.expect("it is a consume stream");
     Reading { source, isolation }
 }
 
-/// What a consumer needs.
+/// Returns the permission that a consumer needs.
 pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
     Need {
         operation: Operation::Read,
@@ -118,7 +116,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Where the frames of a stream come from.
+/// The source of a stream's frames.
 enum Source {
     Here(Rc<Partition>, ConsumeOpened),
     Elsewhere(forward::ConsumeLink, ConsumeOpened),
@@ -164,7 +162,7 @@ async fn serve_from(
         .unwrap_or(Ending::Drain)
 }
 
-/// Hands the owner's frames to the client.
+/// Relays frames from the owning shard to the client.
 async fn relay(
     link: &forward::ConsumeLink,
     spending: &Spending,
@@ -187,7 +185,7 @@ async fn relay(
     }
 }
 
-/// Finds where a consumer starts.
+/// Resolves a consumer's start position.
 pub(super) async fn resolve(
     partition: &Partition,
     from: OffsetSpec,
@@ -207,7 +205,7 @@ pub(super) async fn resolve(
     })
 }
 
-/// What a client looks for.
+/// Converts a client's offset specification to a log position.
 pub(super) fn position(spec: OffsetSpec) -> Position {
     match spec {
         OffsetSpec::Earliest => Position::Earliest,
@@ -217,23 +215,23 @@ pub(super) fn position(spec: OffsetSpec) -> Position {
     }
 }
 
-/// Where frames are pushed to.
+/// The destination of pushed frames.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
 pub(super) trait FrameSink {
-    /// Returns when the client may have more.
+    /// Waits until the client may receive more.
     async fn ready(&mut self) -> Result<(), Ending>;
 
-    /// Hands on runs, in order. Waits while the sink takes no more.
+    /// Sends runs in order, waiting while the sink is full.
     async fn send(&mut self, runs: Vec<Run>) -> Result<(), Ending>;
 
-    /// Resolves when nobody takes anything any more.
+    /// Resolves when the receiver is gone.
     async fn closed(&mut self);
 }
 
-/// Pushes frames from `start` on, for as long as this broker's replica is such a one.
+/// Pushes frames from `start`, for as long as this broker's replica may be read.
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,

@@ -1,4 +1,4 @@
-//! Control requests: what they mean, and how their answers are told.
+//! Handles native control requests and builds their responses.
 
 use std::rc::Rc;
 
@@ -33,7 +33,7 @@ use crate::operations::{Caller, Intent};
 use crate::shard::pace::beside;
 use crate::shard::{Shard, overrides, topic_settings_of};
 
-/// Answers one request and ends its stream.
+/// Handles one request and ends its stream.
 pub(super) async fn serve(
     shard: Rc<Shard>,
     (caller, from): (Caller<'_>, &NativeConnection),
@@ -65,7 +65,7 @@ pub(super) async fn serve(
     }
 }
 
-/// The entries of a response of the kinds that may be large.
+/// Counts the entries of a response that may be large.
 fn items(response: &Response) -> usize {
     match response {
         Response::Metadata(metadata) => metadata.topics.iter().map(|it| it.leaders.len()).sum(),
@@ -161,12 +161,12 @@ async fn answer(
             Ok(Response::Transaction(Box::new(response)))
         }
         Request::Access(ask) => access::answer(shard, caller, *ask).await,
-        // It is a matter of the connection.
+        // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,
-        // The connection has heard it.
+        // The connection has already recorded the client id.
         Request::Introduce { .. } => Ok(Response::Done),
         Request::Relay(relayed) if caller.broker().is_some() => shard.relay(*relayed).await,
-        // A `Peer` request of a broker does not come here.
+        // A broker's `Peer` request is handled before this point.
         Request::Peer(_) | Request::Relay(_) => Err(super::peers::no_broker()),
     }
 }
@@ -199,7 +199,7 @@ async fn alter_topic(
     let changes_settings = !configs.is_empty() || partitions.is_none();
     let is_known = topics::describe(shard, caller, &name).is_ok();
     if let Some(total) = partitions.filter(|_| changes_settings && is_known) {
-        // Both or neither.
+        // Validate first, so that both changes are applied or neither.
         topics::grow(shard, caller, (&name, total), None, Intent::Rehearse).await?;
     }
     if changes_settings {
@@ -249,7 +249,7 @@ async fn list_offset(
 ) -> Result<Response, Refusal> {
     let mut found = find_offset(shard, caller, log, position(at)).await?;
     if found.is_none() {
-        // No record is as young: the next one will be.
+        // No record is that recent, so return the end of the log.
         found = find_offset(shard, caller, log, Position::Latest).await?;
     }
     Ok(told_offset(found.expect("every log has an end")))
@@ -273,7 +273,7 @@ async fn find_offset(
     only(records::find_offsets(shard, caller, Isolation::Committed, question).await)
 }
 
-/// The answer to the one question that was asked.
+/// Returns the result of a single query.
 fn only<T>(mut answers: Vec<Result<T, Refusal>>) -> Result<T, Refusal> {
     answers.pop().expect("one answer a question")
 }

@@ -1,8 +1,8 @@
-//! Streams that landed on a shard which does not own their partition.
+//! Forwards streams that arrive on a shard which does not own their partition.
 //!
-//! Correct, counted, and slow: a well-behaved client connects to the owner. The frames of one
-//! such stream go through one bounded channel to the owner, the answers through another, so a
-//! slow owner or a slow client fills its own channel and nobody else's.
+//! This path is slow and is counted in the metrics; a well-behaved client connects to the owner.
+//! Each stream has one bounded channel to the owner and one back, so a slow owner or client fills
+//! only its own channels.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -32,64 +32,64 @@ use crate::partition::{Acquaintance, Partition, ProducedBatch, checked};
 use crate::shard::Shard;
 use crate::shard::mesh::{Message, Reply};
 
-/// Frames of one produce stream between two shards, each already paid for on the shard that
-/// received it.
+/// Frames of one produce stream in transit between shards. Their memory is charged on the receiving
+/// shard.
 const FRAMES_BETWEEN: usize = 4;
 
-/// Fates of frames of one produce stream between two shards.
+/// Append results of one produce stream in transit between shards.
 const OUTCOMES_BETWEEN: usize = 256;
 
-/// Runs of frames of one consume stream between two shards: the credit of its owner's half,
-/// each up to [`consume::RUN_LEN`] bytes.
+/// Runs of one consume stream in transit between shards, each up to [`consume::RUN_LEN`] bytes.
+/// This is the owner's flow control credit.
 const RUNS_BETWEEN: usize = 2;
 
-/// A frame on its way to the owner of its partition.
+/// A frame in transit to the owner of its partition.
 struct ForwardedFrame {
     /// Its bytes.
     chunks: Vec<Bytes>,
-    /// How long it took to arrive.
+    /// Time taken to receive it.
     receive_nanos: u64,
     /// When its last byte arrived.
     whole: Instant,
 }
 
-/// The owner's half of a produce stream that landed on another shard.
+/// The owner's half of a forwarded produce stream.
 struct ForwardedProduce {
     /// The partition.
     log: LogId,
-    /// Who must have a frame before it is acknowledged.
+    /// The replicas that must have a frame before it is acknowledged.
     acks: Acks,
-    /// In whose transactions the frames are, if in any.
+    /// The transaction that the frames belong to, if any.
     transaction: Option<InTransaction>,
     /// Frames in order; ends when the stream ends.
     frames: flume::Receiver<ForwardedFrame>,
-    /// One outcome a frame, in order.
+    /// One outcome per frame, in order.
     outcomes: flume::Sender<Outcome>,
-    /// Whether the stream is open.
+    /// Reports the result of opening the stream.
     reply: Reply<Result<ProduceOpened, Refusal>>,
 }
 
-/// What a forwarded consume stream carries.
+/// An item of a forwarded consume stream.
 pub(super) type ForwardedRun = Result<Bytes, ErrorCode>;
 
-/// The owner's half of a consume stream that landed on another shard.
+/// The owner's half of a forwarded consume stream.
 struct ForwardedConsume {
-    /// What the client asked for.
+    /// The client's request.
     open: ConsumeOpen,
-    /// Which replica it may come from, and what it sees of transactions.
+    /// The allowed replica and the isolation level.
     reads: Reading,
-    /// Frames on loan, or why there are no more. Its few slots are the credit.
+    /// Lent frames, or the error that ends the stream. The channel's capacity is the credit.
     runs: flume::Sender<ForwardedRun>,
-    /// Nothing is sent here: it ends when the client's end is gone.
+    /// Never carries a message. It disconnects when the client's half is dropped.
     client: flume::Receiver<Infallible>,
-    /// Whether the stream is open.
+    /// Reports the result of opening the stream.
     reply: Reply<Result<ConsumeOpened, Refusal>>,
 }
 
 /// The receiving shard's end of a forwarded produce stream.
 pub(super) struct ProduceLink {
     frames: flume::Sender<ForwardedFrame>,
-    /// Frames whose fate is not known, in order, each with the memory it holds here.
+    /// Frames that await their outcome, in order, each with its memory permit.
     waiting: Rc<Waiting>,
 }
 
@@ -130,14 +130,14 @@ impl ProduceLink {
         Ok(Self { frames, waiting })
     }
 
-    /// Sends a frame to the owner; its fate will settle a place in `lane`.
+    /// Sends a frame to the owner. Its outcome will settle a place in `lane`.
     pub(super) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) -> Result<(), Ending> {
         let place = lane.reserve();
         self.waiting
             .frames
             .borrow_mut()
             .push_back((Rc::clone(lane), place, frame.memory));
-        // The owner's end is gone: `settle_as_told` settles what waits.
+        // If the owner's half is gone, `settle_as_told` settles the waiting frames.
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
             receive_nanos: frame.receive_nanos,
@@ -159,7 +159,7 @@ async fn settle_as_told(waiting: Rc<Waiting>, outcomes: flume::Receiver<Outcome>
         let (lane, place, _memory) = first.expect("the owner answers each frame once");
         lane.settle(place, outcome);
     }
-    // The owner has ended: the partition is gone, or the shard.
+    // The owner's half has ended because the partition or the shard is gone.
     let code = ErrorCode::UnknownTopicOrPartition;
     waiting.owner_ended.raise(code);
     let rest = std::mem::take(&mut *waiting.frames.borrow_mut());
@@ -168,7 +168,7 @@ async fn settle_as_told(waiting: Rc<Waiting>, outcomes: flume::Receiver<Outcome>
     }
 }
 
-/// The owner's half of a forwarded produce stream.
+/// Runs the owner's half of a forwarded produce stream.
 async fn own_produce(shard: Rc<Shard>, forwarded: ForwardedProduce) {
     let ForwardedProduce {
         log,
@@ -202,7 +202,7 @@ async fn own_produce(shard: Rc<Shard>, forwarded: ForwardedProduce) {
             ended,
         )
         .await;
-        // Frames in the channel are dropped; their sender learns by the end of the outcomes.
+        // Frames still in the channel are dropped; the sender notices when the outcomes end.
         lane.close();
     };
     zip(append, tell_outcomes(&lane, outcomes)).await;
@@ -239,8 +239,8 @@ async fn append_all(
         let produced = ProducedBatch {
             sent: sent(&chunks, keys, leave),
             growth,
-            // The shard that received it has paid for it, and waits for its fate with that. Two that forward to each other, and
-            // pay once more here, would wait for each other for ever.
+            // The receiving shard holds the memory until the outcome is known. Acquiring it again
+            // here could deadlock two shards that forward to each other.
             memory: None,
             receive_nanos: frame.receive_nanos,
             whole: frame.whole,
@@ -258,7 +258,7 @@ async fn tell_outcomes(lane: &Lane, outcomes: flume::Sender<Outcome>) {
     while lane.settled().await {
         lane.take_settled(&mut taken, OUTCOMES_BETWEEN);
         for outcome in taken.drain(..) {
-            // Nobody may wait any more; the frames are in the log all the same.
+            // The receiver may be gone; the frames are stored regardless.
             let _ = across(outcomes.send_async(outcome)).await;
         }
     }
@@ -267,7 +267,7 @@ async fn tell_outcomes(lane: &Lane, outcomes: flume::Sender<Outcome>) {
 /// The receiving shard's end of a forwarded consume stream.
 pub(super) struct ConsumeLink {
     runs: flume::Receiver<ForwardedRun>,
-    /// Dropped with this end, which tells the owner.
+    /// Dropped with this end, which notifies the owner.
     _alive: flume::Sender<Infallible>,
 }
 
@@ -303,14 +303,14 @@ impl ConsumeLink {
         ))
     }
 
-    /// The next run, or why there is none.
+    /// Returns the next run, or the error that ends the stream.
     pub(super) async fn run(&self) -> ForwardedRun {
         let run = across(self.runs.recv_async()).await;
         run.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
     }
 }
 
-/// The owner's half of a forwarded consume stream.
+/// Runs the owner's half of a forwarded consume stream.
 async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
     let ForwardedConsume {
         open,
@@ -336,12 +336,12 @@ async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
     };
     let pushed = consume::push(&shard, &partition, (opened.start, reads), &mut sink).await;
     if let Err(Ending::Reset(code)) = pushed {
-        // The client may have gone meanwhile.
+        // The client may have disconnected in the meantime.
         let _ = across(sink.runs.send_async(Err(code))).await;
     }
 }
 
-/// Takes frames to the shard whose client wants them.
+/// Sends frames to the shard that the client is connected to.
 struct ChannelSink {
     shard: Rc<Shard>,
     runs: flume::Sender<ForwardedRun>,
@@ -349,7 +349,7 @@ struct ChannelSink {
 }
 
 impl FrameSink for ChannelSink {
-    /// The shard that the client has reached sees to that.
+    /// Always ready: the client's shard enforces the quota.
     async fn ready(&mut self) -> Result<(), Ending> {
         Ok(())
     }
@@ -365,7 +365,7 @@ impl FrameSink for ChannelSink {
     }
 
     async fn closed(&mut self) {
-        // Nothing is ever sent: an answer means that the other end is gone.
+        // Nothing is ever sent: this resolves when the sender is dropped.
         let _ = across(self.client.recv_async()).await;
     }
 }

@@ -1,24 +1,24 @@
-//! Frames out of the chunks of a produce stream, by reference.
+//! Splits the chunks of a produce stream into frames, by reference.
 //!
-//! A frame is taken in two steps: its header, which tells the length to acquire memory for,
-//! then the whole. Nothing here waits or copies a body.
+//! A frame is taken in two steps: first its header, which gives the length to acquire memory for,
+//! then the whole frame. Nothing here waits or copies a body.
 
 use bytes::Bytes;
 use millrace_model::{FRAME_HEADER_LEN, FrameError, FrameHeader};
 use millrace_wire::ChunkQueue;
 
-/// Cuts a stream of chunks into frames.
+/// Splits a stream of chunks into frames.
 pub(crate) struct FrameCutter {
     chunks: ChunkQueue,
-    /// Seeds the checksum of each header.
+    /// The seed of the header checksums.
     seed: u32,
-    /// Bytes of a refused frame that are still to be thrown away.
+    /// Bytes of a rejected frame that remain to be discarded.
     to_skip: usize,
 }
 
 impl FrameCutter {
-    /// Cuts frames of the log with this checksum seed; `rest` is what followed the
-    /// stream's opening message.
+    /// Creates a cutter for the log with this checksum seed. `rest` holds the bytes that followed
+    /// the stream's opening message.
     pub(crate) fn new(rest: ChunkQueue, seed: u32) -> Self {
         Self {
             chunks: rest,
@@ -27,16 +27,16 @@ impl FrameCutter {
         }
     }
 
-    /// Adds what the stream delivered.
+    /// Adds a received chunk.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
         self.throw_away();
     }
 
-    /// The header of the next frame, or `None` until more bytes come. Takes nothing.
+    /// Peeks at the header of the next frame. Returns `None` if more bytes are needed.
     ///
     /// # Errors
-    /// The header does not hold. Where the next frame starts is then unknown.
+    /// The header is invalid. The start of the next frame is then unknown.
     pub(crate) fn header(&self) -> Result<Option<FrameHeader>, FrameError> {
         let mut bytes = [0; FRAME_HEADER_LEN];
         if self.to_skip > 0 || !self.chunks.peek(&mut bytes) {
@@ -45,23 +45,23 @@ impl FrameCutter {
         FrameHeader::parse(&bytes, self.seed).map(Some)
     }
 
-    /// The next frame, of `len` bytes by its header, or `None` until it is whole.
+    /// Takes the next frame of `len` bytes, or returns `None` if it is incomplete.
     pub(crate) fn take(&mut self, len: usize) -> Option<Vec<Bytes>> {
         self.chunks.take(len)
     }
 
-    /// Whether so many bytes of the next frame are here.
+    /// Returns whether `len` bytes of the next frame have arrived.
     pub(crate) fn has(&self, len: usize) -> bool {
         self.chunks.len() >= len
     }
 
-    /// Throws away the next frame, of `len` bytes by its header, as it arrives.
+    /// Discards the next frame of `len` bytes as it arrives.
     pub(crate) fn skip(&mut self, len: usize) {
         self.to_skip += len;
         self.throw_away();
     }
 
-    /// Whether nothing of a next frame has arrived.
+    /// Returns whether no part of the next frame has arrived.
     pub(crate) fn is_between_frames(&self) -> bool {
         self.chunks.is_empty() && self.to_skip == 0
     }

@@ -1,7 +1,7 @@
-//! Consumer groups in the native protocol: between its messages and those of the coordinators.
+//! Translates between the native protocol's group messages and those of the coordinators.
 //!
-//! What only one of the two knows is translated here: members get the names of the topics that they read,
-//! and what classic members were assigned is read out of the bytes that their leader made for them.
+//! This includes adding topic names to member assignments, and decoding the assignment bytes that
+//! the leader of a classic group produced.
 
 use std::rc::Rc;
 
@@ -21,17 +21,18 @@ use crate::operations::{self, Caller};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// Groups in one part of the list take up to this; an id has 32,767 bytes at most, so that one fits always.
+/// Maximum bytes per page of a group listing. A group id has at most 32,767 bytes, so at least one
+/// group always fits.
 const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
 
-/// What a line of the list takes besides its words: four of them, each with an offset, a length and padding.
+/// The overhead of a listing entry: offset, length and padding for each of its four strings.
 const LINE_LEN: usize = 64;
 
-/// Characters of a client's id that are kept: it goes into the records of its group, which have room
-/// for 32,767 bytes, and is there to be read.
+/// Client ids are truncated to this many characters. The id is stored in the group's records, which
+/// allow 32,767 bytes, and is only informational.
 const MAX_CLIENT_ID_CHARS: usize = 1024;
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -57,12 +58,12 @@ pub(super) async fn answer(
     Ok(Response::Group(Box::new(response)))
 }
 
-/// What the answer depends on besides the coordinator's.
+/// The parts of the request that are needed to build the response.
 enum AnswerScope {
     Nothing,
-    /// The group, which the coordinator may not know.
+    /// The group's name, which the coordinator may not know.
     Group(String),
-    /// A part of the groups: those after this one.
+    /// The page of groups after this id.
     After(String),
 }
 
@@ -76,7 +77,7 @@ impl AnswerScope {
     }
 }
 
-/// In whose transaction something is asked, if in any.
+/// Returns the transaction that a request belongs to, if any.
 fn transaction_of(request: &GroupRequest) -> Option<InTransaction> {
     match request {
         GroupRequest::CommitInTransaction(commit) => Some(InTransaction {
@@ -117,8 +118,9 @@ fn asked(request: GroupRequest) -> groups::Request {
                 group,
                 member: None,
                 member_epoch: NO_EPOCH,
-                // Who names partitions is about to read them. An offset that an open transaction moves on would have it read
-                // again what that transaction has read.
+                // A client that names partitions is about to read them. If an open transaction is
+                // advancing their offsets, the old ones would make it reprocess that transaction's
+                // input.
                 require_stable: partitions.is_some(),
                 partitions: partitions.map(|all| all.into_iter().map(by_topic).collect()),
             })
@@ -153,7 +155,7 @@ fn asked_heartbeat(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
         rack: heartbeat.rack,
         rebalance_timeout_ms: i32::try_from(heartbeat.rebalance_timeout_ms).unwrap_or(i32::MAX),
         subscribed_topics: Some(heartbeat.topics),
-        // Empty takes a regular expression back.
+        // An empty string clears the regex subscription.
         subscribed_regex: Some(heartbeat.pattern.unwrap_or_default()),
         assignor: heartbeat.assignor,
         owned: Some(owned.collect()),
@@ -208,7 +210,8 @@ fn told(
         groups::Response::OffsetsDeleted(codes) => {
             Ok(GroupResponse::OffsetsDeleted(numbers(codes)))
         }
-        // As a whole: released clients take a partition without an offset for one that nothing is committed for.
+        // Fail the whole request: released clients treat a partition without an offset as having no
+        // commit.
         groups::Response::Offsets(offsets)
             if offsets
                 .iter()
@@ -240,7 +243,7 @@ fn told(
     }
 }
 
-/// What a code means where the coordinator has said no more.
+/// Returns the default message for an error code.
 fn reason(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::GroupIdNotFound => "there is no such group",
@@ -255,7 +258,7 @@ fn reason(code: ErrorCode) -> &'static str {
     }
 }
 
-/// A topic that this shard has not heard of yet has no name.
+/// Adds the topic name, which is empty if this shard does not know the topic yet.
 fn named(shard: &Shard, of: groups::OwnedPartitions) -> AssignedPartitions {
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic(of.topic);
@@ -267,7 +270,7 @@ fn named(shard: &Shard, of: groups::OwnedPartitions) -> AssignedPartitions {
 }
 
 fn told_offset(offset: groups::DescribedOffset) -> GroupOffset {
-    // A mark that a Kafka client left is no offset to this protocol.
+    // A negative value committed by a Kafka client is reported as no offset.
     let committed = |committed: groups::CommittedOffset| {
         let offset = committed.offset.offset()?;
         Some(CommittedOffset {
@@ -284,7 +287,7 @@ fn told_offset(offset: groups::DescribedOffset) -> GroupOffset {
     }
 }
 
-/// The groups by their ids, or the part of them that is wanted.
+/// Returns the groups sorted by id, or the requested page of them.
 fn list(groups: Vec<groups::ListedGroup>, wanted: &AnswerScope) -> GroupResponse {
     let mut listed: Vec<_> = groups.into_iter().map(told_listed).collect();
     listed.sort_by(|a, b| a.group.cmp(&b.group));
@@ -303,9 +306,9 @@ fn told_listed(group: groups::ListedGroup) -> ListedGroup {
     }
 }
 
-/// The first of the groups whose ids come after this one, as many as a message holds.
+/// Returns the groups with ids after `after`, as many as fit in a message.
 fn part_of(listed: Vec<ListedGroup>, after: &str) -> GroupResponse {
-    // The empty id is one, and comes before all others.
+    // The empty string is a valid group id and sorts first.
     let is_after = |group: &ListedGroup| after.is_empty() || group.group.as_str() > after;
     let mut room = PART_LEN;
     let mut rest = listed.into_iter().filter(is_after).peekable();
@@ -318,7 +321,7 @@ fn part_of(listed: Vec<ListedGroup>, after: &str) -> GroupResponse {
     GroupResponse::ListedPart { groups, is_last }
 }
 
-/// The most that a line of the list takes in a message: its words, and where they are.
+/// Returns an upper bound on the encoded size of a listing entry.
 fn len_of(group: &ListedGroup) -> usize {
     let words = [
         &group.group,
@@ -354,7 +357,7 @@ fn told_member(member: groups::DescribedMember, in_consumer_group: bool) -> Desc
     let (current, target) = match member.consumer {
         Some(assignment) => (by_topic(assignment.current), by_topic(assignment.target)),
         None => {
-            // Another protocol than the consumers' may have anything there.
+            // Other protocol types may store arbitrary bytes here.
             let assigned = classic_assignment(&member.assignment).unwrap_or_default();
             (assigned.clone(), assigned)
         }
@@ -371,7 +374,7 @@ fn told_member(member: groups::DescribedMember, in_consumer_group: bool) -> Desc
     }
 }
 
-/// What the leader of a classic group has assigned, if it is a group of consumers.
+/// Decodes the assignment of a classic group member, if it uses the consumer protocol.
 fn classic_assignment(blob: &[u8]) -> Option<Vec<TopicPartitions>> {
     let assignment = ConsumerProtocolAssignment::decode(blob).ok()?;
     let assigned = assignment.partitions.into_iter();

@@ -1,7 +1,7 @@
-//! A client of the native protocol says who it is: SCRAM in two requests, bound to the connection.
+//! Native protocol authentication: SCRAM in two requests, bound to the connection.
 //!
-//! The connection is the user's from then on, for as long as the login holds ([`logins::lifetime`]) and the user has a password. Then it
-//! is closed, and the client comes again.
+//! The connection then acts as that user until the login expires ([`logins::lifetime`]) or the
+//! user's password is removed. The broker then closes it, and the client reconnects.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,27 +20,27 @@ use crate::audit::Attempt;
 use crate::operations::{Protocol, logins};
 use crate::shard::Shard;
 
-/// How far the login of a connection is.
+/// The login state of a connection.
 #[derive(Default)]
 pub(super) struct Login(RefCell<State>);
 
 #[derive(Default)]
 enum State {
-    /// Nobody has said anything.
+    /// No login has been attempted.
     #[default]
     Silent,
-    /// The client knows its salt.
+    /// The challenge with the salt has been sent.
     Begun(Box<BoundLogin>),
     Done {
         user: Principal,
         ends: Option<Instant>,
     },
-    /// One attempt a connection.
+    /// The login failed. Each connection has only one attempt.
     Refused,
 }
 
 impl Login {
-    /// Who has logged in.
+    /// Returns the authenticated user.
     pub(super) fn user(&self) -> Option<Principal> {
         match &*self.0.borrow() {
             State::Done { user, .. } => Some(user.clone()),
@@ -48,13 +48,13 @@ impl Login {
         }
     }
 
-    /// Whether the user has no password any more.
+    /// Returns whether the user's credentials have been removed.
     pub(super) fn is_revoked(&self, users: &Cluster) -> bool {
         let user = self.user();
         user.is_some_and(|user| users.credentials(user.name()).is_empty())
     }
 
-    /// When it does not hold any more.
+    /// Returns when the login expires.
     fn ends(&self) -> Option<Instant> {
         match &*self.0.borrow() {
             State::Done { ends, .. } => *ends,
@@ -62,10 +62,10 @@ impl Login {
         }
     }
 
-    /// Takes the next message of the client.
+    /// Processes the client's next login message.
     ///
     /// # Errors
-    /// The client is not who it says, or nobody has asked.
+    /// Authentication fails, or no login is expected.
     pub(super) async fn step(
         &self,
         shard: &Rc<Shard>,
@@ -74,7 +74,7 @@ impl Login {
     ) -> Result<Response, Refusal> {
         let has_users = shard.metadata().cluster().users().len() > 0;
         if !has_users {
-            // Who has not heard of the users of its cluster yet judges nobody.
+            // A broker that has not joined its cluster does not know the users yet.
             shard.check_joined()?;
             if !shard.access().asks_for_logins() {
                 return Err(out_of_turn("nobody has to log in here"));
@@ -161,7 +161,7 @@ impl Login {
         })
     }
 
-    /// Closes the connection when the login does not hold any more.
+    /// Closes the connection when the login expires.
     fn watch_end(&self, shard: &Shard, connection: &Connection) {
         let Some(ends) = self.ends() else {
             return;
@@ -181,7 +181,7 @@ impl Login {
     }
 }
 
-/// Ends a connection whose client has to log in again.
+/// Closes a connection whose client must log in again.
 pub(super) fn close(connection: &Connection, reason: &[u8]) {
     let code = super::stream::application_code(ErrorCode::SaslAuthenticationFailed);
     connection.close(code, reason);

@@ -17,10 +17,10 @@ const PAGE_LEN: usize = MAX_MESSAGE_LEN / 4;
 const TOPIC_LEN: usize = 36;
 const PARTITION_LEN: usize = 12;
 
-/// The topics of these names, or all.
+/// Returns the metadata of the named topics, or of all topics.
 ///
 /// # Errors
-/// `MESSAGE_TOO_LARGE` if they do not fit one message.
+/// `MESSAGE_TOO_LARGE` if it does not fit in one message.
 pub(super) async fn whole(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -43,14 +43,15 @@ pub(super) async fn whole(
     Ok(with_topics(shard, &cluster, topics))
 }
 
-/// The next topics whose names sort after `after`. An empty page is the last.
+/// Returns the next page of topics whose names sort after `after`. An empty page is the last.
 pub(super) async fn page(shard: &Shard, caller: &Caller<'_>, after: &str) -> Metadata {
     let cluster = shard.metadata().cluster().clone();
     let (topics, _) = gather(shard, caller, cluster.topics_after(after), PAGE_LEN).await;
     with_topics(shard, &cluster, topics)
 }
 
-/// The topics that the caller may describe, until they exceed `max_len` bytes, and about how many bytes they have.
+/// Collects the topics that the caller may describe, until they exceed `max_len` bytes. Also
+/// returns their approximate size.
 async fn gather(
     shard: &Shard,
     caller: &Caller<'_>,

@@ -1,8 +1,8 @@
-//! What clients do over QUIC: control requests, produce streams, consume streams.
+//! The native protocol over QUIC: control requests, produce streams and consume streams.
 //!
-//! Every stream is a task of its shard. A stream ends by its client, by the end of its
-//! partition, by a client that does not carry on what it began ([`crate::stall`]), or
-//! by the shutdown of the broker; never by another stream.
+//! Every stream is a task on its shard. A stream ends when the client ends it, its partition goes
+//! away, the client stalls ([`crate::stall`]), or the broker shuts down. One stream never ends
+//! another.
 
 mod access;
 mod allowance;
@@ -52,8 +52,8 @@ use stream::{Ending, Incoming, Opening, OpeningError, refuse, reset};
 pub(crate) use connections::NativeConnections;
 pub(crate) use windows::transport_limits;
 
-/// Streams of a shard at a time; more are told to slow down. A stream that waits costs a few
-/// KiB, so this bounds what idle ones cost to some hundred MiB.
+/// Maximum concurrent streams per shard; further ones get a throttling error. An idle stream costs
+/// a few KiB, so this bounds their total to a few hundred MiB.
 const MAX_STREAMS: usize = 64 * 1024;
 
 /// Accepts connections until the endpoint closes or the shard drains.
@@ -102,13 +102,14 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
 
 fn turn_away(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
     let code = stream::application_code(code);
-    // Errors mean that the stream has ended already.
+    // Errors mean that the stream has already ended.
     let _ = recv.stop(code);
     let _ = send.reset(code);
 }
 
-/// Each kind of session has memory of its own size: in one future they would all take as much as the largest, several
-/// times, for each future around it keeps room for it twice.
+/// Serves one stream. Each kind of session is boxed separately: in a single future, all would take
+/// the size of the largest several times over, because each enclosing future reserves space for it
+/// twice.
 async fn serve_stream(
     shard: Rc<Shard>,
     known: &NativeConnection,
@@ -132,7 +133,7 @@ async fn serve_stream(
         Ok(opened) => opened,
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
-    // Not before: a stream may take its time to say what it is for, and rights may go meanwhile.
+    // Look up permissions only now: they may be revoked while the opening message is awaited.
     let standing = Standing::of(&shard, known);
     let caller = standing.caller();
     if let Err(refusal) = shard.check_joined()
@@ -192,7 +193,7 @@ async fn serve_stream(
                     let streams = (incoming.stream, send);
                     let serving =
                         serve_replica_stream((host, Rc::clone(&shard)), from, open, streams, rest);
-                    // Its end is no other's business: followers are told by the end of the stream.
+                    // The result is irrelevant: the follower sees the end of the stream.
                     let serving = async {
                         serving.await;
                         Ok::<(), stream::Ending>(())
@@ -206,13 +207,13 @@ async fn serve_stream(
     }
 }
 
-/// The longest message of a client that has to log in and has not.
+/// Maximum message size for a client that has yet to authenticate.
 const MAX_STRANGERS_MESSAGE: u32 = 64 << 10;
 
-/// How long such a client has to say what a stream is for: as long as to log in by the Kafka protocol.
+/// Time for such a client to send a stream's opening message. Equal to the Kafka login timeout.
 const STRANGERS_TIME: Duration = Duration::from_secs(10);
 
-/// Reads what a stream is opened with.
+/// Reads a stream's opening message.
 async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, OpeningError> {
     let (opening, preface) = Opening::begin(incoming).await?;
     if is_strangers && preface.message_len > MAX_STRANGERS_MESSAGE {
@@ -242,7 +243,7 @@ async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, Ope
     })
 }
 
-/// The message that opened a stream, and what followed it.
+/// A stream's opening message and the bytes that followed it.
 enum Opened {
     Control((Request, ChunkQueue)),
     Produce((produce::StreamRequest, ChunkQueue)),
@@ -252,7 +253,7 @@ enum Opened {
 }
 
 impl Opened {
-    /// What a stream of records needs.
+    /// Returns the permission that a produce or consume stream needs.
     fn need(&self) -> Option<Need<'_>> {
         match self {
             Self::Produce((wanted, _)) => Some(wanted.need()),
@@ -268,7 +269,7 @@ impl Opened {
         NativeApi::of(request) == NativeApi::AlterCluster
     }
 
-    /// Whether the answer depends on an image of the cluster that is up to date.
+    /// Returns whether the response needs an up-to-date metadata image.
     fn needs_the_cluster(&self) -> bool {
         match self {
             Self::Control((request, _)) => match request {
@@ -278,7 +279,7 @@ impl Opened {
                 | Request::Metrics
                 | Request::Observe { .. }
                 | Request::Peer(_) => false,
-                // What a client asks to know to whom it speaks.
+                // Clients request an empty topic list only to identify the broker.
                 Request::Metadata { topics } => {
                     topics.as_ref().is_none_or(|names| !names.is_empty())
                 }
@@ -290,7 +291,7 @@ impl Opened {
     }
 }
 
-/// Ends a stream whose opening did not hold.
+/// Ends a stream that failed to open.
 async fn fail(error: OpeningError, incoming: &mut Incoming, send: &mut SendStream) {
     match error {
         OpeningError::Ended(Ending::Reset(code)) => {

@@ -1,5 +1,5 @@
-//! What other brokers of the cluster say: messages of the metadata quorum, and requests of their
-//! controllers. Who they are was proved by certificate before.
+//! Streams from other brokers of the cluster: metadata quorum messages and controller requests. The
+//! peer has already authenticated by certificate.
 
 use std::rc::Rc;
 
@@ -15,10 +15,11 @@ use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until
 use crate::refusal::wire_error;
 use crate::shard::Shard;
 
-/// Checks what a peer says of itself when it opens a stream against what its connection has proved.
+/// Checks the identity that a peer claims in a stream against the one that its connection
+/// authenticated.
 ///
 /// # Errors
-/// The connection is no broker's of this cluster, or another broker's.
+/// The connection is not from a broker of this cluster, or is from a different broker.
 pub(super) fn admit(
     shard: &Shard,
     proven: Option<BrokerId>,
@@ -40,7 +41,7 @@ pub(super) fn admit(
     }
 }
 
-/// Whoever is no broker of this cluster is told so.
+/// Returns the error for a caller that is not a broker of this cluster.
 pub(super) fn no_broker() -> Refusal {
     Refusal::new(
         ErrorCode::ClusterAuthorizationFailed,
@@ -66,7 +67,7 @@ pub(super) async fn serve_quorum(
             incoming.stop(code);
             reset(&mut send, code);
         }
-        // The peer says the rest to who comes after this life.
+        // The peer sends the remaining messages after this broker restarts.
         Err(Ending::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
         Err(Ending::Gone) => {}
     }
@@ -87,7 +88,7 @@ async fn receive(
                 Err(error) => return Err(Ending::Reset(error.code())),
             }
         }
-        // A message that has begun must go on; between two there may be any silence.
+        // A started message must make progress; between messages the peer may be idle indefinitely.
         match reader.is_within_message() {
             true => incoming.watch.begin_once(),
             false => incoming.watch.done(),
@@ -99,7 +100,7 @@ async fn receive(
     }
 }
 
-/// Answers a request of another broker's controller.
+/// Handles a request from another broker's controller.
 pub(super) async fn serve_request(
     controller: ControllerClient,
     from: BrokerId,
@@ -117,7 +118,7 @@ pub(super) async fn serve_request(
     }
 }
 
-/// Refuses a stream of a peer.
+/// Rejects a peer's stream.
 pub(super) async fn turn_away(incoming: &mut Incoming, send: &mut SendStream, refusal: Refusal) {
     tracing::warn!(%refusal, "a stream of another broker is refused");
     incoming.stop(refusal.code);

@@ -1,16 +1,16 @@
-//! A produce stream: frames in, acknowledgements back in order, any number in flight.
+//! A produce stream: receives pipelined frames and acknowledges them in order.
 //!
-//! Two halves run side by side. The *reader* collects frames, one at a time, after it has
-//! acquired memory for the whole of each, and hands them to the partition. The *acker* takes
-//! fates from the lane between the two and sends them, as many in one write as are known.
-//! Neither waits for the other but through the bounds of the lane.
+//! Two halves run concurrently. The *reader* acquires memory for one whole frame at a time,
+//! collects it and passes it to the partition. The *acker* takes outcomes from the lane between the
+//! two and sends all ready ones in one write. The halves wait for each other only through the
+//! lane's bound.
 //!
-//! A frame that is refused has an acknowledgement with its error and the stream goes on; the
-//! sequences of an idempotent producer keep what follows from passing it. A header that does
-//! not hold leaves nobody knowing where the next frame starts, so it ends the stream.
+//! A rejected frame is acknowledged with its error and the stream continues; an idempotent
+//! producer's sequence numbers keep later frames from overtaking it. An invalid header ends the
+//! stream, because the start of the next frame is then unknown.
 //!
-//! The first frame of a transaction waits until the coordinator has admitted its producer. The stream is that
-//! producer's alone, so what comes behind it waits in the stream.
+//! The first frame of a transaction waits until the coordinator has admitted its producer. The
+//! stream has only that producer, so later frames simply wait in the stream.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -48,18 +48,17 @@ use crate::partition::{
 use crate::shard::Shard;
 use crate::stall::{Held, Watch};
 
-/// Acknowledgements in one write: 32 KiB of them, a few datagrams.
+/// Maximum acknowledgements per write: 32 KiB, a few datagrams.
 const ACKS_A_WRITE: usize = 1024;
 
-/// Frames of one stream whose acknowledgement is not handed to the stream yet. The reader
-/// waits beyond, so a client that reads no acknowledgements costs at most this many
-/// entries (1 MiB).
+/// Maximum frames per stream whose acknowledgement is not yet written. The reader waits at this
+/// limit, so a client that reads no acknowledgements costs at most this many entries (1 MiB).
 pub(super) const MAX_UNACKNOWLEDGED_FRAMES: usize = 8192;
 
-/// What a client wants that opens a produce stream.
+/// The request that opens a produce stream.
 pub(super) struct StreamRequest {
     open: ProduceOpen,
-    /// In whose transactions the frames are, if in any.
+    /// The transaction that the frames belong to, if any.
     transaction: Option<InTransaction>,
 }
 
@@ -89,7 +88,7 @@ impl StreamRequest {
         self.open.log
     }
 
-    /// What the client needs.
+    /// Returns the permission that the client needs.
     pub(super) fn need(&self) -> Need<'_> {
         let transaction = self.transaction.as_ref();
         Need {
@@ -107,15 +106,15 @@ impl StreamRequest {
     }
 }
 
-/// Where the frames of a stream go.
+/// The destination of a stream's frames.
 pub(super) enum Destination {
     /// This shard owns the partition.
     Here(Rc<Partition>),
-    /// Another does.
+    /// Another shard owns the partition.
     Elsewhere(forward::ProduceLink),
 }
 
-/// A frame that has arrived as a whole.
+/// A completely received frame.
 pub(super) struct WholeFrame {
     pub(super) chunks: Vec<Bytes>,
     pub(super) memory: Permit,
@@ -207,8 +206,8 @@ async fn open_destination(
     Ok((Destination::Elsewhere(link), opened))
 }
 
-/// Who must have a batch before it is acknowledged. One without acknowledgement is as one that the leader
-/// acknowledges: if it is refused, the stream ends.
+/// Returns the replicas that must have a batch before it is acknowledged. `Acks::None` is treated
+/// as leader acks, except that a rejection ends the stream.
 fn replicas(acks: Acks) -> partition::Acks {
     match acks {
         Acks::None | Acks::Leader => partition::Acks::Leader,
@@ -216,12 +215,12 @@ fn replicas(acks: Acks) -> partition::Acks {
     }
 }
 
-/// What the two halves share.
+/// The state shared by the two halves.
 pub(super) struct Stream {
     pub(super) lane: Rc<Lane>,
-    /// Why the reader ended, if not in good order. Set before the lane is closed.
+    /// The error that ended the reader, if any. Set before the lane is closed.
     failure: Cell<Option<ErrorCode>>,
-    /// The acker has ended: reading on would be for nobody.
+    /// Raised when the acker ends, which makes further reading pointless.
     acker_ended: Signal<Ending>,
 }
 
@@ -240,13 +239,13 @@ struct Reader<'a> {
     log: LogId,
     acks: partition::Acks,
     transaction: Option<&'a InTransaction>,
-    /// Who sends, and what he needs for it.
+    /// The caller and the permission that it needs.
     standing: (&'a Caller<'a>, Need<'a>),
     stream: &'a Stream,
     destination: &'a Destination,
     cutter: FrameCutter,
     max_batch_len: u32,
-    /// Whether the client sends again what is not acknowledged when the stream ends.
+    /// Whether the client resends unacknowledged frames after the stream ends.
     client_resends: bool,
     stint: Stint,
     client: Acquaintance,
@@ -273,7 +272,7 @@ impl Reader<'_> {
         self.stream.lane.close();
     }
 
-    /// Hands on frames until the stream ends or breaks.
+    /// Processes frames until the stream ends or fails.
     async fn frames(&mut self) -> Result<(), Ending> {
         loop {
             self.stream.lane.room().await;
@@ -283,11 +282,11 @@ impl Reader<'_> {
             };
             self.spending.spend(header.len());
             let seen = millrace_runtime::now();
-            // A client is not to blame while it waits for others.
+            // Time spent waiting for memory does not count as a client stall.
             self.incoming.watch.done();
             let waiting = super::windows::room_to_wait(self.shard);
             if waiting.is_none() && self.client_resends {
-                // Not this frame alone: later ones would overtake it.
+                // End the stream: if only this frame were rejected, later ones would overtake it.
                 return Err(Ending::Reset(ErrorCode::ThrottlingQuotaExceeded));
             }
             let begun = self.turn(header.len()).await;
@@ -301,7 +300,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The header of the next frame, or `None` at the end of the stream.
+    /// Reads the header of the next frame, or returns `None` at the end of the stream.
     async fn header(&mut self) -> Result<Option<FrameHeader>, Ending> {
         loop {
             match self.cutter.header() {
@@ -322,18 +321,18 @@ impl Reader<'_> {
         }
     }
 
-    /// A turn among the frames that this connection has begun, unless this one is whole
-    /// already. A frame above the connection's limit has its turn alone.
+    /// Acquires a share of the connection's budget for partial frames, unless this frame is already
+    /// complete. A frame larger than that budget takes all of it.
     async fn turn(&self, len: usize) -> Option<Permit> {
         if self.cutter.has(len) {
             return None;
         }
         let begun = &self.incoming.begun;
-        // The queue has room for as many as a connection has streams.
+        // Cannot fail: the queue has room for all streams of a connection.
         begun.acquire(len.min(begun.limit())).await.ok()
     }
 
-    /// Memory for the whole of a frame. Until it is there, nothing more is read.
+    /// Acquires memory for a whole frame. Nothing is read until it is granted.
     async fn memory_for(&self, header: &FrameHeader) -> Result<Permit, ErrorCode> {
         let (len, longest) = (header.batch_len as usize, self.max_batch_len as usize);
         records::check_batch_len(len, longest).map_err(|refusal| refusal.code)?;
@@ -349,7 +348,7 @@ impl Reader<'_> {
         budget.acquire(header.len()).await.map_err(refusal)
     }
 
-    /// Collects the rest of a frame and hands it on.
+    /// Reads the rest of a frame and passes it on.
     async fn frame(
         &mut self,
         header: &FrameHeader,
@@ -410,7 +409,7 @@ impl Reader<'_> {
                     acks: self.acks,
                 };
                 append(partition, produced, &self.stream.lane);
-                // Many frames may be ready: let others have their turn.
+                // Many frames may be ready, so yield to other tasks.
                 self.stint.go_on().await;
                 Ok(())
             }
@@ -428,18 +427,20 @@ impl Reader<'_> {
     }
 }
 
-/// With what a frame of a transaction may begin that in the partition.
+/// The coordinator's permission for a frame to join a transaction in the partition.
 pub(super) enum Leave {
-    /// It is in none.
+    /// The frame is not transactional.
     NotNeeded,
-    /// The coordinator has given it, now or before.
+    /// The coordinator has granted it, now or earlier.
     Given(Option<Guard>),
 }
 
-/// Has the coordinator admit the producer of a frame, if the frame is in a transaction that is not open here yet.
+/// Asks the coordinator to admit the frame's producer, if its transaction is not yet open in this
+/// partition.
 ///
 /// # Errors
-/// Why it is not admitted. What is on its way behind the frame will not pass it.
+/// The reason why the producer is not admitted. It is recorded, so that later frames do not
+/// overtake this one.
 pub(super) async fn admitted(
     shard: &Rc<Shard>,
     partition: &Partition,
@@ -450,7 +451,7 @@ pub(super) async fn admitted(
         return Ok(Leave::NotNeeded);
     };
     let Some(stamp) = stamp_of_frame(frame) else {
-        // The log says what is wrong with it.
+        // The log reports why the frame is malformed.
         return Ok(Leave::Given(None));
     };
     let guard = admit(shard, partition, transaction, &stamp).await;
@@ -461,7 +462,7 @@ pub(super) async fn admitted(
     guard.map(Leave::Given)
 }
 
-/// A frame with all that was found out about it.
+/// Combines a frame with the results of its checks.
 pub(super) fn sent(frame: &[Bytes], keys: Result<(), ErrorCode>, leave: Leave) -> Sent<'_> {
     match leave {
         Leave::NotNeeded => Sent::Frame(frame, keys),
@@ -469,13 +470,13 @@ pub(super) fn sent(frame: &[Bytes], keys: Result<(), ErrorCode>, leave: Leave) -
     }
 }
 
-/// Refuses a frame that does not come as far as the log.
+/// Rejects a frame before it reaches the log.
 pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, place: Place) {
     partition.count_refused(code);
     lane.settle(place, Outcome::refused(code, partition.log_start()));
 }
 
-/// Appends a frame, or refuses it. Either way its place in the lane will be settled.
+/// Appends or rejects a frame. Either way, its place in the lane will be settled.
 pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lane: &Lane) {
     let place = produced.place;
     if let Err(refusal) = partition.append(produced) {
@@ -484,7 +485,7 @@ pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lan
     }
 }
 
-/// Resolves when there is no partition any more.
+/// Resolves when the partition is gone.
 async fn ended(destination: &Destination) -> Result<(), Ending> {
     let code = match destination {
         Destination::Here(partition) => partition.ended().await,
@@ -516,7 +517,7 @@ impl Acker<'_> {
         }
     }
 
-    /// Sends fates until the lane has ended, which happens after its last frame is settled.
+    /// Sends acknowledgements until the lane ends, which happens after its last frame is settled.
     async fn acks(&mut self) -> Result<(), Ending> {
         let mut batch = AckBatch::default();
         let mut outcomes = Vec::new();
@@ -567,7 +568,8 @@ impl Acker<'_> {
     }
 }
 
-/// Without acknowledgements a client learns of an error by the end of its stream.
+/// Returns the first error as a stream reset, which is how a client without acknowledgements learns
+/// of it.
 fn silent(outcomes: &[Outcome]) -> Result<(), Ending> {
     let error = outcomes
         .iter()

@@ -1,5 +1,6 @@
-//! How much native clients may use. Whoever has used more is not served for a while: the broker takes nothing from his produce streams and
-//! puts nothing into his consume streams, and QUIC's flow control does the rest. Nobody is refused anything.
+//! Quotas for native clients. A client over its quota is paused, never rejected: the broker stops
+//! reading its produce streams and writing its consume streams, and QUIC flow control applies
+//! backpressure.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,23 +15,24 @@ use crate::operations::{Caller, Who};
 use crate::shard::Shard;
 use crate::shard::quotas::{ClientQuotas, Meter};
 
-/// Which way the bytes of a stream go.
+/// The direction of a stream's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// They are produced.
+    /// Produced bytes.
     In,
-    /// They are consumed.
+    /// Consumed bytes.
     Out,
 }
 
-/// What a stream spends of the quotas of its client. Where nobody has a quota it costs one look.
+/// Charges a stream's bytes to its client's quotas. Costs a single check if no quotas are
+/// configured.
 pub(super) struct Spending {
     shard: Rc<Shard>,
     connection: Connection,
     user: Option<String>,
     client_id: Option<Rc<str>>,
     way: Way,
-    /// No quota is for the brokers of the cluster.
+    /// Whether the client is a broker of the cluster, which is exempt from quotas.
     is_brokers: bool,
     known: RefCell<Option<ClientQuotas>>,
 }
@@ -57,7 +59,7 @@ impl Spending {
         }
     }
 
-    /// Returns when what was spent is paid for, or the connection has ended.
+    /// Waits until the client is within its quota or the connection has ended.
     pub(super) async fn paid(&self) {
         while let Some(meter) = self.meter() {
             let owed = meter.owed();
@@ -81,7 +83,7 @@ impl Spending {
         }
     }
 
-    /// So many bytes have passed.
+    /// Charges `len` bytes.
     #[allow(clippy::cast_precision_loss, reason = "frames are shorter than 2^52")]
     pub(super) fn spend(&self, len: usize) {
         if let Some(meter) = self.meter() {
@@ -89,7 +91,7 @@ impl Spending {
         }
     }
 
-    /// What the stream spends from, if a quota counts for it.
+    /// Returns the stream's meter, if a quota applies.
     fn meter(&self) -> Option<Rc<Meter>> {
         let quotas = self.shard.quotas();
         if !quotas.exist() || self.is_brokers {

@@ -1,5 +1,4 @@
-//! What the streams of a session have in common: their opening, and the ways in which they
-//! end before the client ends them.
+//! Code shared by all kinds of streams: opening them, and ending them before the client does.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -22,17 +21,15 @@ use crate::refusal::wire_error;
 use crate::shard::Shard;
 use crate::stall::{Held, Watch};
 
-/// Bytes read from a stream at a time: as much as there is, in chunks that quinn holds
-/// anyway.
+/// Maximum bytes per read from a stream. Reads return the chunks that quinn already holds.
 pub(super) const READ_LEN: usize = 256 << 10;
 
-/// How many connections it takes to fill a shard's memory with frames that never become
-/// whole: each may hold this share of the budget for frames that it has begun.
+/// One connection may hold the shard's budget divided by this for partial frames. So it takes this
+/// many connections to fill the budget with frames that never complete.
 const CONNECTION_SHARE: usize = 8;
 
-/// What one connection may hold for frames that it has begun to send. Without it a client
-/// could promise long frames on every stream it may open, send nothing of them, and leave
-/// nothing for the others until its time is over.
+/// Creates a connection's budget for partially received frames. Without it, a client could announce
+/// large frames on all its streams, send nothing, and starve other clients until it times out.
 pub(super) fn connection_budget(shard: &Shard) -> MemoryBudget {
     MemoryBudget::new(
         shard.budget().limit() / CONNECTION_SHARE,
@@ -40,17 +37,17 @@ pub(super) fn connection_budget(shard: &Shard) -> MemoryBudget {
     )
 }
 
-/// Streams of a connection that wait for their turn: as many as it can have.
+/// Maximum streams waiting for that budget: at least as many as a connection can have.
 const MAX_WAITING_STREAMS: usize = 64 * 1024;
 
-/// Why a stream ends before the client ended it.
+/// The reason why a stream ends before the client ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The client has reset it, or the connection is gone: nobody to tell.
+    /// The client reset the stream or the connection is gone, so nothing is reported.
     Gone,
-    /// The broker ends it for this reason.
+    /// The broker resets the stream with this error.
     Reset(ErrorCode),
-    /// The broker shuts down: what was received is finished, then the stream.
+    /// The broker is shutting down: received data is processed, then the stream is finished.
     Drain,
 }
 
@@ -66,16 +63,16 @@ impl From<WriteError> for Ending {
     }
 }
 
-/// The QUIC application error code that stands for `code`.
+/// Converts `code` to a QUIC application error code.
 pub(super) fn application_code(code: ErrorCode) -> VarInt {
     VarInt::from_u32(reset_code(code))
 }
 
-/// The receiving half of a stream with its watch.
+/// The receiving half of a stream and its stall watch.
 pub(super) struct Incoming {
     pub(super) stream: RecvStream,
     pub(super) watch: Rc<Watch>,
-    /// Memory for frames that the connection has begun, see [`connection_budget`].
+    /// The connection's budget for partial frames: see [`connection_budget`].
     pub(super) begun: MemoryBudget,
 }
 
@@ -89,7 +86,7 @@ impl Incoming {
         }
     }
 
-    /// The next chunk, or `None` at the end of the stream.
+    /// Reads the next chunk, or returns `None` at the end of the stream.
     pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, Ending> {
         let read = async { Ok(self.stream.read_chunk(READ_LEN, true).await?) };
         let stalled = async { Err(Ending::Reset(self.watch.stalled().await)) };
@@ -100,20 +97,20 @@ impl Incoming {
         }))
     }
 
-    /// Tells the client that nothing more will be read, and why.
+    /// Stops reading and sends `code` to the client.
     pub(super) fn stop(&mut self, code: ErrorCode) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         let _ = self.stream.stop(application_code(code));
     }
 }
 
-/// Why a stream did not open.
+/// The reason why a stream failed to open.
 pub(super) enum OpeningError {
-    /// Nobody to tell.
+    /// The stream has ended, so no response is sent.
     Ended(Ending),
-    /// The client is told.
+    /// The opening message is malformed. The client gets an error response.
     Malformed(DecodeError),
-    /// The client is told, and may not go on.
+    /// The request is rejected. The client gets an error response.
     Refused(Refusal),
 }
 
@@ -129,7 +126,7 @@ impl From<DecodeError> for OpeningError {
     }
 }
 
-/// About what a stream costs that is opened and says nothing.
+/// The approximate memory cost of an open but silent stream.
 const OPENING_LEN: usize = 4 << 10;
 
 /// Reads the opening of a stream, in two steps: the preface, then the message it announces.
@@ -151,7 +148,7 @@ impl Opening {
         }
     }
 
-    /// Reads the message, and returns it with what followed.
+    /// Reads the message, and returns it with the bytes that followed it.
     pub(super) async fn message<M: Message>(
         mut self,
         incoming: &mut Incoming,
@@ -196,10 +193,10 @@ pub(super) async fn send_message<M: Message>(
     Ok(send.write_chunk(bytes).await?)
 }
 
-/// Refuses to open a stream: an error response, then the end.
+/// Rejects a stream: sends an error response and finishes it.
 pub(super) async fn refuse(send: &mut SendStream, refusal: Refusal) {
     let response = Response::Error(wire_error(refusal));
-    // A client that does not listen gets no answer.
+    // Sending fails if the client has stopped reading.
     if send_message(send, StreamKind::Control, &response)
         .await
         .is_ok()
@@ -208,13 +205,13 @@ pub(super) async fn refuse(send: &mut SendStream, refusal: Refusal) {
     }
 }
 
-/// How long the end of a stream waits for the client to confirm that it has all of it. A
-/// shutdown waits for that too, and a client that has vanished must not hold it up.
+/// How long to wait for the client to acknowledge all data of a finished stream. Shutdown also
+/// waits for this, so a vanished client must not block it.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Ends a stream in good order and waits until the client has all of it.
+/// Finishes a stream gracefully and waits until the client has received all of it.
 pub(super) async fn finish(send: &mut SendStream) {
-    // An error means that the stream has ended already.
+    // An error means that the stream has already ended.
     let _ = send.finish();
     let confirmed = async {
         let _ = send.stopped().await;
@@ -222,8 +219,8 @@ pub(super) async fn finish(send: &mut SendStream) {
     or(confirmed, sleep(FAREWELL)).await;
 }
 
-/// Ends a stream at once, for a reason.
+/// Resets a stream with an error code.
 pub(super) fn reset(send: &mut SendStream, code: ErrorCode) {
-    // An error means that the stream has ended already.
+    // An error means that the stream has already ended.
     let _ = send.reset(application_code(code));
 }

@@ -1,4 +1,4 @@
-//! What clients and brokers ask of transactions.
+//! Transaction requests from native clients and other brokers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,13 +16,15 @@ use crate::join::Together;
 use crate::operations::{Caller, transactions};
 use crate::shard::Shard;
 
-/// Transactions in one answer. All are described at the same time.
+/// Maximum transactions per response. They are all described concurrently.
 const MOST_LISTED: usize = 250;
 
-/// Transactions in one answer take up to this, unless it is one: that one fits, for its record fits in a batch.
+/// Maximum bytes per response, unless it has a single transaction. One always fits, because its
+/// record fits in a batch.
 const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
 
-/// What a transaction takes in a message besides its id and partitions, and a topic besides its name and partitions.
+/// The encoded size of a transaction without its id and partitions, and of a topic without its name
+/// and partitions.
 const INFO_LEN: usize = 128;
 const TOPIC_LEN: usize = 24;
 
@@ -69,7 +71,7 @@ async fn describe(
     let unknown = format!("there is no transactional id `{id}`");
     let described = transactions::ask(shard, caller, TransactionRequest::Describe { id }).await;
     described.map_err(|refusal| match refusal.code {
-        // The latter of a cluster that has had no transaction at all.
+        // The second code comes from a cluster that has never had a transaction.
         ErrorCode::TransactionalIdNotFound | ErrorCode::InvalidProducerIdMapping => {
             Refusal::new(ErrorCode::TransactionalIdNotFound, unknown)
         }
@@ -77,7 +79,7 @@ async fn describe(
     })
 }
 
-/// The first of those that this broker coordinates whose ids come after this one.
+/// Returns the next page of this broker's transactions, with ids after `after`.
 async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -90,7 +92,7 @@ async fn list(
         let described = &described;
         async move {
             let answer = describe(shard, caller, info.id.clone()).await;
-            // Of one that is gone by now the line of the list is left.
+            // If the transaction is gone by now, keep its listing entry.
             if let Ok(TransactionResponse::Described(info)) = answer {
                 described.borrow_mut()[at] = info;
             }
@@ -100,7 +102,7 @@ async fn list(
     Ok(part_of(described.into_inner()))
 }
 
-/// As many as a message holds.
+/// Truncates the list to fit in one message.
 fn part_of(mut all: Vec<TransactionInfo>) -> Vec<TransactionInfo> {
     let mut len = 0;
     let fitting = all.iter().take_while(|info| {

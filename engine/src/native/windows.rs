@@ -16,7 +16,7 @@ const MIN_WINDOW: u32 = 64 << 10;
 /// Windows shrink so that this many streams can wait.
 const WAITING_STREAMS: usize = 256;
 
-/// What this shard grants a client.
+/// Returns the transport limits for a client of this shard.
 pub(crate) fn transport_limits(shard: &Shard) -> TransportLimits {
     let usual = TransportLimits::broker();
     let share = shard.waiting_streams().limit() / WAITING_STREAMS;
@@ -34,7 +34,7 @@ pub(super) fn widen_for_peer(connection: &Connection) {
     connection.set_send_window(TransportLimits::broker().send_window.into());
 }
 
-/// Memory for the window of a stream that may have to wait, if there is any left.
+/// Reserves memory for the window of a stream that may have to wait, if any is left.
 pub(super) fn room_to_wait(shard: &Shard) -> Option<Permit> {
     let window = transport_limits(shard).stream_window as usize;
     shard.waiting_streams().try_acquire(window).ok().flatten()

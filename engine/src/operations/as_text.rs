@@ -1,4 +1,5 @@
-//! Numbers and ids of the model in JSON that brokers send to each other: as text, for that is what all of them can be written and read as.
+//! Serializes the model's numbers and ids as strings in the JSON that brokers exchange. All of them
+//! implement `Display` and `FromStr`.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -23,7 +24,7 @@ where
     text.parse().map_err(D::Error::custom)
 }
 
-/// The same where there may be none.
+/// The same for optional values.
 pub(crate) mod option {
     use super::{Cow, Deserialize, Deserializer, Display, FromStr, Serialize, Serializer};
     use serde::de::Error as _;

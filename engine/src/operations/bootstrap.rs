@@ -1,12 +1,13 @@
-//! The first user of a cluster, and the way back into one whose passwords are lost. Both are files with `name:password`, which the
-//! broker reads at its start. Whoever can write them owns the broker anyway.
+//! Creates the first user of a cluster, and restores access when passwords are lost. Both use a
+//! file containing `name:password`, which the broker reads at startup. Write access to these files
+//! already implies control of the broker.
 //!
-//! | file | what becomes of it |
+//! | file | effect |
 //! | --- | --- |
-//! | that of `bootstrap.user.file` | its user is made if the cluster has none |
-//! | [`RESET_FILE`] in the data directory | its user gets this password, or is made, and the file is removed |
+//! | the one named by `bootstrap.user.file` | the user is created if the cluster has no users |
+//! | [`RESET_FILE`] in the data directory | the user is created or gets this password, and the file is removed |
 //!
-//! Either user may do everything.
+//! In both cases the user gets all permissions.
 
 use std::fs;
 use std::io;
@@ -25,17 +26,17 @@ use super::users::{self, Role};
 use super::{Caller, logins};
 use crate::shard::Shard;
 
-/// Between two attempts, while the cluster cannot be changed.
+/// Delay between attempts while the metadata cannot be changed.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What is to become of a user that stands in a file.
+/// What to do with the user named in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserAction {
     First,
     Reset,
 }
 
-/// Makes the users that stand in the files, once the broker knows its cluster.
+/// Creates the users named in the files, once the broker has joined its cluster.
 pub(crate) async fn make_users(shard: Rc<Shard>) {
     let config = shard.config();
     let reset = config.data_dir.join(RESET_FILE);
@@ -51,7 +52,7 @@ pub(crate) async fn make_users(shard: Rc<Shard>) {
             continue;
         }
         if let Err(why) = make_user(&shard, &file, wanted).await {
-            // What stands in the file is a secret, whatever is wrong with it.
+            // Never log the file's contents, even if they are malformed: they are secret.
             tracing::error!(file = %file.display(), why, "the user of this file is not made");
         }
     }
@@ -74,14 +75,14 @@ async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(),
     tracing::info!(user = name, file = %file.display(), "the user of this file may do everything");
     match wanted {
         UserAction::First => Ok(()),
-        // At the next start the password may be another by then.
+        // Remove the file, or the next start would undo a later password change.
         UserAction::Reset => {
             fs::remove_file(file).map_err(|error| format!("it cannot be removed: {error}"))
         }
     }
 }
 
-/// Reads a file, and computes what is stored of the password: beside the shard.
+/// Reads a file and derives the stored credentials. Runs on a blocking thread.
 fn read(
     file: &Path,
     salts: [[u8; logins::SALT_LEN]; 2],
@@ -109,7 +110,7 @@ async fn put(
         (exists, cluster.users().len() > 0)
     };
     match (wanted, exists) {
-        // Another broker of the cluster was first.
+        // Another broker created the first user in the meantime.
         (UserAction::First, _) if has_users => Ok(()),
         (UserAction::Reset, true) => users::restore(shard, &caller, name, passwords).await,
         _ => users::create(shard, &caller, name, Ok(passwords), Role::Administrator).await,

@@ -1,9 +1,10 @@
-//! Records for people: the newest first, or forward from somewhere, some at a time.
+//! Browses records page by page, newest first or forward from a position.
 //!
-//! The shard that owns a partition reads it, among its cold reads and in stints, and passes on no more of a record than is shown. Batches that
-//! are long, or may become so when they are unpacked, are looked at beside the shard.
+//! The shard that owns the partition reads it on the catch-up queue, in stints, and returns only
+//! the displayed part of each record. Batches that are large, or may be large after decompression,
+//! are scanned on a blocking thread.
 //!
-//! Backwards goes block by block: what a block holds is read forward and turned round.
+//! Backward reads go block by block: each block is read forward and then reversed.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -30,60 +31,61 @@ use crate::pages::Run;
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// Bytes that are read from the log at a time; a longer frame comes alone.
+/// Bytes read from the log at a time. A larger frame is read alone.
 const READ_LEN: usize = 256 << 10;
 
-/// Batches from this length on are looked at beside the shard.
+/// Batches larger than this are scanned on a blocking thread.
 const LONG: usize = 256 << 10;
 
-/// The same for those that are compressed.
+/// The same threshold for compressed batches.
 const LONG_PACKED: usize = 32 << 10;
 
-/// The most that the records of a batch may become.
+/// Maximum decompressed size of a batch.
 const UNPACKED_LIMIT: usize = 256 << 20;
 
-/// About how many bytes of an answer the records of one stretch take, but for the one that goes beyond. With every letter escaped they
-/// still fit into a message between brokers.
+/// Approximate limit on the response bytes of one page; the last record may exceed it. Even with
+/// every character escaped, the page fits in a message between brokers.
 const MAX_SHOWN: usize = 512 << 10;
 
-/// What people see of transactions.
+/// The isolation level for browsing.
 const ISOLATION: Isolation = Isolation::Committed;
 
-/// Where a reader begins.
+/// The start position of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum From {
     /// At the first record.
     Start,
-    /// Behind the last one.
+    /// After the last record.
     End,
-    /// At an offset: forward with its record, backwards with the one before.
+    /// At an offset. A forward read includes its record; a backward read starts with the previous
+    /// one.
     At(#[serde(with = "as_text")] Offset),
-    /// At the first record of this time or later.
+    /// At the first record with this timestamp or a later one.
     Since(#[serde(with = "as_text")] Timestamp),
 }
 
-/// In which direction it goes.
+/// The direction of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Way {
     Forward,
     Back,
 }
 
-/// What is wanted of a partition.
+/// A request for records of one partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RecordRange {
     pub(crate) way: Way,
     pub(crate) from: From,
-    /// No record older than this, where it goes back.
+    /// The oldest timestamp that a backward read returns.
     #[serde(with = "as_text::option")]
     pub(crate) since: Option<Timestamp>,
     #[serde(serialize_with = "write_query", deserialize_with = "read_query")]
     pub(crate) query: Arc<Query>,
-    /// Records that are enough.
+    /// Maximum number of records.
     pub(crate) records: usize,
-    /// Bytes of the log that are read at most, but for the batch that goes beyond.
+    /// Maximum bytes to scan. The last batch may exceed it.
     pub(crate) bytes: u64,
-    /// Bytes of each value that are shown.
+    /// Maximum bytes shown of each value.
     pub(crate) shown: usize,
 }
 
@@ -98,27 +100,28 @@ fn read_query<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Query>, 
         .map_err(|fault| serde::de::Error::custom(fault.message))
 }
 
-/// What was found, in the direction of the reader.
+/// A page of matching records, in read order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stretch {
     pub(crate) records: VecDeque<Record>,
-    /// Where the reader began, and the least offset that one who goes back comes to.
+    /// The offset where the read started. `floor` is the lowest offset that a backward read can
+    /// reach.
     #[serde(with = "as_text")]
     pub(crate) begun: Offset,
     #[serde(with = "as_text")]
     pub(crate) floor: Offset,
-    /// From where to go on.
+    /// The offset at which to continue.
     #[serde(with = "as_text")]
     pub(crate) next: Offset,
-    /// Whether there is nothing further, for now.
+    /// Whether there are currently no further records.
     pub(crate) is_end: bool,
     pub(crate) looked_at: LookedAt,
-    /// The time that the reader has come to.
+    /// The timestamp that the read has reached.
     #[serde(with = "as_text::option")]
     pub(crate) reached: Option<Timestamp>,
 }
 
-/// From where to where a partition can be read.
+/// The readable range of a partition.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Ends {
     #[serde(with = "as_text")]
@@ -130,10 +133,11 @@ pub(crate) struct Ends {
     pub(crate) latest: Timestamp,
 }
 
-/// Reads some records of a partition of which this broker has a replica in sync.
+/// Reads a page of records from a partition that has an in-sync replica on this broker.
 ///
 /// # Errors
-/// The caller may not, another broker has to be asked, the offset is out of range, or the log cannot be read.
+/// The caller is not authorized, this broker has no in-sync replica, the offset is out of range, or
+/// the log cannot be read.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -149,10 +153,10 @@ pub(crate) async fn read(
     ask_owner(shard, log, read).await
 }
 
-/// The ends of a partition, whose log is opened if need be.
+/// Returns the readable range of a partition, opening its log if necessary.
 ///
 /// # Errors
-/// As [`read`].
+/// The same as [`read`].
 pub(crate) async fn ends(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -170,10 +174,10 @@ pub(crate) async fn ends(
     ask_owner(shard, log, ends).await
 }
 
-/// The whole value of a record; `None` if it has none.
+/// Returns the complete value of a record, or `None` if the value is null.
 ///
 /// # Errors
-/// As [`read`], or there is no such record.
+/// The same as [`read`], or there is no record at this offset.
 pub(crate) async fn value(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -238,14 +242,14 @@ fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
     Refusal::new(error.code(), message)
 }
 
-/// A reader on its way through a partition.
+/// The state of a read in progress.
 struct Reader {
     partition: Rc<Partition>,
     wanted: RecordRange,
-    /// The first offset that it may show.
+    /// The lowest offset that may be returned.
     floor: Offset,
     found: Stretch,
-    /// Bytes that the records found may still take in an answer.
+    /// The response bytes still available for records.
     room: usize,
     stint: Stint,
 }
@@ -340,7 +344,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes records over, as many as are wanted and an answer holds, and goes on from the last of them if some are left.
+    /// Adds records up to the count and size limits. If some are left over, the next page starts
+    /// after the last one added.
     fn take(&mut self, records: Vec<Record>) {
         let most = self.wanted.records - self.found.records.len();
         let mut room = 0;
@@ -358,7 +363,8 @@ impl Reader {
         self.found.records.extend(records.into_iter().take(room));
     }
 
-    /// The records in a range that match, and where what was read ends. The range may end within a batch.
+    /// Returns the matching records in a range, and the offset where the read ended. The range may
+    /// end within a batch.
     async fn read(&mut self, range: Range<Offset>) -> Result<(Vec<Record>, Offset), Refusal> {
         let log = self.partition.log();
         let end = ISOLATION.end(&self.partition);
@@ -407,7 +413,7 @@ impl Reader {
         Ok((found, next))
     }
 
-    /// Of a block that is read on the way back its first batch counts.
+    /// Updates the timestamp reached. A backward read uses the first batch of each block.
     fn note_time(&mut self, header: &BatchHeader) {
         let is_first = self.found.reached.is_none();
         self.found.reached = match self.wanted.way {
@@ -417,7 +423,7 @@ impl Reader {
         };
     }
 
-    /// The transactions that were aborted, if there are any records of transactions at all.
+    /// Returns the aborted transactions in the range, if any batch is transactional.
     async fn aborted(
         &self,
         runs: &[Run],
@@ -454,7 +460,7 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
         })
 }
 
-/// What is looked for in a batch, on a shard or beside it.
+/// The filter applied to a batch, on the shard or on a blocking thread.
 struct Look {
     partition: u32,
     range: Range<Offset>,
@@ -463,7 +469,7 @@ struct Look {
 }
 
 impl Look {
-    /// The records that match, and how many were looked at.
+    /// Returns the matching records and the number of records scanned.
     fn at(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Refusal> {
         let mut scratch = Decompressor::new();
         let batch = RecordBatch::check(bytes).map_err(|error| unreadable(&error))?;

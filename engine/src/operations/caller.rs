@@ -1,4 +1,4 @@
-//! Who asks.
+//! The identity of the caller of an operation.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,26 +11,26 @@ use millrace_security::Principal;
 use super::rights::Rights;
 use crate::audit::{Audit, Deed, Origin, short};
 
-/// Who asks for an operation, and how it came here.
+/// The caller of an operation and how it is connected.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller<'a> {
     pub(crate) who: Who<'a>,
-    /// What the client calls itself, if it does.
+    /// The client id, if the client sent one.
     pub(crate) client_id: Option<&'a str>,
     pub(crate) address: IpAddr,
     pub(crate) protocol: Protocol,
-    /// The listener that it has reached.
+    /// The listener that the client connected to.
     pub(crate) listener: &'static str,
-    /// The rules that hold for it; none where nothing is refused.
+    /// The ACLs that apply, or `None` if everything is allowed.
     pub(crate) rights: Option<Rights<'a>>,
-    /// Where it is told what the caller does.
+    /// The audit log.
     pub(crate) audit: &'a Audit,
 }
 
-/// Who somebody has proved to be.
+/// An authenticated identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Who<'a> {
-    /// Nobody in particular.
+    /// An unauthenticated client.
     Anonymous,
     /// A user who has logged in.
     User(&'a Principal),
@@ -38,7 +38,7 @@ pub(crate) enum Who<'a> {
     Broker(BrokerId),
 }
 
-/// What a caller speaks.
+/// The protocol that a caller uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Kafka,
@@ -47,7 +47,7 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    /// As the audit file names it.
+    /// Returns the name used in the audit file.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Kafka => "kafka",
@@ -57,14 +57,14 @@ impl Protocol {
     }
 }
 
-/// Whom the audit file names where nobody has logged in.
+/// The principal in the audit file for unauthenticated clients.
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// Characters of a client's name that go into the log.
+/// Maximum characters of a client id in the log.
 const MAX_NAME_CHARS: usize = 100;
 
 impl<'a> Caller<'a> {
-    /// The broker itself, which does what nobody has asked for over a connection.
+    /// Returns the caller for operations that the broker itself initiates.
     pub(crate) fn of_broker(broker: BrokerId, audit: &'a Audit) -> Self {
         Self {
             who: Who::Broker(broker),
@@ -79,7 +79,7 @@ impl<'a> Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// The broker of this cluster that it has proved to be.
+    /// Returns the broker id if the caller has authenticated as a broker of this cluster.
     pub(crate) fn broker(&self) -> Option<BrokerId> {
         match self.who {
             Who::Broker(broker) => Some(broker),
@@ -87,7 +87,8 @@ impl Caller<'_> {
         }
     }
 
-    /// Says what the caller has changed, for those who ask later who did it: a sentence for the log, the operation, and on what.
+    /// Records a change by this caller in the audit log: a log message, the operation and the
+    /// resource type.
     pub(super) fn has(
         &self,
         (told, operation, resource): (&'static str, Operation, &'static str),
@@ -102,7 +103,7 @@ impl Caller<'_> {
         self.audit.changed(self, self.origin(), deed, &what);
     }
 
-    /// As the audit file names it.
+    /// Returns the caller's details for the audit file.
     pub(super) fn origin(&self) -> Origin<'_> {
         let principal = match self.who {
             Who::Anonymous => ANONYMOUS.into(),

@@ -1,4 +1,4 @@
-//! The cluster: who holds and leads its partitions, which brokers belong to it, and who votes on its metadata.
+//! Cluster operations: partition replicas and leaders, broker membership, and metadata voters.
 
 use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
@@ -14,13 +14,14 @@ use super::Caller;
 use crate::coordinator::transactions::TRANSACTION_VERSION;
 use crate::shard::Shard;
 
-/// Partitions of one command: its answer holds the state of each, of some hundred bytes.
+/// Maximum partitions per command, because its result holds a few hundred bytes of state for each.
 const ELECTIONS_A_COMMAND: usize = 1_000;
 
-/// Moves a partition to these brokers, the preferred leader first; `None` calls a move back that is under way.
+/// Reassigns a partition to these brokers, preferred leader first. `None` cancels an ongoing
+/// reassignment.
 ///
 /// # Errors
-/// There is no such partition or broker, or nothing to call back.
+/// The partition or a broker does not exist, or there is no reassignment to cancel.
 pub(crate) async fn reassign(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -47,10 +48,11 @@ pub(crate) async fn reassign(
     Ok(())
 }
 
-/// Gives partitions their preferred leaders, or any leader at all. One result a partition, in their order.
+/// Runs preferred or unclean leader elections. Returns one result per partition, in order.
 ///
 /// # Errors
-/// Of each partition: it has that leader already (`ELECTION_NOT_NEEDED`), or nobody is there who could lead.
+/// Per partition: it already has that leader (`ELECTION_NOT_NEEDED`), or no replica is available to
+/// lead.
 pub(crate) async fn elect(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -105,10 +107,11 @@ fn judged(code: ErrorCode) -> Result<(), Refusal> {
     Err(Refusal::new(code, message))
 }
 
-/// Gives a broker no new replicas, and moves those away that it has; or lets it have some again.
+/// Cordons or uncordons a broker. A cordoned broker gets no new replicas, and its existing ones are
+/// moved away.
 ///
 /// # Errors
-/// There is no such broker, or the others cannot hold what it has.
+/// The broker does not exist, or the other brokers cannot take its replicas.
 pub(crate) async fn cordon(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -129,10 +132,10 @@ pub(crate) async fn cordon(
     Ok(())
 }
 
-/// Strikes off a broker that has stopped and holds nothing.
+/// Unregisters a stopped broker that has no replicas.
 ///
 /// # Errors
-/// There is none, it runs, or it holds replicas.
+/// The broker does not exist, is running, or has replicas.
 pub(crate) async fn unregister(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -146,10 +149,10 @@ pub(crate) async fn unregister(
     Ok(())
 }
 
-/// Lets a broker vote on the metadata, or not any more.
+/// Adds or removes a metadata voter.
 ///
 /// # Errors
-/// There is no such broker, or the quorum would not bear it.
+/// The broker does not exist, or the change would endanger the quorum.
 pub(crate) async fn change_voters(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -162,10 +165,10 @@ pub(crate) async fn change_voters(
     Ok(())
 }
 
-/// Raises the level of features that the brokers of the cluster use together.
+/// Raises the cluster's feature level.
 ///
 /// # Errors
-/// A broker does not know it, or the cluster is there already.
+/// A broker does not support the level, or the cluster has already reached it.
 pub(crate) async fn set_feature_level(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -184,10 +187,10 @@ pub(crate) async fn set_feature_level(
     Ok(())
 }
 
-/// Sets how transactions are carried on: Kafka's feature `transaction.version`. It may go up and down.
+/// Sets Kafka's `transaction.version` feature. It can be raised and lowered.
 ///
 /// # Errors
-/// A broker of the cluster knows no transactions.
+/// A broker of the cluster does not support transactions.
 pub(crate) async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -217,7 +220,7 @@ pub(crate) async fn set_transaction_version(
     Ok(())
 }
 
-/// How the metadata stands on this broker.
+/// Returns the status of this broker's metadata controller.
 ///
 /// # Errors
 /// The broker is stopping.
@@ -229,10 +232,11 @@ pub(crate) async fn status(
     shard.controller().status().await
 }
 
-/// The metadata of each broker that this one knows, its own first; `None` for who does not answer.
+/// Returns a metadata summary for each known broker, this one first; `None` for brokers that do not
+/// respond.
 ///
 /// # Errors
-/// The broker is stopping, or too many ask.
+/// The broker is stopping, or there are too many concurrent requests.
 pub(crate) async fn compare_metadata(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -241,10 +245,10 @@ pub(crate) async fn compare_metadata(
     shard.controller().compare_metadata().await
 }
 
-/// How the quorum of the metadata stands, as its leader knows it.
+/// Returns the state of the metadata quorum as seen by its leader.
 ///
 /// # Errors
-/// It has no leader at present.
+/// The quorum currently has no leader.
 pub(crate) async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().quorum_report().await

@@ -1,4 +1,5 @@
-//! How far the logs of partitions have come, told without opening any: a list of ten thousand topics may not wake their logs.
+//! Offsets and sizes of open logs. No log is opened, because listing ten thousand topics must not
+//! open all their logs.
 
 use std::rc::Rc;
 
@@ -11,7 +12,7 @@ use super::as_text;
 use crate::partition::{Partition, Taken};
 use crate::shard::Shard;
 
-/// An open log.
+/// The offsets and size of an open log.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
     #[serde(with = "as_text")]
@@ -23,11 +24,11 @@ pub(crate) struct Figures {
     #[serde(with = "as_text")]
     pub(crate) log_end: Offset,
     pub(crate) segments: usize,
-    /// On the disk.
+    /// Size on disk.
     pub(crate) bytes: u64,
 }
 
-/// What the open partitions of a topic have together.
+/// Totals over the open partitions of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sum {
     pub(crate) bytes: u64,
@@ -54,7 +55,8 @@ fn figures(shard: &Shard, partition: &Partition) -> Figures {
     }
 }
 
-/// The figures of those of these partitions whose logs are open on this broker. The caller was asked for his right to know of them.
+/// Returns the figures of those given partitions that are open on this broker. Authorization must
+/// be checked beforehand.
 ///
 /// # Errors
 /// A shard has ended.
@@ -83,7 +85,7 @@ pub(crate) async fn of_open(
     Ok(found)
 }
 
-/// What each topic has in its open partitions that this broker leads.
+/// Returns per-topic totals over the open partitions that this broker leads.
 ///
 /// # Errors
 /// A shard has ended.

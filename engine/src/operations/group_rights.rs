@@ -1,6 +1,7 @@
-//! What a caller may ask the coordinator of a group, and what of its answer is not for him.
+//! Authorizes requests to the group coordinator and filters its responses.
 //!
-//! A request about several topics goes on without those that the caller may not use, and its answer has their refusals where they belong.
+//! A request for several topics proceeds without the unauthorized ones, and their errors are
+//! inserted into the response in the original order.
 
 use millrace_groups::{
     AlterOffsets, DescribedGroup, DescribedOffset, Failure, GroupType, Request, Response,
@@ -12,21 +13,21 @@ use millrace_security::rules::Resource;
 
 use super::Caller;
 
-/// The code of a topic that a caller may not use.
+/// The error code for an unauthorized topic.
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// What was taken out of a request.
+/// The items removed from a request.
 pub(super) enum Withheld {
     Nothing,
-    /// Of the offsets of a change: which were refused, in the order of the request.
+    /// For each offset to commit or delete, in request order, whether it was denied.
     Places(Vec<bool>),
-    /// Offsets that were asked for, refused.
+    /// Error entries for requested offsets that were denied.
     Offsets(Vec<DescribedOffset>),
-    /// The caller may not have all that there is.
+    /// The response must be filtered by the caller's permissions.
     FromLists,
 }
 
-/// Refuses a request, or takes out of it what the caller may not have.
+/// Rejects a request, or removes its unauthorized items.
 pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withheld, Refusal> {
     if caller.rights.is_none() {
         return Ok(Withheld::Nothing);
@@ -70,7 +71,7 @@ pub(super) fn judge(caller: &Caller<'_>, request: &mut Request) -> Result<Withhe
     })
 }
 
-/// The right with its group that a request needs. Of a list each group is looked at.
+/// Returns the group permission that a request needs. Listings are filtered per group instead.
 fn needed(request: &Request) -> Option<(Operation, &str)> {
     let (operation, group) = match request {
         Request::Join(join) => (Operation::Read, &join.group),
@@ -91,7 +92,7 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
 }
 
 impl Withheld {
-    /// Whether nothing is left to ask the coordinator for, so that this is the answer.
+    /// Returns the response if every item was denied, so that the coordinator is not needed.
     pub(super) fn is_all_of(&self, request: &Request) -> Option<Response> {
         let Self::Places(refused) = self else {
             return None;
@@ -111,7 +112,7 @@ impl Withheld {
         }
     }
 
-    /// The coordinator's answer, as the caller may have it.
+    /// Filters the coordinator's response and adds the errors for denied items.
     pub(super) fn told_in(self, caller: &Caller<'_>, response: Response) -> Response {
         let describes = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
         match (self, response) {
@@ -129,7 +130,7 @@ impl Withheld {
                 offsets.retain(|offset| describes(&offset.topic));
                 Response::Offsets(offsets)
             }
-            // Who is a member says what is read.
+            // The members' assignments reveal topic names.
             (Self::FromLists, Response::Described(group)) => {
                 let unknown = topics_of(&group).find(|topic| !describes(topic));
                 let refusal = unknown.map(|topic| {
@@ -143,7 +144,7 @@ impl Withheld {
     }
 }
 
-/// Takes out what is refused, and notes its places.
+/// Removes the denied items and records their positions.
 fn take_out<T>(all: &mut Vec<T>, is_refused: impl Fn(&T) -> bool) -> Withheld {
     let refused: Vec<bool> = all.iter().map(is_refused).collect();
     if !refused.contains(&true) {
@@ -154,7 +155,7 @@ fn take_out<T>(all: &mut Vec<T>, is_refused: impl Fn(&T) -> bool) -> Withheld {
     Withheld::Places(refused)
 }
 
-/// The codes of what was asked for, with those of what was refused between them.
+/// Merges the coordinator's codes with those of the denied items, in request order.
 fn in_places(refused: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
     let mut codes = codes.into_iter();
     let code = |is_refused: &bool| match is_refused {
@@ -183,7 +184,7 @@ fn topics_of(group: &DescribedGroup) -> impl Iterator<Item = &str> {
     topics.map(|(_, topic, _)| topic.as_str())
 }
 
-/// A refusal as the coordinator would tell it.
+/// Converts a refusal to a coordinator response.
 pub(super) fn refused(refusal: Refusal) -> Response {
     Response::Failed(Failure {
         code: refusal.code,

@@ -1,4 +1,4 @@
-//! Consumer groups: questions to their coordinators, whichever shard or broker has them.
+//! Sends consumer group requests to the coordinator, on whichever shard or broker it runs.
 
 use std::rc::Rc;
 
@@ -11,7 +11,8 @@ use super::group_rights::{Withheld, judge, refused};
 use crate::coordinator::transactions::InTransaction;
 use crate::shard::Shard;
 
-/// Asks the coordinator of the request's group, or every coordinator for a list. Dropping the future withdraws the request.
+/// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
+/// future withdraws the request.
 pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
     let withheld = match judge(caller, &mut request) {
         Ok(withheld) => withheld,
@@ -42,7 +43,8 @@ pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Req
     without_unknown(shard, caller, response)
 }
 
-/// What a member shall read, without the topics that it may not know of: a pattern finds all that there are, for the whole group.
+/// Removes from an assignment the topics that the member may not describe. A regex subscription
+/// matches all topics for the whole group.
 fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -> Response {
     if let Response::ConsumerHeartbeat {
         assignment: Some(assigned),
@@ -60,7 +62,7 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
     response
 }
 
-/// As [`ask`], for a heartbeat, whose answer may wait for news: once `enough` resolves, it waits no more.
+/// Like [`ask`], for a heartbeat that may be held. The hold ends when `enough` resolves.
 pub(crate) async fn ask_until(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -101,7 +103,7 @@ pub(crate) async fn commit_in_transaction(
     withheld.told_in(caller, committed.await)
 }
 
-/// A caller as the members of its group are listed: Kafka's tools expect the slash.
+/// Returns the caller as shown in member lists. Kafka's tools expect the leading slash.
 fn client(caller: &Caller<'_>) -> Client {
     Client {
         id: caller.client_id.unwrap_or_default().to_owned(),

@@ -1,6 +1,7 @@
-//! Which value a setting of this broker has, and what would hold if that were taken back.
+//! Resolves the value of a broker setting and the values that it overrides.
 //!
-//! From the nearest to the farthest: set for this broker while it runs, set so for all brokers, configured, built in.
+//! In order of precedence: dynamic per-broker, dynamic cluster-wide, static configuration, built-in
+//! default.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use crate::catalogue::{self, Kind, Unit};
 use crate::config::{Entry, KEYS};
 use crate::shard::Shard;
 
-/// Where a value comes from, by Kafka's number.
+/// The source of a value, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigSource {
     Topic = 1,
@@ -25,7 +26,7 @@ pub(crate) enum ConfigSource {
     Group = 8,
 }
 
-/// A value somewhere on the way.
+/// A setting's value from one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layer {
     pub(crate) name: String,
@@ -43,13 +44,13 @@ impl Layer {
     }
 }
 
-/// The settings of this broker. See the module's documentation.
+/// A snapshot of this broker's settings from all sources.
 pub(crate) struct Layers {
     own: Vec<Override>,
     of_all: Vec<Override>,
     configured: Vec<Entry>,
     settings_of_kafka: BTreeMap<&'static str, String>,
-    /// The chains of all topics' defaults: a request may ask for thousands of topics.
+    /// Cached chains for all topic defaults, because a request may describe thousands of topics.
     of_topics: OnceCell<BTreeMap<&'static str, Vec<Layer>>>,
 }
 
@@ -66,7 +67,8 @@ impl Layers {
         }
     }
 
-    /// Every setting that a broker is described by: those of its configuration, and Kafka's others.
+    /// Returns the names of all broker settings: the configuration keys and Kafka's remaining
+    /// settings.
     pub(crate) fn names(&self) -> BTreeSet<String> {
         let own = self.configured.iter().map(|entry| entry.name);
         let kafkas = catalogue::brokers().filter(|setting| !setting.row.is_internal);
@@ -74,7 +76,8 @@ impl Layers {
         all.map(str::to_owned).collect()
     }
 
-    /// The values of a setting, the one in force first. None where nobody has set it and it has no default.
+    /// Returns the values of a setting, the effective one first. Empty if it is unset and has no
+    /// default.
     pub(crate) fn chain(&self, name: &str) -> Vec<Layer> {
         let dynamic = [
             (&self.own, ConfigSource::DynamicBroker),
@@ -89,7 +92,8 @@ impl Layers {
         chain
     }
 
-    /// The chain of the broker's setting that is the default of a topic's. None where there is no such setting.
+    /// Returns the chain of the broker setting that provides a topic setting's default. Empty if
+    /// there is no such broker setting.
     pub(crate) fn default_of_topics(&self, setting: &str) -> &[Layer] {
         let of_topics = self.of_topics.get_or_init(|| {
             let with_default = catalogue::topics().filter_map(|setting| {
@@ -101,7 +105,7 @@ impl Layers {
         of_topics.get(setting).map_or(&[], Vec::as_slice)
     }
 
-    /// What is configured, and what is built in.
+    /// Returns the static and built-in values.
     fn fixed(&self, name: &str) -> Vec<Layer> {
         let row = catalogue::broker(name).map(|setting| setting.row);
         if let Some(entry) = self.configured.iter().find(|entry| entry.name == name) {
@@ -141,14 +145,14 @@ impl Layers {
         }
     }
 
-    /// What the configuration says of a key that Kafka does not have.
+    /// Returns the help text of a key that Kafka does not have.
     pub(crate) fn help_of(&self, name: &str) -> Option<&'static str> {
         let mut entries = self.configured.iter();
         let entry = entries.find(|entry| entry.name == name);
         entry.map(|entry| entry.help.trim())
     }
 
-    /// What such a key is, as far as it can be told by looking at its value.
+    /// Infers the type of such a key from its value.
     pub(crate) fn kind_of(&self, name: &str) -> Kind {
         let mut entries = self.configured.iter();
         let value = entries.find(|entry| entry.name == name);
@@ -163,7 +167,7 @@ impl Layers {
     }
 }
 
-/// The value of one of Millrace's keys in the words of Kafka's, where it has any.
+/// Converts the value of a Millrace key to the format of the equivalent Kafka setting, if possible.
 fn translated(name: &str, value: &str, unit: Unit) -> Option<String> {
     match unit {
         Unit::Same if name == "listeners" => match value {

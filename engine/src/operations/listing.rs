@@ -1,4 +1,4 @@
-//! Topics by a part of their names, in pages. All of it is told from this shard's image of the cluster, and no log is opened.
+//! Paged topic search by substring. It uses only this shard's metadata image and opens no logs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,40 +13,40 @@ use super::Caller;
 use crate::shard::Shard;
 use crate::shard::pace::{Pace, beside};
 
-/// Names that are told where none matches.
+/// The number of suggestions returned if nothing matches.
 const NEAR: usize = 3;
 
-/// Changes of a letter by which a name may differ to be near.
+/// Maximum edit distance of a suggestion.
 const MOST_CHANGES: usize = 3;
 
-/// Longer words are no slip of the pen.
+/// Longer search terms get no suggestions.
 const MAX_WORD: usize = 64;
 
-/// Which topics are wanted.
+/// The parameters of a topic search.
 pub(crate) struct TopicFilter<'a> {
-    /// A part of their names, in capitals or not.
+    /// A substring of the name, case-insensitive.
     pub(crate) word: &'a str,
-    /// The last that the caller has.
+    /// The last topic of the previous page.
     pub(crate) after: Option<&'a str>,
     pub(crate) limit: usize,
-    /// What puts them into another order than that of their names: the largest first.
+    /// Sorts by descending weight instead of by name.
     pub(crate) weights: Option<&'a HashMap<TopicId, u64>>,
 }
 
 /// A page of topics.
 pub(crate) struct Page {
-    /// How many match.
+    /// The total number of matches.
     pub(crate) total: usize,
     pub(crate) topics: Vec<ClusterTopic>,
     /// Whether more follow.
     pub(crate) goes_on: bool,
-    /// Where none matches: names that are nearly the word.
+    /// Similar names, if nothing matches.
     pub(crate) near: Vec<Arc<str>>,
 }
 
-/// Finds topics that the caller may know of.
+/// Lists matching topics that the caller may describe.
 pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
-    // The parts of a copy are shared with the original.
+    // Cloning is cheap: the copy shares its data with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let word = wanted.word.to_ascii_lowercase();
     let (mut matching, mut pace) = (Vec::new(), shard.pace());
@@ -60,7 +60,7 @@ pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter
     let total = matching.len();
     if let Some(weights) = wanted.weights {
         let weight = |topic: &ClusterTopic| weights.get(&topic.id).copied().unwrap_or(0);
-        // Those of one weight stay in the order of their names.
+        // Topics of equal weight stay in name order.
         let key = |(place, topic): (usize, &&ClusterTopic)| (Reverse(weight(topic)), place);
         let mut order = pace.map(matching.iter().enumerate(), key).await;
         let order = beside(total, move || {
@@ -72,7 +72,7 @@ pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter
     let from = match (wanted.after, wanted.weights) {
         (None, _) => 0,
         (Some(after), None) => matching.partition_point(|topic| &*topic.name <= after),
-        // One that is gone leads back to the beginning.
+        // If that topic no longer exists, restart from the beginning.
         (Some(after), Some(_)) => {
             let place = matching.iter().position(|topic| &*topic.name == after);
             place.map_or(0, |place| place + 1)
@@ -116,8 +116,7 @@ async fn near(
     near.into_iter().map(|(_, name)| name).collect()
 }
 
-/// Letters that have to be added, removed or exchanged to make a part at the front of `name` of `word` (Levenshtein's distance,
-/// without what the name has behind that).
+/// Returns the smallest Levenshtein distance between `word` and any prefix of `name`.
 fn changes(word: &str, name: &str) -> usize {
     let (word, name) = (word.as_bytes(), name.as_bytes());
     let name = &name[..name.len().min(word.len() + MOST_CHANGES)];

@@ -1,7 +1,8 @@
-//! What a shard judges logins by: users and their passwords, the issuer of tokens, and how many passwords are checked at a time.
+//! Per-shard authentication: users and passwords, the token issuer, and the limit on concurrent
+//! password checks.
 //!
-//! A password that a client sends as it is takes some milliseconds to check. That happens on the threads beside the shards, for a few
-//! at a time, so that wrong passwords cost the others nothing.
+//! Checking a plaintext password takes a few milliseconds. The checks run on blocking threads, a
+//! few at a time, so that wrong passwords do not slow down other clients.
 
 use std::cell::{OnceCell, RefCell};
 use std::io;
@@ -25,7 +26,8 @@ use crate::config::Config;
 use crate::shard::Shard;
 use crate::shard::services::Service;
 
-/// Clients with an old password come again at once, for ever (KIP-306).
+/// Delay after a failed login, because clients with an outdated password retry immediately and
+/// forever (KIP-306).
 pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 const _: () = assert!(
@@ -33,30 +35,30 @@ const _: () = assert!(
     "what is drawn for the one does for the other"
 );
 
-/// Passwords that a shard has checked at a time.
+/// Concurrent password checks per shard.
 const CHECKS_AT_A_TIME: usize = 1;
 
-/// Clients that wait for theirs; more are closed.
+/// Maximum clients waiting for a password check. Further ones are disconnected.
 const MAX_WAITING_CHECKS: usize = 1_000;
 
-/// The setting that says how long a login holds.
+/// The setting that limits the lifetime of a login.
 const MAX_REAUTH: &str = "connections.max.reauth.ms";
 
-/// Shorter ones would have clients log in before each request.
+/// Minimum login lifetime. With less, clients would reauthenticate before every request.
 const LEAST_LIFETIME_MS: u64 = 60_000;
 
-/// The ways to log in, the safest first.
+/// The password mechanisms, most secure first.
 const MECHANISMS: [Mechanism; 3] = [
     Mechanism::Scram(ScramMechanism::Sha512),
     Mechanism::Scram(ScramMechanism::Sha256),
     Mechanism::Plain,
 ];
 
-/// See the module's documentation.
+/// A shard's authentication state: password cache, check limit and token verifier.
 pub(crate) struct Logins {
     passwords: OnceCell<RefCell<GoodPasswords>>,
     checks: MemoryBudget,
-    /// None while nobody's tokens are taken.
+    /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
 }
 
@@ -73,17 +75,17 @@ impl Default for Logins {
 impl Service for Logins {}
 
 impl Shard {
-    /// What logins are judged by, whatever the protocol.
+    /// Returns the authentication state shared by all protocols.
     pub(crate) fn logins(&self) -> &Logins {
         self.service()
     }
 }
 
 impl Logins {
-    /// Lets `judge` decide by the users that there are now.
+    /// Runs `judge` with verifiers for the current users.
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// The system cannot provide random bytes.
     pub(crate) fn judge<T>(
         &self,
         shard: &Shard,
@@ -100,26 +102,27 @@ impl Logins {
         }))
     }
 
-    /// Checks a password beside the shard.
+    /// Checks a password on a blocking thread.
     ///
     /// # Errors
-    /// Too many wait.
+    /// Too many checks are waiting.
     pub(crate) async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
         let _turn = self.checks.acquire(1).await?;
         Ok(blocking(move || check.run()).await)
     }
 
-    /// From now on tokens are judged so, or nobody's are taken.
+    /// Sets the token verifier. `None` disables token logins.
     pub(crate) fn take_tokens_of(&self, issuer: Option<Arc<TokenVerifier>>) {
         self.tokens.replace(issuer);
     }
 
-    /// Whether anybody can log in by a token.
+    /// Returns whether token logins are enabled.
     pub(crate) fn take_tokens(&self) -> bool {
         self.tokens.borrow().is_some()
     }
 
-    /// The ways to log in on a connection. One that others can listen to has only those that send no secret.
+    /// Returns the mechanisms offered on a connection. If it can be eavesdropped, only those that
+    /// send no secret are offered.
     pub(crate) fn offered(&self, config: &Config, is_private: bool) -> Vec<Mechanism> {
         self.settings(config).offered(is_private).collect()
     }
@@ -133,10 +136,10 @@ impl Logins {
             .expect("there are mechanisms, and no lifetime is too short")
     }
 
-    /// Begins a login that is bound to its connection by this key.
+    /// Starts a login that is bound to its connection by this key.
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// The system cannot provide random bytes.
     pub(crate) fn begin_bound(
         &self,
         shard: &Shard,
@@ -148,17 +151,17 @@ impl Logins {
         Ok(BoundLogin::begin(message, key, by, nonce))
     }
 
-    /// Who knows this password, for a protocol that has nothing but a name and a password.
+    /// Authenticates a user, for protocols that carry only a name and a password.
     ///
     /// # Errors
-    /// The password is not the user's, or cannot be checked now.
+    /// The credentials are wrong, or cannot be checked now.
     pub(crate) async fn log_in(
         &self,
         shard: &Shard,
         user: &str,
         password: &Secret,
     ) -> Result<Principal, NoLogin> {
-        // No login outlives its request.
+        // The time is irrelevant: this login lasts for one request only.
         let now = Now {
             steady_ms: 0,
             unix_ms: 0,
@@ -195,10 +198,10 @@ impl Logins {
     }
 }
 
-/// Why somebody is not logged in.
+/// The reason for a failed login.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLogin {
-    /// For the log, not for the client.
+    /// The credentials were rejected. The reason is for the log, not for the client.
     #[error(transparent)]
     Refused(#[from] LoginFailure),
     /// Too many passwords are being checked, or the system has no random bytes.
@@ -206,10 +209,10 @@ pub(crate) enum NoLogin {
     Unjudged(#[from] io::Error),
 }
 
-/// A broker's part of a nonce.
+/// Generates the broker's part of a nonce.
 ///
 /// # Errors
-/// The system gives no random bytes.
+/// The system cannot provide random bytes.
 pub(crate) fn nonce() -> io::Result<[u8; NONCE_LEN]> {
     let drawn = [random_bits()?, random_bits()?].concat();
     let mut nonce = [0; NONCE_LEN];
@@ -217,14 +220,15 @@ pub(crate) fn nonce() -> io::Result<[u8; NONCE_LEN]> {
     Ok(nonce)
 }
 
-/// How long a login holds; `None` for as long as its connection.
+/// Returns the lifetime of a login, or `None` if it lasts as long as the connection.
 pub(crate) fn lifetime(config: &Config) -> Option<Duration> {
     let stated = config.settings_of_kafka.get(MAX_REAUTH);
     let lifetime_ms: u64 = stated.and_then(|text| text.parse().ok()).unwrap_or(0);
     (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.max(LEAST_LIFETIME_MS)))
 }
 
-/// Made up from what every broker of the cluster has and no stranger is told.
+/// Derives the decoy from a secret that all brokers share and never disclose to unauthenticated
+/// clients.
 fn decoy(cluster: &Cluster) -> Decoy {
     let settings = cluster.configs(ConfigOwner::AllBrokers).iter();
     let mut founding = settings.filter(|entry| entry.name == FOUNDING_SETTING);

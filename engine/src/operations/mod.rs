@@ -1,38 +1,39 @@
-//! What clients ask of the broker, once for every protocol.
+//! The broker's operations, shared by all protocols.
 //!
-//! The handlers of a protocol only translate: its messages into the plain types here, and answers and refusals back. What
-//! holds where a client says nothing, what is refused, in which order and with which code, is decided here.
+//! Protocol handlers only translate their messages to the plain types here, and results and errors
+//! back. Defaults, validation, the order of checks and error codes are decided here.
 //!
-//! | file | what can be asked for |
+//! | file | operations |
 //! | --- | --- |
-//! | `topics` | to create, describe, grow and delete topics |
-//! | `listing` | to find topics by a part of their names, in pages |
-//! | `figures` | how far the logs of partitions have come, where they are open |
-//! | `settings` | to change settings of topics, brokers, groups and subscriptions to clients' metrics |
-//! | `topic_settings` | what a topic's settings are, and what they are for |
-//! | `layers` | which value a setting has, and where it comes from |
-//! | `records` | to find offsets in partitions, and to delete records |
-//! | `browse` | to read some records, backwards too, and to find those that match |
-//! | `produce` | to append a record without being a producer |
-//! | `progress` | how far groups have come, to send them elsewhere |
-//! | `timeline` | how much was written when |
-//! | `readers` | to read partitions: from which replicas |
-//! | `fetch` | to consume a partition |
-//! | `producers` | who produces to a partition |
-//! | `groups` | to ask the coordinators of consumer groups |
-//! | `transactions` | to ask their coordinators, to end them in partitions |
-//! | `rules` | to list access rules, and to exchange them |
-//! | `quotas` | to list quotas, and to change them |
-//! | `users` | to give users passwords, and to take them away |
-//! | `cluster` | to move partitions, to elect leaders, to let brokers and voters come and go |
+//! | `topics` | create, describe, grow and delete topics |
+//! | `listing` | search topics by substring, in pages |
+//! | `figures` | get offsets and sizes of open logs |
+//! | `settings` | change settings of topics, brokers, groups and client metrics subscriptions |
+//! | `topic_settings` | describe a topic's settings |
+//! | `layers` | resolve the value and source of a setting |
+//! | `records` | look up offsets and delete records |
+//! | `browse` | read and search records, forward or backward |
+//! | `produce` | append a single record without a producer |
+//! | `progress` | get group lag and reset offsets |
+//! | `timeline` | get the write volume over time |
+//! | `readers` | choose which replicas may be read |
+//! | `fetch` | consume a partition |
+//! | `producers` | list the producers of a partition |
+//! | `groups` | call group coordinators |
+//! | `transactions` | call transaction coordinators and write markers |
+//! | `rules` | list and change ACLs |
+//! | `quotas` | list and change quotas |
+//! | `users` | set and remove passwords |
+//! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
-//! `bootstrap` makes the users that the broker finds in files at its start.
-//! `logins` finds out who somebody is.
-//! `as_text` writes what brokers ask each other for people ([`crate::neighbours`]).
-//! `names` finds the topic that is meant, `owners` asks the shards that own partitions, `rights` and `group_rights` what a caller may do.
+//! Supporting modules: `bootstrap` creates users from files at startup, `logins` authenticates
+//! clients, `as_text` serializes queries between brokers ([`crate::neighbours`]), `names` resolves
+//! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
+//! callers.
 //!
-//! **Invariant:** each operation has a [`Caller`], and no type of a protocol.
-//! **Invariant:** each operation asks first whether the caller may do it ([`Caller::may`]), and says what it has changed ([`Caller::has`]).
+//! **Invariant:** every operation takes a [`Caller`] and no protocol type.
+//! **Invariant:** every operation first authorizes the caller ([`Caller::may`]), and records its
+//! changes in the audit log ([`Caller::has`]).
 
 pub(crate) mod as_text;
 pub(crate) mod bootstrap;
@@ -71,17 +72,18 @@ use crate::shard::Shard;
 pub(crate) use caller::{Caller, Protocol, Who};
 pub(crate) use rights::Rights;
 
-/// What is to become of a change.
+/// Whether a change is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// It is made. When the answer comes it is durable, and known to every shard of this broker.
+    /// Apply the change. On return it is durable and visible on every shard of this broker.
     Make,
-    /// It is made on a copy of this shard's image of the cluster, so that it is refused by the same code as a real one.
+    /// Apply it to a copy of this shard's metadata image, so that the same code validates it as a
+    /// real change.
     Rehearse,
 }
 
 impl Intent {
-    /// As clients say it.
+    /// Converts a request's `validate_only` flag.
     pub(crate) fn of(validate_only: bool) -> Self {
         match validate_only {
             true => Self::Rehearse,
@@ -90,7 +92,7 @@ impl Intent {
     }
 }
 
-/// Makes a change of the metadata, or says whether it could be made.
+/// Applies or validates a metadata change.
 async fn change(shard: &Shard, request: ClusterRequest, intent: Intent) -> Result<(), Refusal> {
     match intent {
         Intent::Rehearse => shard.metadata().cluster().rehearse(request),

@@ -1,4 +1,4 @@
-//! Which partition a request means: topics by name or by id, partitions by index.
+//! Resolves the topics and partitions of a request: topics by name or id, partitions by index.
 
 use millrace_model::{ErrorCode, LogId, PartitionId, TopicId, TopicName};
 use millrace_replication::Refusal;
@@ -8,15 +8,15 @@ use millrace_security::rules::Resource;
 use super::Caller;
 use crate::shard::{Shard, partition_count};
 
-/// The log of Kafka's controllers. A topic of this name would be taken for it.
+/// The name of Kafka's metadata log. A topic with this name would be mistaken for it.
 pub(crate) const KAFKAS_METADATA: &str = "__cluster_metadata";
 
-/// How a request names a topic.
+/// A reference to a topic in a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asked<'a> {
-    /// As always.
+    /// By name.
     Name(&'a str),
-    /// Since KIP-516.
+    /// By id (KIP-516).
     Id(TopicId),
 }
 
@@ -28,10 +28,10 @@ pub(crate) struct Named {
     pub(crate) partitions: u32,
 }
 
-/// The topic that is asked for.
+/// Looks up a topic.
 ///
 /// # Errors
-/// There is none.
+/// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
 pub(crate) fn find(shard: &Shard, asked: Asked<'_>) -> Result<Named, Refusal> {
     let cluster = shard.metadata().cluster();
     let (topic, refusal) = match asked {
@@ -51,10 +51,10 @@ pub(crate) fn find(shard: &Shard, asked: Asked<'_>) -> Result<Named, Refusal> {
     }
 }
 
-/// The topic that is asked for, by a caller who may do this with it.
+/// Looks up a topic and authorizes `operation` on it.
 ///
 /// # Errors
-/// He may not, whether there is such a topic or not; or there is none.
+/// The caller is not authorized, whether or not the topic exists; or the topic does not exist.
 pub(crate) fn find_for(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -65,16 +65,16 @@ pub(crate) fn find_for(
     match (&found, asked) {
         (Ok(known), _) => caller.may_with_topic(operation, (known.id, &known.name))?,
         (Err(_), Asked::Name(name)) => caller.may(operation, Resource::topic(name))?,
-        // Nobody can guess an id.
+        // Ids cannot be guessed, so the error reveals nothing.
         (Err(_), Asked::Id(_)) => {}
     }
     found
 }
 
-/// Refuses a caller who may not do this with a topic. One that does not exist is nobody's.
+/// Authorizes `operation` on a topic. Succeeds if the topic does not exist.
 ///
 /// # Errors
-/// He may not.
+/// The caller is not authorized.
 pub(crate) fn may_use(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -92,10 +92,10 @@ pub(crate) fn may_use(
 }
 
 impl Named {
-    /// The log of one of its partitions.
+    /// Returns the log id of one of its partitions.
     ///
     /// # Errors
-    /// It has no such partition.
+    /// `UNKNOWN_TOPIC_OR_PARTITION` if the index is out of range.
     pub(crate) fn partition(&self, index: i32) -> Result<LogId, Refusal> {
         let partition = u32::try_from(index).ok();
         let partition = partition.filter(|index| *index < self.partitions);
@@ -110,7 +110,7 @@ impl Named {
     }
 }
 
-/// Whether a topic may have this name.
+/// Returns whether this is a valid topic name.
 pub(crate) fn is_legal(name: &str) -> bool {
     TopicName::parse(name).is_ok()
 }

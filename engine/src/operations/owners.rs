@@ -1,4 +1,4 @@
-//! Questions about many partitions, each answered by the shard that owns it.
+//! Runs per-partition queries on the shards that own the partitions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,10 +10,10 @@ use millrace_replication::Refusal;
 use crate::join::Together;
 use crate::shard::Shard;
 
-/// Questions for one owner, with the place of each among all.
+/// The queries for one shard, with their indexes in the full list.
 type Questions<Q> = (Vec<usize>, Vec<(LogId, Q)>);
 
-/// Asks the shard that owns a partition, which may be this one.
+/// Runs `answer` on the shard that owns a partition, which may be this one.
 pub(crate) async fn ask_owner<T, F>(
     shard: &Rc<Shard>,
     log: LogId,
@@ -26,8 +26,8 @@ where
     shard.on(shard.owner(log), answer).await?
 }
 
-/// One message to each owner, with all that it is asked; the answers in the order of the questions.
-/// An owner answers its questions one after the other.
+/// Sends each owner all its queries in one message, and returns the results in query order. An
+/// owner runs its queries sequentially.
 pub(crate) async fn ask_owners<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<(LogId, Q)>,
@@ -79,7 +79,7 @@ where
         .collect()
 }
 
-/// As [`ask_owners`], where some questions have their answer already.
+/// Like [`ask_owners`], but passes through queries that have already failed.
 pub(crate) async fn ask_owners_unless<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<Result<(LogId, Q), Refusal>>,

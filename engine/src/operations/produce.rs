@@ -1,4 +1,4 @@
-//! A single record from somebody who has no producer of his own.
+//! Appends a single record for a caller that has no producer.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::notice::Signal;
 use crate::partition::{ProducedBatch, Scrutiny, Sent};
 use crate::shard::Shard;
 
-/// A replica that has not stored the record by then is not going to soon.
+/// Timeout for replication. A replica that takes longer is unlikely to finish soon.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A record to be.
+/// A record to append.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NewRecord {
     pub(crate) key: Option<Vec<u8>>,
@@ -31,10 +31,11 @@ pub(crate) struct NewRecord {
     pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Appends a record, and waits until all replicas in sync have it.
+/// Appends a record and waits until all in-sync replicas have it.
 ///
 /// # Errors
-/// The caller may not, another broker leads the partition, or the topic does not take it.
+/// The caller is not authorized, another broker leads the partition, or the topic rejects the
+/// record.
 pub(crate) async fn produce(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -96,7 +97,7 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
     }
 }
 
-/// What becomes of the record.
+/// Receives the result of the append.
 #[derive(Default)]
 struct Fate(Signal<Outcome>);
 

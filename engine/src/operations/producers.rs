@@ -1,4 +1,4 @@
-//! Who produces to a partition.
+//! Lists the producers of a partition.
 
 use std::rc::Rc;
 
@@ -17,14 +17,16 @@ use crate::shard::Shard;
 /// An idempotent producer of a partition.
 pub(crate) struct Described {
     pub(crate) producer: ActiveProducer,
-    /// The largest timestamp of its last batch. That of its append, if the batch cannot be read: it may be gone.
+    /// The largest timestamp of its last batch, or the append time if that batch is deleted or
+    /// unreadable.
     pub(crate) last_timestamp: Timestamp,
 }
 
-/// Lists the idempotent producers of partitions. Every replica in sync answers: who looks for hanging transactions asks each broker.
+/// Lists the idempotent producers of partitions. Any in-sync replica responds, because tools that
+/// look for hanging transactions query every broker.
 ///
 /// # Errors
-/// Of each partition: the caller may not read it, or this broker has no replica of it in sync.
+/// Per partition: the caller may not read it, or this broker has no in-sync replica of it.
 pub(crate) async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

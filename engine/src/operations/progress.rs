@@ -1,4 +1,4 @@
-//! How far groups have come in the partitions that they read, and how old the next record is that waits for them.
+//! Consumer group progress: committed offsets, lag, and the age of the next unread record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -25,49 +25,51 @@ use crate::partition::Partition;
 use crate::shard::pace::beside;
 use crate::shard::{Shard, partition_count};
 
-/// Groups whose offsets are looked at for one list. Of more only the names are told.
+/// Maximum groups per listing whose offsets are looked up. Further groups are listed without
+/// details.
 const MAX_GROUPS: usize = 2_000;
 
-/// Records that one look at groups reads from the device for their time: a page that is left open must not keep the device busy.
+/// Maximum device reads per query to find record timestamps, so that an open console page does not
+/// keep the device busy.
 const MAX_DEVICE_READS: usize = 128;
 
-/// A partition of a group.
+/// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Place {
     pub(crate) topic: String,
     pub(crate) partition: u32,
-    /// The next offset to be read, if any was committed.
+    /// The committed offset (the next to be read), if any.
     #[serde(with = "as_text::option")]
     pub(crate) committed: Option<Offset>,
-    /// Where committed records end. None where the broker that tells it does not know.
+    /// The last stable offset, or `None` if the responding broker does not know it.
     #[serde(with = "as_text::option")]
     pub(crate) end: Option<Offset>,
-    /// When the next record to be read was made, if one waits.
+    /// The timestamp of the next unread record, if there is one.
     #[serde(with = "as_text::option")]
     pub(crate) next_at: Option<Timestamp>,
 }
 
-/// A group, with what it reads.
+/// A group and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {
     pub(crate) group: String,
-    /// Kafka's names of its state and of the protocol that it runs.
+    /// Kafka's names for the group's state and type.
     pub(crate) state: String,
     pub(crate) kind: String,
-    /// For example `consumer`.
+    /// The protocol type, for example `consumer`.
     pub(crate) protocol: String,
     pub(crate) assignor: String,
     pub(crate) epoch: i32,
-    /// How many members it has. A list does not name them.
+    /// The number of members. A listing leaves `members` empty.
     pub(crate) size: usize,
     pub(crate) members: Vec<Member>,
     pub(crate) places: Vec<Place>,
 }
 
-/// All groups that this broker coordinates, and that the caller may know of.
+/// Lists the groups that this broker coordinates and the caller may describe.
 ///
 /// # Errors
-/// They are not known yet.
+/// The coordinators are not loaded yet.
 pub(crate) async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<Reading>, Refusal> {
     let listed = match groups::ask(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
@@ -88,10 +90,10 @@ pub(crate) async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<Re
     Ok(all)
 }
 
-/// One group.
+/// Returns one group.
 ///
 /// # Errors
-/// There is none, or its coordinator is elsewhere.
+/// The group does not exist, or another broker is its coordinator.
 pub(crate) async fn one(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -102,10 +104,11 @@ pub(crate) async fn one(
     Ok(reading)
 }
 
-/// Sets the offsets of a group without members: topics, partitions, and the next offset to be read. The codes are in their order.
+/// Sets the offsets of an empty group. Each entry is a topic, a partition and the next offset to
+/// read. Returns one error code per entry, in order.
 ///
 /// # Errors
-/// The group has members, the caller may not, or its coordinator is elsewhere.
+/// The group has members, the caller is not authorized, or another broker is the coordinator.
 pub(crate) async fn set_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -139,7 +142,7 @@ pub(crate) async fn set_offsets(
 /// Deletes a group.
 ///
 /// # Errors
-/// It has members, the caller may not, or its coordinator is elsewhere.
+/// The group has members, the caller is not authorized, or another broker is the coordinator.
 pub(crate) async fn delete(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -151,7 +154,7 @@ pub(crate) async fn delete(
     }
 }
 
-/// What a member reads: topics and partitions.
+/// Returns a member's assigned topics and partitions.
 fn assigned(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
     match &member.consumer {
         Some(assignment) => {
@@ -159,14 +162,14 @@ fn assigned(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
             let by_name = current.map(|(_, topic, partitions)| (topic.clone(), partitions.clone()));
             by_name.collect()
         }
-        // Another protocol than the consumers' may have anything there.
+        // Other protocol types may store arbitrary bytes here.
         None => ConsumerProtocolAssignment::decode(&member.assignment)
             .map(|assignment| assignment.partitions)
             .unwrap_or_default(),
     }
 }
 
-/// A group of which only the list tells.
+/// Builds an entry from the listing alone, without details.
 fn by_name(listed: ListedGroup) -> Reading {
     Reading {
         group: listed.group,
@@ -202,7 +205,7 @@ fn told(group: DescribedGroup, places: Vec<Place>) -> Reading {
     }
 }
 
-/// What the coordinator knows.
+/// Gets a group's description and committed offsets from its coordinator.
 async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Reading, Refusal> {
     let describe = Request::Describe {
         group: group.to_owned(),
@@ -231,7 +234,7 @@ async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Rea
     Ok(beside(items, move || reading(described, offsets)).await)
 }
 
-/// A group with the partitions that it has committed offsets for or reads.
+/// Builds a group's entry, with every partition that has a committed offset or is assigned.
 fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading {
     let committed: BTreeMap<(String, u32), Offset> = offsets
         .into_iter()
@@ -257,7 +260,7 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading 
     told(described, places)
 }
 
-/// Asks the owners of the partitions that this broker has. Their logs are opened.
+/// Fills in the end offset and next timestamp of the partitions on this broker. Opens their logs.
 pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item = &'a mut Place>) {
     let (mut asked, mut questions) = (Vec::new(), Vec::new());
     let reads = Arc::new(AtomicUsize::new(0));
@@ -286,7 +289,7 @@ pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item 
     }
 }
 
-/// The partition that a place is in, if there still is one.
+/// Returns the partition's log id, if the partition still exists.
 pub(crate) fn log_of(shard: &Shard, place: &Place) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(&place.topic)?;
@@ -296,8 +299,9 @@ pub(crate) fn log_of(shard: &Shard, place: &Place) -> Option<LogId> {
     })
 }
 
-/// When the record at an offset was made: by its batch, and when `reads` of the device are used up, as late as its block allows.
-/// A block of a quiet partition spans hours, so by that alone a group that has stopped seems to keep up.
+/// Returns the timestamp of the record at an offset, taken from its batch. Once the device `reads`
+/// are used up, falls back to the largest timestamp of its block. That is only a fallback, because
+/// a block of a quiet partition spans hours, which would hide the lag of a stopped group.
 async fn time_at(partition: &Partition, offset: Offset, reads: &AtomicUsize) -> Option<Timestamp> {
     let log = partition.log();
     let offset = offset.max(log.log_start());

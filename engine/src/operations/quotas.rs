@@ -1,4 +1,4 @@
-//! Quotas: to list them, and to change those of a user, a client id or an address.
+//! Lists and changes the quotas of users, client ids and addresses.
 
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -11,10 +11,10 @@ use super::users::allow_access_control;
 use super::{Caller, Intent, change};
 use crate::shard::Shard;
 
-/// The quotas that a filter finds.
+/// Returns the quotas that match a filter.
 ///
 /// # Errors
-/// The caller may not see them.
+/// The caller is not authorized.
 pub(crate) fn find(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -30,10 +30,11 @@ pub(crate) fn find(
         .collect())
 }
 
-/// Gives somebody other quotas, or takes them away.
+/// Sets or removes the quotas of an entity.
 ///
 /// # Errors
-/// The caller may not, there are too many, or a broker is too old to know of quotas.
+/// The caller is not authorized, there are too many quotas, or a broker is too old to support
+/// quotas.
 pub(crate) async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,

@@ -1,4 +1,4 @@
-//! Who reads a partition: from which replica, and up to where.
+//! Read options: which replica a consumer may read, and up to which offset.
 
 use std::rc::Rc;
 
@@ -11,22 +11,22 @@ use crate::shard::Shard;
 /// Which replica a consumer reads from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadSource {
-    /// The leader's: what it shows is all that is committed.
+    /// Only the leader, which has all committed records.
     Leader,
-    /// Any that is in sync, up to the high watermark that it knows.
+    /// Any in-sync replica, up to its own high watermark.
     InSync,
 }
 
-/// What a consumer wants to see of transactions.
+/// A consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    /// All that is replicated, whatever becomes of its transaction.
+    /// All replicated records, whatever the outcome of their transactions.
     Uncommitted,
-    /// Nothing whose transaction is open.
+    /// Only records below the last stable offset.
     Committed,
 }
 
-/// How a consumer reads that has its records pushed.
+/// The read options of a consumer that has records pushed to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reading {
     pub(crate) source: ReadSource,
@@ -34,7 +34,7 @@ pub(crate) struct Reading {
 }
 
 impl Isolation {
-    /// Where a consumer's reading ends for now.
+    /// Returns the offset up to which a consumer may currently read.
     pub(crate) fn end(self, partition: &Partition) -> Offset {
         match self {
             Self::Uncommitted => partition.readable_end(),
@@ -44,10 +44,10 @@ impl Isolation {
 }
 
 impl ReadSource {
-    /// Refuses a partition of which this broker has no such replica. Any shard can be asked.
+    /// Checks that this broker has a suitable replica of the partition. Works on any shard.
     ///
     /// # Errors
-    /// There is no such partition, or another broker has to be asked.
+    /// The partition does not exist, or must be read from another broker.
     pub(crate) fn check(self, shard: &Shard, log: LogId) -> Result<(), Refusal> {
         match self {
             Self::Leader => shard.metadata().led(log).map(drop),
@@ -55,10 +55,11 @@ impl ReadSource {
         }
     }
 
-    /// This broker's replica, if it is such a one, opened if need be by the shard that owns it.
+    /// Returns this broker's replica if it is suitable, opening it if necessary. Must run on the
+    /// owning shard.
     ///
     /// # Errors
-    /// As [`Self::check`], or its log cannot be opened.
+    /// The same as [`Self::check`], or the log cannot be opened.
     pub(crate) async fn replica(
         self,
         shard: &Rc<Shard>,

@@ -1,6 +1,7 @@
-//! What stands where in a partition, and the deletion of its first records.
+//! Offset lookups and record deletion.
 //!
-//! Any shard can be asked about any partitions that this broker leads; those that own them answer.
+//! These functions can be called on any shard for any partitions that this broker leads; the work
+//! runs on the owning shards.
 
 use std::rc::Rc;
 
@@ -20,42 +21,43 @@ use crate::partition::{Partition, end_unknown};
 use crate::planted::{Planted, is_planted};
 use crate::shard::{Shard, longest_batch};
 
-/// Bytes read at a time where the largest timestamp is looked for.
+/// Bytes read at a time while searching for the largest timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
 
-/// Partitions, each with a question; or why there is none, which is the answer then.
+/// Per-partition queries. An entry that is already an error becomes that partition's result.
 pub(crate) type Questions<Q> = Vec<Result<(LogId, Q), Refusal>>;
 
-/// Which offset is looked for.
+/// The position to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Position {
-    /// Where the log starts.
+    /// The log start offset.
     Earliest,
-    /// Behind the last record that is committed.
+    /// The offset after the last committed record.
     Latest,
-    /// This one.
+    /// The given offset.
     At(#[serde(with = "as_text")] Offset),
-    /// That of the first record whose timestamp is this or later.
+    /// The first record with this timestamp or a later one.
     Since(#[serde(with = "as_text")] Timestamp),
-    /// That of the first record with the largest timestamp.
+    /// The first record with the largest timestamp.
     LargestTimestamp,
 }
 
-/// An offset that was looked for.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FoundOffset {
     pub(crate) offset: Offset,
-    /// That of its record, if it was found by timestamp; else [`Timestamp::NONE`].
+    /// The record's timestamp if it was found by timestamp; otherwise [`Timestamp::NONE`].
     pub(crate) timestamp: Timestamp,
-    /// The epoch of its record; behind the last one that of the leader, who will append there.
+    /// The record's leader epoch, or the current one at the end of the log.
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
-/// Finds offsets, for a caller that believes in the leader epoch beside each, if in any. `None` where no record is what is
-/// looked for.
+/// Looks up offsets. Each query may carry the caller's current leader epoch. A result is `None` if
+/// no record matches.
 ///
 /// # Errors
-/// Of each partition: this broker does not lead it, another epoch is current, or its new leader does not know yet what is committed.
+/// Per partition: this broker is not the leader, the leader epoch does not match, or a new leader
+/// does not know the high watermark yet.
 pub(crate) async fn find_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -75,11 +77,12 @@ pub(crate) async fn find_offsets(
     ask_owners_unless(shard, questions, find).await
 }
 
-/// Finds, for each partition, the last epoch with records that is not above the one asked for, and where its records end. For a caller
-/// that believes in the second epoch, if in any. `None` where the epoch asked for is yet to come.
+/// For each partition, finds the largest epoch with records that does not exceed the requested one,
+/// and its end offset. The optional second epoch is the caller's current leader epoch. A result is
+/// `None` if the requested epoch is in the future.
 ///
 /// # Errors
-/// As [`find_offsets`].
+/// The same as [`find_offsets`].
 pub(crate) async fn find_ends_of_epochs(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -94,7 +97,7 @@ pub(crate) async fn find_ends_of_epochs(
         let current = partition.leader_epoch();
         Ok(match asked.cmp(&current) {
             std::cmp::Ordering::Greater => None,
-            // It is this broker's, whether it has written yet or not.
+            // The current epoch ends at the log end, even if it has no records yet.
             std::cmp::Ordering::Equal => Some((current, partition.log().accepted_end())),
             std::cmp::Ordering::Less => Some(partition.log().end_offset_for_epoch(asked)),
         })
@@ -102,10 +105,12 @@ pub(crate) async fn find_ends_of_epochs(
     ask_owners_unless(shard, questions, find).await
 }
 
-/// Deletes the records of partitions before an offset, or all that are committed. Returns where each log starts then.
+/// Deletes the records before an offset, or all committed records. Returns the new log start
+/// offsets.
 ///
 /// # Errors
-/// Of each partition: it is the broker's own, this broker does not lead it, the offset is not committed, or the topic is only compacted.
+/// Per partition: the topic is internal or only compacted, this broker is not the leader, or the
+/// offset is above the high watermark.
 pub(crate) async fn delete_before(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -129,7 +134,7 @@ pub(crate) async fn delete_before(
     ask_owners_unless(shard, questions.collect(), delete).await
 }
 
-/// The questions, refused where the caller may not ask them.
+/// Replaces the queries that the caller is not authorized for with errors.
 pub(super) fn allowed<Q>(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -144,17 +149,17 @@ pub(super) fn allowed<Q>(
     questions.into_iter().map(question).collect()
 }
 
-/// What a partition takes of its producers.
+/// The settings and limits that apply to a partition's producers.
 pub(crate) struct Takes {
     pub(crate) settings: Rc<TopicSettings>,
-    /// Bytes of the longest batch.
+    /// Maximum batch size in bytes.
     pub(crate) longest_batch: usize,
 }
 
-/// Admits a producer to a partition, on whichever shard.
+/// Checks that the caller may produce to a partition. Works on any shard.
 ///
 /// # Errors
-/// The caller may not write to it, there is no such partition, or only the broker writes to it.
+/// The caller is not authorized, the partition does not exist, or the topic is internal.
 pub(crate) fn admit_producer(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -168,10 +173,10 @@ pub(crate) fn admit_producer(
     })
 }
 
-/// Refuses a batch of `len` bytes that is longer than its partition takes ([`Takes::longest_batch`]).
+/// Checks a batch of `len` bytes against the partition's limit ([`Takes::longest_batch`]).
 ///
 /// # Errors
-/// It is.
+/// `MESSAGE_TOO_LARGE` if the batch exceeds the limit.
 pub(crate) fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
     if len <= longest {
         return Ok(());
@@ -180,22 +185,22 @@ pub(crate) fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal>
     Err(Refusal::new(ErrorCode::MessageTooLarge, message))
 }
 
-/// An identity for an idempotent producer, which nobody had before.
+/// Allocates a new, unique id for an idempotent producer.
 ///
 /// # Errors
-/// The caller may write to no topic, or the cluster cannot give out any now.
+/// The caller may not write to any topic, or the cluster cannot allocate ids now.
 pub(crate) async fn new_producer(
     shard: &Shard,
     caller: &Caller<'_>,
 ) -> Result<ProducerId, Refusal> {
-    // Whoever may write to a topic may do so idempotently (KIP-679).
+    // Write permission on any topic implies idempotent writes (KIP-679).
     if !caller.can_with_any(Operation::Write, ResourceType::Topic) {
         caller.may(Operation::IdempotentWrite, Resource::CLUSTER)?;
     }
     shard.producer_id().await
 }
 
-/// How the log of a partition stands.
+/// The state of a partition's log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionStatus {
     /// The shard that owns it.
@@ -205,14 +210,14 @@ pub(crate) struct PartitionStatus {
     pub(crate) log_end: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) segments: usize,
-    /// On the disk.
+    /// Size on disk.
     pub(crate) bytes: u64,
 }
 
-/// Tells how the log of a partition stands.
+/// Returns the state of a partition's log.
 ///
 /// # Errors
-/// This broker does not lead it.
+/// This broker is not the leader.
 pub(crate) async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -235,14 +240,14 @@ pub(crate) async fn describe(
     ask_owner(shard, log, describe).await
 }
 
-/// A partition of this shard, for a caller that believes in this leader epoch.
+/// Returns a partition of this shard after checking leadership and the caller's leader epoch.
 async fn led(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: Option<LeaderEpoch>,
 ) -> Result<Rc<Partition>, Refusal> {
     let partition = shard.partition(log).await?;
-    // The image may name this broker before its log is ready to be led.
+    // The metadata may name this broker as leader before its log is ready.
     if !is_planted(Planted::EndOfFollowerTold) {
         partition.check_leads()?;
     }
@@ -251,7 +256,7 @@ async fn led(
     Ok(partition)
 }
 
-/// The code for a caller that believes in another leader epoch than the partition's.
+/// Checks the caller's leader epoch against the partition's.
 pub(super) fn check_epoch(
     partition: &Partition,
     claimed: Option<LeaderEpoch>,
@@ -264,7 +269,7 @@ pub(super) fn check_epoch(
     }
 }
 
-/// The epoch of the record at an offset.
+/// Returns the leader epoch of the record at an offset.
 fn epoch_at(partition: &Partition, offset: Offset) -> LeaderEpoch {
     let log = partition.log();
     let epochs = log.leader_epochs();
@@ -276,7 +281,7 @@ fn epoch_at(partition: &Partition, offset: Offset) -> LeaderEpoch {
     }
 }
 
-/// Offset and timestamp of what a position stands for, in a partition of this shard that is led here.
+/// Resolves a position to an offset and timestamp, in a partition that this shard owns and leads.
 pub(crate) async fn locate(
     partition: &Partition,
     position: Position,
@@ -303,8 +308,9 @@ pub(crate) async fn locate(
     }
 }
 
-/// What was found, if the caller may read it. While a new leader does not know that, nobody is told that there is nothing: a consumer would
-/// begin behind the records it wants.
+/// Returns the found record if it is visible at this isolation level. A new leader that does not
+/// know the high watermark yet returns an error rather than "not found", which would make a
+/// consumer skip the records it wants.
 fn visible(
     partition: &Partition,
     found: Option<(Offset, Timestamp)>,
@@ -323,7 +329,7 @@ fn visible(
     }
 }
 
-/// The first record with the largest timestamp.
+/// Finds the first record with the largest timestamp.
 async fn find_largest_timestamp(
     partition: &Partition,
     isolation: Isolation,
@@ -336,8 +342,8 @@ async fn find_largest_timestamp(
     if largest == Timestamp::NONE || found.is_some() {
         return Ok(found);
     }
-    // The log knows a larger one than its readers do: of a record that is on its way to the device,
-    // or was deleted from the middle of a segment.
+    // The log's largest timestamp is not visible to readers: its record is not durable yet, or was
+    // deleted from the middle of a segment. Scan the visible records instead.
     let (mut from, end) = (log.log_start(), isolation.end(partition));
     let mut largest = Timestamp::NONE;
     while from < end {

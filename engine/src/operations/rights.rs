@@ -1,7 +1,7 @@
-//! What a caller may do.
+//! Authorization of callers.
 //!
-//! Each operation asks [`Caller::may`] first, whatever protocol it is asked by. Where nobody has to log in there are no rules to ask, and a
-//! question costs a branch.
+//! Every operation calls [`Caller::may`] first, whatever the protocol. If no ACLs apply, a check
+//! costs one branch.
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
@@ -15,16 +15,16 @@ use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_
 use super::{Caller, Who};
 use crate::audit::Denied;
 
-/// The access rules, as a caller meets them.
+/// The ACLs that apply to a caller.
 #[derive(Clone, Copy)]
 pub(crate) struct Rights<'a> {
     pub(crate) rules: &'a Rules,
-    /// What the caller's connection knows of its rights with topics, if it keeps that.
+    /// The connection's cache of topic permissions, if it has one.
     pub(crate) remembered: Option<&'a RefCell<Remembered>>,
 }
 
 impl<'a> Rights<'a> {
-    /// Those of a caller whose verdicts nobody keeps.
+    /// Creates rights without a cache.
     pub(crate) fn of(rules: &'a Rules) -> Self {
         Self {
             rules,
@@ -34,7 +34,7 @@ impl<'a> Rights<'a> {
 }
 
 impl Caller<'_> {
-    /// Refuses what the rules do not allow.
+    /// Authorizes an operation on a resource. A denial is audited.
     pub(crate) fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Refusal> {
         match self.can(operation, with) {
             true => Ok(()),
@@ -42,7 +42,7 @@ impl Caller<'_> {
         }
     }
 
-    /// The same where a right with the whole cluster is enough, too.
+    /// Like `may`, but the same permission on the cluster also suffices.
     pub(crate) fn may_or_with_cluster(
         &self,
         operation: Operation,
@@ -54,7 +54,7 @@ impl Caller<'_> {
         }
     }
 
-    /// The same for a topic that exists.
+    /// Like `may`, for an existing topic. Uses the connection's cache.
     pub(crate) fn may_with_topic(
         &self,
         operation: Operation,
@@ -76,24 +76,26 @@ impl Caller<'_> {
         }
     }
 
-    /// The same as a question, for one of several things that are asked for by name.
+    /// Like `may`, but returns a `bool`. For one of several explicitly named resources.
     pub(crate) fn has_right(&self, operation: Operation, with: Resource<'_>) -> bool {
         self.may(operation, with).is_ok()
     }
 
-    /// Whether the rules allow it. Who is refused a part of a list only is not told so.
+    /// Returns whether the ACLs allow the operation, without auditing a denial. Used to filter
+    /// listings silently.
     pub(crate) fn can(&self, operation: Operation, with: Resource<'_>) -> bool {
         let rights = self.rights.as_ref();
         rights.is_none_or(|rights| rights.rules.allows(self.subject(), operation, with))
     }
 
-    /// Whether there is any such resource with which the rules allow it.
+    /// Returns whether the ACLs allow the operation on any resource of this type.
     pub(crate) fn can_with_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let rights = self.rights.as_ref();
         rights.is_none_or(|rights| rights.rules.allows_any(self.subject(), operation, kind))
     }
 
-    /// Everything that the rules allow with a resource, a bit for the number of each operation. Nothing where it may not be described.
+    /// Returns the allowed operations on a resource, one bit per operation code. Returns 0 if the
+    /// caller may not describe it.
     pub(crate) fn operations(&self, with: Resource<'_>) -> i32 {
         match &self.rights {
             None => {
@@ -124,7 +126,7 @@ impl Caller<'_> {
         refusal
     }
 
-    /// As the caller is told that it has no such right.
+    /// Builds the authorization error for the caller.
     pub(crate) fn refusal(&self, operation: Operation, with: Resource<'_>) -> Refusal {
         let code = match with.kind {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,

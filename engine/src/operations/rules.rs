@@ -1,4 +1,4 @@
-//! Access rules: to list them, and to exchange some for others.
+//! Lists, adds and removes ACLs.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use super::Caller;
 use super::users::allow_access_control;
 use crate::shard::Shard;
 
-/// As the log and the audit file tell of it.
+/// The entries for the log and the audit file.
 pub(super) const ADDED: (&str, Operation, &str) =
     ("an access rule is added", Operation::Create, "rule");
 const REMOVED: (&str, Operation, &str) = ("an access rule is removed", Operation::Delete, "rule");
 
-/// The rules that a filter finds.
+/// Returns the ACLs that match a filter.
 ///
 /// # Errors
-/// The caller may not see them.
+/// The caller is not authorized.
 pub(crate) fn find(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -33,11 +33,11 @@ pub(crate) fn find(
     Ok(found.map(Arc::clone).collect())
 }
 
-/// Removes the rules that these filters find and adds others, as one change: nobody meets some of it. Returns what each filter has
-/// removed.
+/// Atomically removes the ACLs that match the filters and adds new ones. Returns the ACLs that each
+/// filter removed.
 ///
 /// # Errors
-/// There are too many, or a broker is too old to know of rules.
+/// There are too many ACLs, or a broker is too old to support them.
 pub(crate) async fn exchange(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -73,10 +73,11 @@ pub(crate) async fn exchange(
     Ok(removed)
 }
 
-/// Which rule decides whether somebody may do something, and what would change it.
+/// Explains which ACL decides whether a subject may perform an operation, and what would change the
+/// result.
 ///
 /// # Errors
-/// The caller may not see the rules.
+/// The caller may not describe ACLs.
 pub(crate) fn explain(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -89,7 +90,7 @@ pub(crate) fn explain(
     Ok(rules.explain(who, operation, with))
 }
 
-/// A rule in a line of the log.
+/// Formats an ACL for the log.
 pub(super) fn told(acl: &Acl) -> String {
     let Acl {
         resource,

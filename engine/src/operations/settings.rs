@@ -1,11 +1,11 @@
-//! What has settings that can be changed while the cluster runs, and what may be set there.
+//! Validates and applies dynamic configuration changes.
 //!
-//! A change names settings with their new values, or with none, which takes them back to their defaults. It is made as a whole
-//! or not at all.
+//! A change lists settings with their new values; a setting without a value is reset to its
+//! default. A change is atomic.
 //!
-//! A topic's settings are judged by what the log can do with them ([`check_changes`]); those of brokers, groups and subscriptions
-//! to clients' metrics by the [`catalogue`]. Kafka refuses a broker's with `INVALID_REQUEST`, whatever is wrong, and the others with
-//! `INVALID_CONFIG`.
+//! Topic settings are validated by what the log supports ([`check_changes`]); settings of brokers,
+//! groups and client metrics subscriptions by the [`catalogue`]. As in Kafka, any invalid broker or
+//! subscription setting gives `INVALID_REQUEST`, and the others give `INVALID_CONFIG`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,13 +25,13 @@ use crate::shard::{Shard, check_changes, topic_settings_of};
 /// A setting to set, or to reset to its default.
 pub(crate) type Change = (String, Option<String>);
 
-/// See the module's documentation.
+/// A resource whose settings can be read and changed at runtime.
 pub(crate) struct Resource<'a> {
     shard: &'a Shard,
     subject: Subject,
 }
 
-/// What has settings.
+/// The owner of a set of settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Topic(String),
@@ -39,7 +39,7 @@ pub(crate) enum Subject {
 }
 
 impl Subject {
-    /// As access rules know it. Subscriptions to clients' metrics are the cluster's.
+    /// Returns the ACL resource. Client metrics subscriptions map to the cluster.
     pub(crate) fn resource(&self) -> rules::Resource<'_> {
         match self {
             Self::Topic(name) => rules::Resource::topic(name),
@@ -56,7 +56,7 @@ impl<'a> Resource<'a> {
         Self { shard, subject }
     }
 
-    /// What was set for it.
+    /// Returns the settings that were set explicitly.
     pub(crate) fn own(&self) -> BTreeMap<String, String> {
         let cluster = self.shard.metadata().cluster();
         let settings: &[Override] = match &self.subject {
@@ -70,7 +70,7 @@ impl<'a> Resource<'a> {
         settings.iter().map(pair).collect()
     }
 
-    /// What holds for it, the defaults included.
+    /// Returns the effective settings, including defaults.
     pub(crate) fn in_force(&self) -> BTreeMap<String, String> {
         match &self.subject {
             Subject::Topic(name) => {
@@ -100,13 +100,13 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Whether a setting has elements that can be added and taken away.
+    /// Returns whether a setting is a list that supports append and subtract.
     pub(crate) fn is_list(&self, name: &str) -> bool {
         self.known(name)
             .is_some_and(|setting| setting.row.kind == Kind::List)
     }
 
-    /// Whether it can have such a setting at all.
+    /// Returns whether this kind of resource has such a setting.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.known(name).is_some()
     }
@@ -124,10 +124,10 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Changes its settings, or says whether they could be changed. Without a change this says whether there is such a topic.
+    /// Applies or validates changes. With no changes, it only checks that the topic exists.
     ///
     /// # Errors
-    /// The caller may not, or what would be wrong with them.
+    /// The caller is not authorized, or a change is invalid.
     pub(crate) async fn change(
         &self,
         caller: &Caller<'_>,
@@ -165,7 +165,7 @@ impl<'a> Resource<'a> {
         Ok(())
     }
 
-    /// Refuses to reset what is no setting: it is a slip of the pen.
+    /// Rejects a reset of an unknown setting, which is probably a typo.
     fn check_resets(&self, changes: &[Change]) -> Result<(), Refusal> {
         let mut resets = changes.iter().filter(|(_, value)| value.is_none());
         match resets.find(|(name, _)| !self.knows(name)) {
@@ -177,7 +177,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The changes with their values as they are stored.
+    /// Validates the changes and returns them with canonical values.
     fn judged(&self, owner: &NamedOwner, changes: Vec<Change>) -> Result<Vec<Change>, Refusal> {
         let code = match owner.kind {
             NamedKind::Broker | NamedKind::ClientMetrics => ErrorCode::InvalidRequest,
@@ -211,7 +211,8 @@ impl<'a> Resource<'a> {
         Ok(judged)
     }
 
-    /// What is set for a group is within the broker's limits, and with all that it has then a session outlasts a heartbeat.
+    /// Checks that a group's settings are within the broker's limits, and that the resulting
+    /// session timeout exceeds the heartbeat interval.
     fn check_group(
         &self,
         changes: &[Change],
@@ -228,7 +229,7 @@ impl<'a> Resource<'a> {
             let usual = broker(&format!("group.{kind}.{what}"));
             let what = what.trim_start_matches("num.");
             let [least, most] = ["min", "max"].map(|end| format!("group.{kind}.{end}.{what}"));
-            // What the broker has for all groups may be outside of its own limits.
+            // The broker's default may be outside its own limits, so widen them to include it.
             let from = broker(&least).map(|from| from.min(usual.unwrap_or(from)));
             let to = broker(&most).map(|to| to.max(usual.unwrap_or(to)));
             if let Some(from) = from.filter(|from| set < *from) {
@@ -260,7 +261,8 @@ impl<'a> Resource<'a> {
         Ok(())
     }
 
-    /// A broker that is alone needs nobody's leave for what earlier versions do not know.
+    /// Raises the feature level for named settings if needed. This is automatic only for a single
+    /// broker, where no older broker can be affected.
     async fn allow_named(&self, intent: Intent) -> Result<(), Refusal> {
         let is_needed = {
             let cluster = self.shard.metadata().cluster();
@@ -286,12 +288,12 @@ impl fmt::Display for Subject {
                 NamedKind::ClientMetrics => ("subscription", &owner.name),
             },
         };
-        // A group may have any name.
+        // Quote the name: a group id may contain any characters.
         write!(f, "{kind} {name:?}")
     }
 }
 
-/// The value as it is stored, if it can be set there.
+/// Validates a value for this owner and returns the form in which it is stored.
 fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, String> {
     let row = setting.row;
     if owner.kind == NamedKind::Broker {
@@ -315,14 +317,14 @@ fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, St
         }
     }
     let canonical = row.canonical(value)?;
-    // Nothing reads it, and every broker's disk would have it.
+    // Do not store an unused password on every broker's disk.
     match row.kind == Kind::Password && setting.without_effect().is_some() {
         true => Ok("[hidden]".to_owned()),
         false => Ok(canonical),
     }
 }
 
-/// Settings that the metadata itself heeds.
+/// Settings that the metadata state machine itself uses.
 const OF_THE_CLUSTER: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 #[cfg(test)]

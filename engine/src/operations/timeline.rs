@@ -1,5 +1,5 @@
-//! How far partitions had come at some times, for those who draw how much was written when. Told from the index of a log where that is
-//! fine enough, so a look at ten minutes of a busy topic reads nothing.
+//! Maps timestamps to offsets, for charts of write volume over time. The log's index is used where
+//! it is precise enough, so charting ten minutes of a busy topic reads no records.
 
 use std::rc::Rc;
 
@@ -12,7 +12,8 @@ use super::{Caller, names};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// The offsets of the first records of these times or later, in each partition that this broker can read for the caller.
+/// Returns the first offset at or after each timestamp, for every partition that this broker can
+/// read for the caller.
 pub(crate) async fn of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -40,8 +41,9 @@ pub(crate) async fn of(
     found.into_iter().flatten().collect()
 }
 
-/// Where the records of a time begin, not before `from`, by halves: each look is at one entry of the index. The block that is found is
-/// read if its records are of a longer time than half of what the times are `apart`.
+/// Finds the first offset at or after `time`, not below `from`, by binary search over the index.
+/// The final block is read only if it spans more than half the interval (`apart`) between
+/// timestamps.
 async fn offset_at(partition: &Partition, (time, apart): (Timestamp, i64), from: Offset) -> Offset {
     let log = partition.log();
     let end = Isolation::Uncommitted.end(partition);
@@ -53,7 +55,8 @@ async fn offset_at(partition: &Partition, (time, apart): (Timestamp, i64), from:
             return low;
         };
         match block.max_timestamp < time {
-            // All of the block is older; where it ends is not known, but its last record is not before the middle.
+            // The whole block is older. Its end is unknown, but its last record is at or after
+            // `middle`.
             true => low = middle.plus(1),
             false if block.base <= low => {
                 let before = log.block_before(block.base).await.ok().flatten();

@@ -1,4 +1,4 @@
-//! The settings of a topic, each with what it is for and what it would be if the topic had none.
+//! Describes the settings of a topic, with their documentation and defaults.
 
 use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_security::rules::Resource;
@@ -7,20 +7,20 @@ use super::Caller;
 use crate::catalogue::{self, Kind};
 use crate::shard::{Shard, overrides, topic_settings_of};
 
-/// A setting in force.
+/// The effective value of a topic setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicSetting {
     pub(crate) name: &'static str,
     pub(crate) value: String,
-    /// Whether the topic has none of its own.
+    /// Whether the topic has no override.
     pub(crate) is_default: bool,
-    /// What holds for topics that have none of their own.
+    /// The value for topics without an override.
     pub(crate) default: String,
     pub(crate) kind: &'static str,
     pub(crate) documentation: String,
 }
 
-/// The settings of a topic; none for a caller who may not know them.
+/// Returns the settings of a topic, or an empty list if the caller may not describe them.
 pub(crate) fn describe(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -45,7 +45,7 @@ pub(crate) fn describe(
     described.collect()
 }
 
-/// As Kafka's documentation names it.
+/// Returns the type name used in Kafka's documentation.
 const fn told(kind: Kind) -> &'static str {
     match kind {
         Kind::Boolean => "boolean",

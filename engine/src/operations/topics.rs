@@ -1,4 +1,4 @@
-//! Topics: to create, describe, grow and delete them.
+//! Creates, describes, grows and deletes topics.
 
 use millrace_controller::random_topic_id;
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
@@ -11,17 +11,17 @@ use super::{Caller, Intent, change};
 use crate::shard::dynamic::check_deletion;
 use crate::shard::{Shard, default_replication};
 
-/// A topic that somebody wants.
+/// A topic to create.
 #[derive(Clone, Debug)]
 pub(crate) struct NewTopic {
     pub(crate) name: String,
     pub(crate) placement: Placement,
-    /// What it has for itself; the defaults hold for the rest.
+    /// Overrides of the default settings.
     pub(crate) settings: Vec<(String, String)>,
 }
 
 impl NewTopic {
-    /// One as the broker makes them where nothing else is said.
+    /// Returns a topic with the broker's defaults.
     pub(crate) fn named(name: String) -> Self {
         Self {
             name,
@@ -34,33 +34,33 @@ impl NewTopic {
     }
 }
 
-/// Where a new topic's replicas go.
+/// The replica placement of a new topic.
 #[derive(Clone, Debug)]
 pub(crate) enum Placement {
-    /// Where the caller says: the replicas of each partition, the preferred leader first.
+    /// An explicit assignment: the replicas of each partition, preferred leader first.
     Chosen(Vec<Vec<BrokerId>>),
-    /// So many partitions with so many replicas, or as the broker is configured.
+    /// A partition count and replication factor. `None` selects the broker's default.
     Counted {
         partitions: Option<u32>,
         replication: Option<usize>,
     },
 }
 
-/// A topic that was created, or could be.
+/// A topic that was created or successfully validated.
 #[derive(Debug)]
 pub(crate) struct CreatedTopic {
     pub(crate) id: TopicId,
     pub(crate) partitions: u32,
     /// Replicas of the first partition.
     pub(crate) replication: usize,
-    /// All that holds for it.
+    /// The effective settings.
     pub(crate) settings: TopicSettings,
 }
 
-/// Whether a caller may create a topic of this name.
+/// Checks that the caller may create a topic with this name.
 ///
 /// # Errors
-/// He may not.
+/// The caller is not authorized.
 pub(crate) fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
     caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
 }
@@ -68,7 +68,8 @@ pub(crate) fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal>
 /// Creates a topic.
 ///
 /// # Errors
-/// The caller may not, the name is illegal or taken, a setting is none, there are not enough brokers, or the cluster cannot be changed now.
+/// The caller is not authorized, the name is invalid or taken, a setting is invalid, there are not
+/// enough brokers, or the metadata cannot be changed now.
 pub(crate) async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -128,8 +129,9 @@ pub(crate) async fn create(
     })
 }
 
-/// Of several things that are wrong with a new topic, callers are told of its name first. Where that is all, it is judged by the
-/// quorum's leader, for this shard's image may be late.
+/// Returns the error for the topic's name if there is one, otherwise `refusal`: name errors take
+/// precedence. If nothing else is wrong, the name is left to the quorum leader to check, because
+/// this shard's image may be stale.
 pub(crate) fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
     let cluster = shard.metadata().cluster();
     let named = refuse_metadata(name).and_then(|()| cluster.check_new_name(name));
@@ -144,10 +146,10 @@ fn refuse_metadata(name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// A topic as this shard's image of the cluster has it.
+/// Returns a topic from this shard's metadata image.
 ///
 /// # Errors
-/// There is none, or the caller may not know of it.
+/// The topic does not exist, or the caller may not describe it.
 pub(crate) fn describe(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -162,10 +164,12 @@ pub(crate) fn describe(
     })
 }
 
-/// Gives a topic more partitions, so that it has `total`; with the replicas of each new one, if the caller has chosen them.
+/// Increases a topic's partition count to `total`, optionally with explicit replicas for the new
+/// partitions.
 ///
 /// # Errors
-/// The caller may not, there is no such topic, it has as many already, or there are not enough brokers.
+/// The caller is not authorized, the topic does not exist or already has that many partitions, or
+/// there are not enough brokers.
 pub(crate) async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -189,10 +193,11 @@ pub(crate) async fn grow(
     Ok(())
 }
 
-/// Deletes a topic with its records. Returns its name, and its id if this shard knew it.
+/// Deletes a topic and its records. Returns its name, and its id if this shard knew it.
 ///
 /// # Errors
-/// The caller may not, there is none, it is the broker's own, or topics cannot be deleted here.
+/// The caller is not authorized, the topic does not exist or is internal, or topic deletion is
+/// disabled.
 pub(crate) async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -210,7 +215,7 @@ pub(crate) async fn delete(
     check_deletion(&shard.config())?;
     let (name, id) = match (topic, known) {
         (_, Ok(known)) => (known.name, Some(known.id)),
-        // The quorum's leader judges, for a topic may be so new that this shard has not heard of it.
+        // Let the quorum leader decide: this shard may not know a very new topic yet.
         (Asked::Name(name), Err(_)) => (name.to_owned(), None),
         (Asked::Id(_), Err(refusal)) => return Err(refusal),
     };

@@ -1,4 +1,4 @@
-//! Transactions: questions to their coordinators, and their ends in partitions.
+//! Sends requests to transaction coordinators and writes transaction markers.
 
 use std::rc::Rc;
 
@@ -14,10 +14,10 @@ use crate::coordinator::transactions as coordinator;
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// The broker that coordinates a transactional id.
+/// Returns the broker that coordinates a transactional id.
 ///
 /// # Errors
-/// There is none at present, or a broker of the cluster knows no transactions yet.
+/// No coordinator is available, or a broker of the cluster does not support transactions yet.
 pub(crate) async fn coordinator_of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -27,7 +27,7 @@ pub(crate) async fn coordinator_of(
     shard.transactions().coordinator_of(id).await
 }
 
-/// Asks the coordinator of the request's id, which has to be on this broker.
+/// Sends a request to its coordinator, which must be on this broker.
 pub(crate) async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
     let operation = match request {
         Request::Describe { .. } => Operation::Describe,
@@ -40,10 +40,10 @@ pub(crate) async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Re
     }
 }
 
-/// Asks the coordinator wherever it is.
+/// Sends a request to its coordinator on any broker.
 ///
 /// # Errors
-/// It refuses, or is not reached.
+/// The coordinator rejects the request or is unreachable.
 pub(crate) async fn ask(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -54,7 +54,7 @@ pub(crate) async fn ask(
             Some((Operation::Write, id))
         }
         TransactionRequest::Describe { id } => Some((Operation::Describe, id)),
-        // What brokers ask each other, and what names no id.
+        // Requests between brokers, and requests without a transactional id.
         _ => None,
     };
     if let Some((operation, id)) = needed {
@@ -63,7 +63,7 @@ pub(crate) async fn ask(
     shard.transactions().ask(request).await
 }
 
-/// The transactions that this broker coordinates, as far as the caller may know them.
+/// Lists the transactions that this broker coordinates and the caller may describe.
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
@@ -77,7 +77,8 @@ pub(crate) async fn list(
     Ok(shard.pace().filter_map(listed, known).await)
 }
 
-/// Up to `limit` of them whose ids come after `after`, in order. Empty only if there are no more.
+/// Returns up to `limit` such transactions with ids after `after`, in order. Empty only if there
+/// are no more.
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
@@ -114,7 +115,8 @@ fn may_know(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
     caller.can(Operation::Describe, id)
 }
 
-/// Ends transactions in partitions that this broker leads. A code for each partition of each.
+/// Writes transaction markers to partitions that this broker leads. Returns an error code for each
+/// partition of each marker.
 pub(crate) async fn write_markers(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -1,7 +1,8 @@
-//! Users: who has a password, and changes of passwords.
+//! Lists users and changes their passwords.
 //!
-//! From the first user on clients have to log in, so that one has to be able to let others in: `super.users` names him, or he gets
-//! rules that allow him everything. Where `security` is `open` nobody is kept out, and the first user is one like all others.
+//! Once the first user exists, clients must log in, so that user must be able to grant access to
+//! others: it is either listed in `super.users` or gets ACLs that allow everything. With
+//! `security = open` no client is locked out, and the first user is not special.
 
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
@@ -16,18 +17,18 @@ use super::{Caller, Intent, change};
 use crate::config::Config;
 use crate::shard::Shard;
 
-/// A way in that a user has.
+/// The public parameters of a user's credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) mechanism: ScramMechanism,
-    /// Rounds that the client's password is hashed for.
+    /// The SCRAM iteration count.
     pub(crate) iterations: u32,
 }
 
-/// The logins of one user; none where there is no such user.
+/// Returns a user's credential parameters, or an empty list if the user does not exist.
 ///
 /// # Errors
-/// The caller may not know.
+/// The caller is not authorized.
 pub(crate) fn logins(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -43,35 +44,35 @@ pub(crate) fn logins(
     Ok(credentials.map(login).collect())
 }
 
-/// The names of all users.
+/// Returns the names of all users.
 ///
 /// # Errors
-/// The caller may not know.
+/// The caller is not authorized.
 pub(crate) fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     Ok(cluster.users().map(|(name, _)| name.to_owned()).collect())
 }
 
-/// Whether `super.users` has this user.
+/// Returns whether `super.users` lists this user.
 pub(crate) fn is_super_user(shard: &Shard, name: &str) -> bool {
     let super_users = &shard.config().super_users.0;
     super_users.contains(&Principal::user(name))
 }
 
-/// What a user is made for.
+/// The role of a new user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// He may do what rules allow.
+    /// The user has only the permissions that ACLs grant.
     Ordinary,
-    /// He may do everything.
+    /// The user has all permissions.
     Administrator,
 }
 
-/// Makes a user.
+/// Creates a user.
 ///
 /// # Errors
-/// There is one of this name; or those of [`alter`].
+/// The user already exists, or [`alter`] fails.
 pub(crate) async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -96,10 +97,10 @@ pub(crate) async fn create(
     alter(shard, caller, name, passwords).await
 }
 
-/// Gives a user another password and the right to everything: for who has lost both.
+/// Resets a user's password and grants all permissions, to recover lost access.
 ///
 /// # Errors
-/// Those of [`alter`].
+/// The same as [`alter`].
 pub(crate) async fn restore(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -112,10 +113,10 @@ pub(crate) async fn restore(
     alter(shard, caller, name, passwords).await
 }
 
-/// Gives a user another password.
+/// Changes a user's password.
 ///
 /// # Errors
-/// There is no such user; or those of [`alter`].
+/// The user does not exist, or [`alter`] fails.
 pub(crate) async fn change_password(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -126,10 +127,10 @@ pub(crate) async fn change_password(
     alter(shard, caller, name, passwords?).await
 }
 
-/// Takes all passwords of a user away.
+/// Deletes a user by removing all its credentials.
 ///
 /// # Errors
-/// There is no such user, or he is the last.
+/// The user does not exist or is the last one.
 pub(crate) async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
     let known = existing(shard, caller, name)?;
     let gone = known.into_iter().map(|mechanism| CredentialChange {
@@ -139,7 +140,7 @@ pub(crate) async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Re
     alter(shard, caller, name, gone.collect()).await
 }
 
-/// The mechanisms of a user whom the caller may change.
+/// Authorizes a change and returns the mechanisms of an existing user.
 fn existing(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -158,10 +159,11 @@ fn existing(
     }
 }
 
-/// Gives a user other passwords, or takes them away.
+/// Sets or removes a user's credentials.
 ///
 /// # Errors
-/// There is nothing to take away, he could not be the first or has to stay the last, or a broker is too old to know of users.
+/// A credential to remove does not exist, the user may not be the first one, the last user would be
+/// removed, or a broker is too old to support users.
 pub(crate) async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -186,7 +188,7 @@ pub(crate) async fn alter(
             remove: Vec::new(),
             add: rules,
         };
-        // Before he can log in: who fails in between leaves rules for nobody, and not a cluster that is closed to all.
+        // Add the ACLs first: a crash in between must not lock everyone out.
         change(shard, request, Intent::Make).await?;
         for rule in told {
             caller.has(super::rules::ADDED, rule);
@@ -212,12 +214,12 @@ pub(crate) async fn alter(
     Ok(())
 }
 
-/// Whether clients have to log in from the next user on, and did not before.
+/// Returns whether creating the next user makes logins mandatory.
 fn closes_cluster(shard: &Shard, cluster: &Cluster) -> bool {
     cluster.users().len() == 0 && shard.config().security.depends_on_users()
 }
 
-/// Refuses to take away what is not there, before anything else is changed for it.
+/// Rejects the removal of a missing credential before anything else is changed.
 fn check_deletions(
     cluster: &Cluster,
     name: &str,
@@ -235,7 +237,8 @@ fn check_deletions(
     }
 }
 
-/// Refuses to take its last user from a cluster: everybody could do everything again, or nobody anything.
+/// Rejects the removal of the last user, which would open the cluster to all clients or lock all of
+/// them out.
 fn check_others(
     cluster: &Cluster,
     name: &str,
@@ -253,7 +256,7 @@ fn check_others(
     }
 }
 
-/// What the first user may do, so that somebody can let others in.
+/// Returns the ACLs that the first user needs to grant access to others.
 fn rules_of_the_first(config: &Config, name: &str) -> Result<Vec<Acl>, Refusal> {
     let super_users = &config.super_users.0;
     let user = Principal::user(name);
@@ -269,7 +272,7 @@ fn rules_of_the_first(config: &Config, name: &str) -> Result<Vec<Acl>, Refusal> 
     Ok(all_rights(name))
 }
 
-/// The rules that allow a user everything.
+/// Returns ACLs that allow a user everything.
 fn all_rights(name: &str) -> Vec<Acl> {
     let user = Principal::user(name);
     let kinds = [
@@ -290,10 +293,10 @@ fn all_rights(name: &str) -> Vec<Acl> {
     kinds.map(rule).into()
 }
 
-/// Lets the cluster have users and access rules, which brokers of earlier versions do not know.
+/// Raises the feature level to enable users and ACLs, which earlier broker versions do not support.
 ///
 /// # Errors
-/// One of them is registered.
+/// A broker of such a version is registered.
 pub(super) async fn allow_access_control(shard: &Shard) -> Result<(), Refusal> {
     {
         let cluster = shard.metadata().cluster();

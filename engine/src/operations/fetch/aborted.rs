@@ -1,5 +1,5 @@
-//! Leaves the records of aborted transactions out of what a consumer is handed. Their markers stay: clients pass over them, and
-//! their position moves on.
+//! Removes the records of aborted transactions from the data sent to a consumer. The markers are
+//! kept: clients skip them and so advance their position.
 
 use millrace_model::{BatchHeader, ErrorCode};
 use millrace_storage::AbortedTransaction;
@@ -8,10 +8,10 @@ use super::aborted_in;
 use crate::pages::Run;
 use crate::partition::Partition;
 
-/// The same frames without those of aborted transactions.
+/// Returns the frames without those of aborted transactions.
 ///
 /// # Errors
-/// What is known of aborted transactions cannot be read.
+/// The list of aborted transactions cannot be read.
 pub(super) async fn without_aborted(
     partition: &Partition,
     runs: Vec<Run>,
@@ -34,7 +34,7 @@ fn has_transactions(run: &Run) -> bool {
     headers(run).any(|(_, header)| header.attributes.is_transactional())
 }
 
-/// Where each batch begins, with its header.
+/// Returns the position and header of each batch.
 fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
     let bytes = run.as_bytes();
     run.batches().map(|batch| {
@@ -43,7 +43,7 @@ fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
     })
 }
 
-/// The parts of a run between aborted batches.
+/// Splits a run into the parts between aborted batches.
 fn cut(run: &Run, aborted: &[AbortedTransaction]) -> Vec<Run> {
     let mut parts: Vec<Run> = Vec::new();
     let mut is_cut = true;

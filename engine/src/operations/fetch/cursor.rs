@@ -1,4 +1,4 @@
-//! One portion of a partition after the other, for a consumer that has them pushed.
+//! Sequential reads of a partition, for consumers that have records pushed to them.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -14,19 +14,20 @@ use crate::pages::{Run, count_out};
 use crate::partition::{Partition, end_unknown};
 use crate::shard::Shard;
 
-/// Where a consumer begins.
+/// The start position of a consumer and the log's range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Opened {
     pub(crate) start: Offset,
     pub(crate) log_start: Offset,
-    /// Where a consumer ends that wants all there is.
+    /// The offset at which a consumer that reads to the current end stops.
     pub(crate) end: Offset,
 }
 
-/// Finds where a consumer begins.
+/// Resolves a consumer's start position.
 ///
 /// # Errors
-/// The position is not in the log, or only the leader can find it; or a new leader does not know yet what is committed.
+/// The position is not in the log or can be resolved only by the leader, or a new leader does not
+/// know the high watermark yet.
 pub(crate) async fn open(
     partition: &Partition,
     from: Position,
@@ -35,16 +36,17 @@ pub(crate) async fn open(
     let start = match (reads.source, from) {
         (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
         (ReadSource::InSync, Position::At(offset)) => offset,
-        // Only the leader knows where the log starts and ends for everybody.
+        // Only the leader knows the authoritative start and end of the log.
         (ReadSource::InSync, _) => {
             let message = "a replica is read from an offset, which its leader finds";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
     };
-    // A lower one would send a consumer away that is further, and end one that wants all there is.
+    // A lower end would reject a consumer that is further ahead, and stop a read to the end too
+    // early.
     let promised = partition.promised_end().ok_or_else(end_unknown)?;
     check_offset(partition, start, promised)?;
-    // An open transaction may stay so for long.
+    // A transaction may stay open for a long time.
     let committed = partition.high_watermark();
     let stable = partition.log().last_stable_offset(committed);
     let is_held_back = reads.isolation == Isolation::Committed && stable < committed;
@@ -55,7 +57,8 @@ pub(crate) async fn open(
     })
 }
 
-/// The offset that a consumer names; the end where no record is as young as it wants.
+/// Resolves a position to an offset. Returns the end if no record is as recent as the requested
+/// timestamp.
 async fn find_start(
     partition: &Partition,
     from: Position,
@@ -70,16 +73,16 @@ async fn find_start(
     Ok(offset)
 }
 
-/// A consumer's place in a log.
+/// A consumer's position in a log.
 pub(crate) struct Cursor<'a> {
     shard: &'a Shard,
     partition: &'a Rc<Partition>,
     reads: Reading,
     start: Offset,
     position: Offset,
-    /// The leadership in which it began.
+    /// The leader epoch in which the cursor was created.
     led_in: Option<LeaderEpoch>,
-    /// The device, if a read has come from there since the consumer was last at the end.
+    /// `Device` if a read has needed the device since the consumer was last at the end.
     source: Source,
 }
 
@@ -101,16 +104,16 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Waits until there is something to read. Returns since when, if it waited.
+    /// Waits until there is data to read. If it had to wait, returns when the data became readable.
     ///
     /// # Errors
-    /// This broker's replica is no longer the one to read from, or the next records are lost.
+    /// This replica may no longer be read from, or the next records are lost.
     pub(crate) async fn readable(&mut self) -> Result<Option<Instant>, ErrorCode> {
         let mut waited = false;
         loop {
             let changed = self.partition.changed();
             self.check_replica()?;
-            // A read behind the damage of a damaged log says what is wrong.
+            // Reading past the damage in a damaged log reports the error.
             if self.position < self.reads.isolation.end(self.partition)
                 || self.partition.is_damaged()
             {
@@ -120,17 +123,17 @@ impl<'a> Cursor<'a> {
             self.source = Source::Memory;
             changed.await;
         }
-        // Whoever comes to lost records is told; a consumer that begins there goes on behind them.
+        // A consumer that reaches lost records gets an error; one that starts there skips them.
         if self.position > self.start && self.partition.is_lost_at(self.position) {
             return Err(ErrorCode::CorruptMessage);
         }
         Ok(waited.then(|| self.partition.readable_since()))
     }
 
-    /// Reads the next frames: up to `limit` bytes, or one that is longer.
+    /// Reads the next frames: up to `limit` bytes, or a single larger frame.
     ///
     /// # Errors
-    /// The log starts behind them by now, or cannot be read.
+    /// The log start offset has moved past the position, or the log cannot be read.
     pub(crate) async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
         let range = self.position..self.reads.isolation.end(self.partition);
         let (runs, source) = read(self.shard, self.partition, range, limit, self.source).await?;

@@ -1,13 +1,14 @@
-//! What a consumer is handed of a partition, on the shard that owns it.
+//! Reads a partition for a consumer, on the shard that owns it.
 //!
-//! A consumer asks for each portion ([`fetch`]), or has them pushed ([`Cursor`]). Both ways check an offset, read, count and fail by the
-//! functions here. The caller's right to read is checked before, on the shard that it has reached.
+//! A consumer either requests each portion ([`fetch`]) or has portions pushed to it ([`Cursor`]).
+//! Both use the functions here for offset checks, reads, metrics and errors. Read permission is
+//! checked earlier, on the shard that the consumer is connected to.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `request` | one portion, with the ends of the log and the aborted transactions in it |
-//! | `cursor` | one portion after the other, without the records of aborted transactions |
-//! | `aborted` | leaves those records out |
+//! | `request` | reads one portion, with the log's offsets and aborted transactions |
+//! | `cursor` | reads consecutive portions, without the records of aborted transactions |
+//! | `aborted` | removes those records |
 //! | `nearest` | finds a replica in the consumer's rack |
 
 mod aborted;
@@ -32,7 +33,7 @@ use crate::shard::Shard;
 pub(crate) use cursor::{Cursor, Opened, open};
 pub(crate) use request::{Fetch, Fetched, Portion, fetch, unread_len};
 
-/// Refuses an offset at which no consumer of this replica can stand. The leader takes those up to `end`.
+/// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
     let log = partition.log();
     if partition.follows() && offset > log.accepted_end() {
@@ -47,16 +48,17 @@ fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<()
     Ok(())
 }
 
-/// Where the frames of a read have come from.
+/// Where the frames of a read came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Memory,
     Device,
 }
 
-/// Reads frames of `range`: up to `limit` bytes, or one that is longer.
+/// Reads frames of `range`: up to `limit` bytes, or a single larger frame.
 ///
-/// What is in memory is read in the foreground, unless the consumer has had to wait for the device `before`; the rest among the cold reads.
+/// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
+/// for the device. All other reads run on the catch-up queue.
 async fn read(
     shard: &Shard,
     partition: &Rc<Partition>,
@@ -91,7 +93,7 @@ async fn read(
     Ok((runs.map_err(|error| failed(partition, &error))?, source))
 }
 
-/// The transactions that were aborted and have records in `range`, or end there.
+/// Returns the aborted transactions that have records or markers in `range`.
 async fn aborted_in(
     partition: &Partition,
     range: Range<Offset>,
@@ -100,7 +102,7 @@ async fn aborted_in(
     aborted.map_err(|error| failed(partition, &error))
 }
 
-/// The code for a consumer whose read has failed.
+/// Returns the error code for a failed read.
 fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
     let code = partition.read_failed(error);
     if code != ErrorCode::OffsetOutOfRange {
@@ -109,7 +111,7 @@ fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
     code
 }
 
-/// Records how long a consumer that waited has had to wait for records that were readable `since` then.
+/// Records the delivery latency of records that became readable at `since`, for a waiting consumer.
 pub(crate) fn record_delivery(shard: &Shard, partition: &Partition, since: Instant) {
     let took = nanos(millrace_runtime::elapsed(since));
     shard

@@ -1,5 +1,4 @@
-//! Which replica a consumer reads from: one in its own rack, if there is one that can serve it
-//! (KIP-392).
+//! Selects a replica in the consumer's rack, if one can serve it (KIP-392).
 
 use std::cmp::Reverse;
 
@@ -10,8 +9,8 @@ use millrace_replication::cluster::{Broker, BrokerState};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// The replica that a consumer in `rack` is sent to by the leader: in sync, in that rack, running, and with
-/// all that lies before `offset`. `None` when the leader itself serves it.
+/// Returns the replica to which the leader redirects a consumer in `rack`: in sync, in that rack,
+/// running, and caught up to `offset`. Returns `None` if the leader serves the consumer itself.
 pub(super) fn nearer(
     shard: &Shard,
     partition: &Partition,

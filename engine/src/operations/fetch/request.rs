@@ -1,4 +1,4 @@
-//! One portion of a partition, for a consumer that asks for each.
+//! Single reads of a partition, for consumers that poll.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -15,56 +15,56 @@ use crate::pages::{Run, count_out, records_in};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// What a consumer wants of a partition.
+/// A consumer's read request for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetch<'a> {
-    /// `None` where it names one that no log has.
+    /// `None` if the requested offset is invalid for any log.
     pub(crate) offset: Option<Offset>,
     pub(crate) isolation: Isolation,
     pub(crate) max_bytes: usize,
     /// Reading goes on, also from the device, until the batches have this many bytes or `max_bytes` is reached.
     pub(crate) min_bytes: usize,
-    /// Whether the first batch is taken although it is longer.
+    /// Whether the first batch is returned even if it exceeds `max_bytes`.
     pub(crate) at_least_one: bool,
-    /// The leader epoch that it believes in.
+    /// The consumer's current leader epoch.
     pub(crate) leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record that it has.
+    /// The epoch of its last fetched record.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
-    /// The leader sends it to a replica in this rack.
+    /// The consumer's rack. The leader redirects it to a replica there.
     pub(crate) rack: Option<&'a str>,
-    /// Tells it from others, each of whom is told once of records that are lost.
+    /// Identifies the consumer, so that lost records are reported once to each.
     pub(crate) reader: u64,
 }
 
-/// What it gets.
+/// The result of a read.
 pub(crate) struct Fetched {
     pub(crate) log_start: Offset,
     /// Never above the high watermark.
     pub(crate) last_stable_offset: Offset,
     pub(crate) high_watermark: Offset,
-    /// Where its reading ended when it asked.
+    /// The readable end at the time of the request.
     pub(crate) end: Offset,
     pub(crate) portion: Portion,
 }
 
-/// Records, or where to go for them.
+/// Records, or a redirection.
 pub(crate) enum Portion {
-    /// There is nothing new, or no room for it.
+    /// There are no new records, or they do not fit.
     Nothing,
-    /// Frames. If compaction has left no record in any of them, no record follows them either.
+    /// Frames. If compaction has emptied all of them, no records follow them either.
     Frames {
         runs: Vec<Run>,
-        /// For a consumer that reads what is committed.
+        /// Aborted transactions, for `read_committed` consumers.
         aborted: Vec<AbortedTransaction>,
     },
-    /// The consumer's log has left this one (KIP-320): the last epoch that both have, and its end.
+    /// The consumer's log has diverged (KIP-320): the last common epoch and its end offset.
     Diverging(LeaderEpoch, Offset),
     /// Another replica is nearer (KIP-392).
     Nearer(BrokerId),
 }
 
 impl Portion {
-    /// The offset behind its frames, if it has any.
+    /// Returns the offset after its frames, if it has any.
     pub(crate) fn end(&self) -> Option<Offset> {
         match self {
             Self::Frames { runs, .. } => runs.last().map(|run| run.next),
@@ -78,10 +78,11 @@ pub(crate) fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
     usize::try_from(partition.log().estimate_len(range)).unwrap_or(usize::MAX)
 }
 
-/// Reads what there is now.
+/// Reads the available records without waiting for new ones.
 ///
 /// # Errors
-/// Another leader epoch is current, the partition is gone, the offset is not in its log, or the log cannot be read there.
+/// The leader epoch does not match, the partition is gone, the offset is out of range, or the log
+/// cannot be read there.
 pub(crate) async fn fetch(
     shard: &Shard,
     partition: &Rc<Partition>,
@@ -110,7 +111,8 @@ async fn portion(
     end: Offset,
 ) -> Result<Portion, ErrorCode> {
     let offset = wanted.offset.ok_or(ErrorCode::OffsetOutOfRange)?;
-    // The leader may have shown more than a follower knows to be committed; what lies above may yet be cut away.
+    // The leader's high watermark may be ahead of a follower's. Data above the follower's may still
+    // be truncated.
     let is_ahead = partition.follows() && offset > partition.high_watermark();
     if !is_ahead
         && let Some(last_fetched) = wanted.last_fetched_epoch
@@ -127,7 +129,7 @@ async fn portion(
     {
         return Ok(Portion::Nearer(nearer));
     }
-    // A read behind the damage of a damaged log says what is wrong.
+    // Reading past the damage in a damaged log reports the error.
     if offset >= end && !partition.is_damaged() || wanted.max_bytes == 0 && !wanted.at_least_one {
         return Ok(Portion::Nothing);
     }
@@ -137,7 +139,8 @@ async fn portion(
     frames(shard, partition, offset, wanted).await
 }
 
-/// The next frames with records. Those that compaction has left without any are passed over, unless nothing else follows.
+/// Reads the next frames that have records. Frames emptied by compaction are skipped, unless
+/// nothing follows them.
 async fn frames(
     shard: &Shard,
     partition: &Rc<Partition>,
@@ -153,7 +156,7 @@ async fn frames(
             (Some(first), Some(last)) if len <= wanted.max_bytes || wanted.at_least_one => {
                 first.base..last.next
             }
-            // Nothing, or one frame alone that is longer than what is left.
+            // No frames, or a single frame that exceeds the limit.
             _ => return Ok(Portion::Nothing),
         };
         for run in &runs {
@@ -181,7 +184,7 @@ async fn fill(
     mut from: Offset,
     wanted: Fetch<'_>,
 ) -> Offset {
-    // Any batch is enough for the default.
+    // Any batch satisfies the default `min_bytes`.
     if wanted.min_bytes <= 1 {
         return from;
     }
@@ -215,7 +218,7 @@ fn frames_len(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.as_bytes().len()).sum()
 }
 
-/// Bytes of the batches that have records, as a response carries them.
+/// Returns the size of the non-empty batches, as sent in a response.
 fn batches_len(runs: &[Run]) -> usize {
     let batches = runs
         .iter()
@@ -229,11 +232,11 @@ fn has_records(run: &Run) -> bool {
     run.batches().any(|batch| records_in(&bytes[batch]) > 0)
 }
 
-/// Where the consumer's log leaves this one, if it does.
+/// Returns where the consumer's log diverges from this one, if it does.
 fn diverging(partition: &Partition, last_fetched: LeaderEpoch, offset: Offset) -> Option<Portion> {
     let log = partition.log();
     let (epoch, end) = match last_fetched == partition.leader_epoch() {
-        // The log knows of it only once it has records.
+        // The log knows an epoch only once it has records from it.
         true => (last_fetched, log.accepted_end()),
         false => log.end_offset_for_epoch(last_fetched),
     };
