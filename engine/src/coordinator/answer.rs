@@ -1,4 +1,4 @@
-//! The answer that one request waits for, on one shard.
+//! A single-threaded one-shot channel for a coordinator's response.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -10,7 +10,7 @@ use millrace_model::coordinator::Ticket;
 
 use super::{Coordinator, Machine};
 
-/// Where the coordinator puts the answer.
+/// The coordinator's half.
 pub(super) struct Answer<R>(Rc<Slot<R>>);
 
 struct Slot<R> {
@@ -19,7 +19,7 @@ struct Slot<R> {
 }
 
 impl<R> Answer<R> {
-    /// Answers.
+    /// Delivers the response.
     pub(super) fn give(self, response: R) {
         self.0.response.set(Some(response));
         if let Some(waker) = self.0.waker.take() {
@@ -28,14 +28,14 @@ impl<R> Answer<R> {
     }
 }
 
-/// Resolves to the answer. Dropping it before withdraws the request.
+/// Resolves to the response. Dropping it earlier withdraws the request.
 pub(super) struct Awaited<M: Machine> {
     slot: Rc<Slot<M::Response>>,
     ticket: Ticket,
     coordinator: Weak<Coordinator<M>>,
 }
 
-/// The two ends of an answer.
+/// Creates both halves.
 pub(super) fn answer<M: Machine>(
     ticket: Ticket,
     coordinator: &Rc<Coordinator<M>>,
@@ -53,7 +53,7 @@ pub(super) fn answer<M: Machine>(
 }
 
 impl<M: Machine> Awaited<M> {
-    /// By which the machine knows who waits.
+    /// Returns the ticket that identifies the request to the machine.
     pub(super) fn ticket(&self) -> Ticket {
         self.ticket
     }

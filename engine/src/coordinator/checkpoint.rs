@@ -1,21 +1,23 @@
-//! Keeps the log of a coordinator short: from time to time the state is written to its end, and
-//! what came before is let go.
+//! Keeps a coordinator's log short: the state is periodically appended to the log, and everything
+//! before it is deleted.
 //!
-//! # Why no crash can hurt it
-//! A checkpoint is the machine's snapshot, appended as ordinary batches; each record of it says
-//! for one key what the log before it says already. Records of open transactions are appended anew as such. It is taken when nothing is on its way
-//! to the device, and until its last part is appended the machine gets no input, so between its
-//! parts there is nothing else, and no part can undo a later change.
+//! # Crash safety
+//! A checkpoint is the machine's snapshot, appended as ordinary batches. Each record repeats, for
+//! one key, what the log before it already says. Records of open transactions are appended again as
+//! transactional records. A checkpoint starts when no write is in flight, and the machine gets no
+//! input until its last part is appended. So nothing comes between its parts, and no part can undo
+//! a later change.
 //!
-//! - *Crash before all of it is durable:* the log start has not moved. A replay reads everything
-//!   before, then the parts that are there, which repeat it.
-//! - *Crash when all of it is durable, before the log start has moved:* the same.
-//! - *Crash while the log start moves:* it is the old or the new one (`Log::set_log_start` is
-//!   atomic and durable). From the new one, a replay reads the whole snapshot, then what
-//!   came after it. Keys that were removed before have no record left, and need none.
-//! - *A part cannot be appended or written* (a full disk): the machine's later writes would have failed
-//!   with it. The checkpoint is given up and the coordinator loaded again from the log, which has
-//!   lost nothing.
+//! - *Crash before all of it is durable:* the log start has not moved. Replay reads the old
+//!   records, then the parts that were written, which repeat them.
+//! - *Crash after all of it is durable, before the log start has moved:* the same.
+//! - *Crash while the log start moves:* the start is either the old or the new one
+//!   (`Log::set_log_start` is atomic and durable). From the new one, replay reads the whole
+//!   snapshot and then the later records. Keys that were removed earlier have no record left, and
+//!   need none.
+//! - *A part cannot be appended or written* (a full disk): the machine's later writes would have
+//!   failed too. The checkpoint is abandoned and the coordinator is reloaded from the log, which
+//!   has lost nothing.
 
 use std::cell::{Cell, RefCell};
 
@@ -25,9 +27,9 @@ use millrace_model::coordinator::{LogBatch, Record};
 /// A log shorter than this is not worth a checkpoint: replaying it takes tens of milliseconds.
 const CHECKPOINT_BYTES: u64 = 4 << 20;
 
-/// The length at which a log is worth its first checkpoint.
+/// Returns the minimum log size for a checkpoint.
 pub(super) fn least_bytes() -> u64 {
-    // Histories of the simulator are short, and have to go over checkpoints as well.
+    // Simulated runs are short, but must exercise checkpoints too.
     #[cfg(feature = "simulated")]
     if millrace_runtime::simulated::is_here() {
         return 2 << 10;
@@ -35,35 +37,34 @@ pub(super) fn least_bytes() -> u64 {
     CHECKPOINT_BYTES
 }
 
-/// The log may be this many times as long as the state, so that checkpoints are a fraction of
-/// what is written.
+/// The log may grow to this multiple of the state's size, so that checkpoints are a fraction of all
+/// writes.
 const LOG_TO_STATE: u64 = 3;
 
-/// Bytes of one batch of a checkpoint, well below what a batch may hold.
+/// The target size of one checkpoint batch, well below the batch size limit.
 const PART_BYTES: usize = 512 << 10;
 
-/// Parts of a checkpoint on their way to the device at a time, so that a large state does not
-/// take the shard's memory.
+/// Maximum checkpoint parts in flight, so that a large state does not exhaust the shard's memory.
 const WINDOW_PARTS: usize = 16;
 
-/// When a checkpoint is due, and what is left to do of one that has begun.
+/// Schedules checkpoints and tracks the one in progress.
 pub(super) struct Checkpoints {
-    /// The length of the log since the last one at which the next is looked at.
+    /// The log size since the last checkpoint at which the next is considered.
     due_at: Cell<u64>,
     running: RefCell<Option<Checkpoint>>,
 }
 
 struct Checkpoint {
-    /// Where it begins in the log.
+    /// The offset at which it starts.
     start: Offset,
-    /// Parts that are not appended yet, the next one last.
+    /// Parts not yet appended, in reverse order.
     parts: Vec<LogBatch>,
-    /// Parts that are appended and not durable yet.
+    /// The number of parts that are appended but not yet durable.
     undurable: usize,
 }
 
 impl Checkpoints {
-    /// The first one is looked at when the log has `due_at` bytes.
+    /// Creates a schedule that first considers a checkpoint at `due_at` bytes.
     pub(super) fn new(due_at: u64) -> Self {
         Self {
             due_at: Cell::new(due_at),
@@ -71,12 +72,13 @@ impl Checkpoints {
         }
     }
 
-    /// Whether one should be looked at when the log has `bytes` since the last.
+    /// Returns whether to consider a checkpoint, given the `bytes` written since the last one.
     pub(super) fn is_due(&self, bytes: u64) -> bool {
         bytes >= self.due_at.get() && self.running.borrow().is_none()
     }
 
-    /// Begins one of `state` at `start`, unless the log is not long enough for so large a state.
+    /// Starts a checkpoint of `state` at `start`. Returns `false` if the log is still too short
+    /// relative to the state.
     pub(super) fn begin(&self, state: Vec<LogBatch>, bytes: u64, start: Offset) -> bool {
         let records = state.iter().flat_map(records);
         let len: u64 = records.map(|record| len_of(record) as u64).sum();
@@ -93,7 +95,8 @@ impl Checkpoints {
         true
     }
 
-    /// Whether parts are left to append. Until there are none, nothing else may be appended.
+    /// Returns whether parts remain to be appended. Until none remain, nothing else may be
+    /// appended.
     pub(super) fn is_appending(&self) -> bool {
         let running = self.running.borrow();
         running
@@ -101,7 +104,7 @@ impl Checkpoints {
             .is_some_and(|checkpoint| !checkpoint.parts.is_empty())
     }
 
-    /// The parts that may be on their way together.
+    /// Takes the next window of parts to append.
     pub(super) fn next_parts(&self) -> Vec<LogBatch> {
         let mut running = self.running.borrow_mut();
         let Some(checkpoint) = running.as_mut() else {
@@ -114,14 +117,14 @@ impl Checkpoints {
         next
     }
 
-    /// A part is durable.
+    /// Records that a part is durable.
     pub(super) fn part_is_durable(&self) {
         if let Some(checkpoint) = self.running.borrow_mut().as_mut() {
             checkpoint.undurable -= 1;
         }
     }
 
-    /// The place that the log may begin from, once every part is durable. Given once.
+    /// Returns the new log start offset once all parts are durable. It is returned only once.
     pub(super) fn take_start(&self) -> Option<Offset> {
         let mut running = self.running.borrow_mut();
         running
@@ -137,7 +140,7 @@ fn records(batch: &LogBatch) -> &[Record] {
     }
 }
 
-/// The batches cut to about [`PART_BYTES`], the first one last.
+/// Splits the batches into parts of about [`PART_BYTES`], in reverse order.
 fn parts(state: Vec<LogBatch>) -> Vec<LogBatch> {
     let mut all = Vec::new();
     for batch in state {
@@ -181,9 +184,9 @@ fn cut(records: Vec<Record>) -> Vec<Vec<Record>> {
     parts
 }
 
-/// About what a record takes in a batch.
+/// Estimates the encoded size of a record.
 fn len_of(record: &Record) -> usize {
-    /// Lengths, deltas and the like.
+    /// Lengths, deltas and similar fields.
     const OVERHEAD: usize = 16;
     OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len)
 }

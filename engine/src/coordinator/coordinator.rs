@@ -1,13 +1,14 @@
-//! The shell of one coordinator: it feeds its machine and carries out what the machine says.
+//! The I/O shell of one coordinator: it feeds inputs to the state machine and carries out its
+//! effects.
 //!
-//! Everything happens on the shard that owns the log. Inputs are handled one at a time, and
-//! the effects of each are carried out, in order, before the next. What became of writes comes
-//! before what waits; while a checkpoint is appended, nothing but that is handled.
+//! Everything runs on the shard that owns the log. Inputs are handled one at a time, and the
+//! effects of each are carried out in order before the next. Write results take priority over
+//! queued inputs. While a checkpoint is being appended, only write results are handled.
 //!
-//! **Invariant:** every ticket is answered once or withdrawn once: by the machine, by the
-//! asker's end, or, when the machine is thrown away, by the shell.
-//! **Invariant:** a machine one of whose writes failed handles nothing more. Its successor is made
-//! from what is durable ([`super::load`]).
+//! **Invariant:** every ticket is either answered or withdrawn, exactly once: by the machine, by
+//! the requester going away, or by the shell when it discards the machine.
+//! **Invariant:** a machine handles no further input after one of its writes has failed. Its
+//! successor is rebuilt from the durable log ([`super::load`]).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,34 +28,35 @@ use crate::lane::{Outcome, Place, Settle};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// See the module's documentation.
+/// A state machine together with its log, timer and pending requests.
 pub(crate) struct Coordinator<M: Machine> {
     log: LogId,
-    /// The leader epoch in which it was loaded: in another one somebody else may have written.
+    /// The leader epoch in which it was loaded. In any other epoch, another broker may have written
+    /// to the log.
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
     machine: RefCell<M>,
     inputs: RefCell<VecDeque<Waiting<M>>>,
-    /// An input is being handled; what comes meanwhile waits.
+    /// Whether an input is being handled. New inputs are queued meanwhile.
     is_busy: Cell<bool>,
     has_ended: Cell<bool>,
     waiting: RefCell<HashMap<Ticket, Answer<M::Response>>>,
     next_ticket: Cell<u64>,
     journal: Journal,
-    /// Is told what becomes of appends.
+    /// Receives the results of appends.
     teller: Rc<dyn Settle>,
     checkpoints: Checkpoints,
     deadline_timer: DeadlineTimer,
 }
 
-/// An input whose turn has not come.
+/// A queued input.
 struct Waiting<M: Machine> {
     input: M::Input,
-    /// With which the coordinator of transactions was asked, for what is said in one.
+    /// For transactional input, the guard under which the transaction coordinator verified it.
     guard: Option<Guard>,
 }
 
-/// Brings the coordinator what became of its appends, as long as there is one.
+/// Passes append results to the coordinator, if it still exists.
 struct Teller<M: Machine>(Weak<Coordinator<M>>);
 
 impl<M: Machine> Settle for Teller<M> {
@@ -72,8 +74,8 @@ impl<M: Machine> Settle for Teller<M> {
 }
 
 impl<M: Machine> Coordinator<M> {
-    /// The coordinator of a machine that has been loaded from the log of `journal` in the leadership `epoch`, with what it
-    /// wants to be done first.
+    /// Starts a coordinator for a machine that was loaded from the log of `journal` in leader epoch
+    /// `epoch`, and carries out its initial effects.
     pub(super) fn start(
         shard: &Rc<Shard>,
         epoch: LeaderEpoch,
@@ -107,32 +109,32 @@ impl<M: Machine> Coordinator<M> {
         self.log
     }
 
-    /// The partition that has its log.
+    /// Returns the partition that stores its log.
     pub(super) fn partition(&self) -> &Rc<Partition> {
         self.journal.partition()
     }
 
-    /// The leader epoch in which it was loaded.
+    /// Returns the leader epoch in which it was loaded.
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Whether its machine was thrown away.
+    /// Returns whether its machine has been discarded.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.get()
     }
 
-    /// Looks at the machine, or tells it what needs no turn.
+    /// Accesses the machine directly, bypassing the input queue.
     pub(super) fn machine<T>(&self, look: impl FnOnce(&mut M) -> T) -> T {
         look(&mut self.machine.borrow_mut())
     }
 
-    /// Asks the machine. Dropping the future withdraws the request.
+    /// Sends a request to the machine. Dropping the future withdraws the request.
     pub(super) fn ask(self: &Rc<Self>, request: impl FnOnce(Ticket) -> M::Input) -> Awaited<M> {
         self.ask_in_transaction(None, request)
     }
 
-    /// The same, for a request that may open a transaction in the log with this guard.
+    /// Like `ask`, for a request that may open a transaction in the log under this guard.
     pub(super) fn ask_in_transaction(
         self: &Rc<Self>,
         guard: Option<Guard>,
@@ -152,7 +154,7 @@ impl<M: Machine> Coordinator<M> {
         awaited
     }
 
-    /// Nobody waits for this answer any more.
+    /// Withdraws a request whose response is no longer awaited.
     pub(super) fn withdraw(self: &Rc<Self>, ticket: Ticket) {
         let waited = self.waiting.borrow_mut().remove(&ticket);
         if waited.is_some() {
@@ -160,13 +162,13 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// What is due may be so since the clock was turned.
+    /// Rechecks the deadline after the clock was advanced.
     pub(super) fn clock_turned(self: &Rc<Self>) {
         self.deadline_timer.cancel();
         self.deadline_passed();
     }
 
-    /// The timer has rung.
+    /// Handles the expiry of the timer.
     pub(super) fn deadline_passed(self: &Rc<Self>) {
         let Some(shard) = self.shard.upgrade() else {
             return;
@@ -179,7 +181,7 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// Tells the machine something, when its turn has come.
+    /// Queues an input for the machine.
     pub(super) fn feed(self: &Rc<Self>, input: M::Input) {
         if self.has_ended.get() {
             return;
@@ -189,7 +191,7 @@ impl<M: Machine> Coordinator<M> {
         self.run();
     }
 
-    /// Handles what there is to handle.
+    /// Processes all pending work.
     fn run(self: &Rc<Self>) {
         let Some(shard) = self.shard.upgrade() else {
             return;
@@ -201,7 +203,7 @@ impl<M: Machine> Coordinator<M> {
         self.is_busy.set(false);
     }
 
-    /// Does the next thing. False when there is none for now.
+    /// Performs one step. Returns `false` if nothing can be done now.
     fn step(self: &Rc<Self>, shard: &Rc<Shard>) -> bool {
         if let Some(fate) = self.journal.next_fate() {
             self.learn(shard, fate);
@@ -266,14 +268,14 @@ impl<M: Machine> Coordinator<M> {
     }
 
     fn respond(&self, ticket: Ticket, response: M::Response) {
-        // It may have been withdrawn while the machine was on its way to this answer.
+        // The request may have been withdrawn before the machine responded.
         let waiting = self.waiting.borrow_mut().remove(&ticket);
         if let Some(answer) = waiting {
             answer.give(response);
         }
     }
 
-    /// Begins a checkpoint, or appends its next parts.
+    /// Starts a checkpoint, or appends its next parts.
     fn write_checkpoint(self: &Rc<Self>, shard: &Rc<Shard>) {
         if !self.checkpoints.is_appending() {
             let state = self.machine.borrow().snapshot();
@@ -292,7 +294,7 @@ impl<M: Machine> Coordinator<M> {
         self.advance_log_start(shard);
     }
 
-    /// Lets go of what came before a checkpoint that is durable.
+    /// Deletes the records before a checkpoint once it is durable.
     fn advance_log_start(&self, shard: &Rc<Shard>) {
         let Some(start) = self.checkpoints.take_start() else {
             return;
@@ -301,7 +303,8 @@ impl<M: Machine> Coordinator<M> {
         let partition = Rc::clone(self.journal.partition());
         shard.spawn(async move {
             let moved = partition.log().set_log_start(start).await;
-            // It may have had the device while batches were appended.
+            // Resume writing: moving the log start may have occupied the device while batches were
+            // appended.
             partition.settle();
             partition.write();
             if let Err(error) = moved {
@@ -311,7 +314,8 @@ impl<M: Machine> Coordinator<M> {
         });
     }
 
-    /// Throws the machine away: what it knows beyond the log is lost. Whoever waits must ask again.
+    /// Discards the machine after a failed write and reloads it. State that is not in the log is
+    /// lost, and waiting clients must retry.
     fn end(self: &Rc<Self>, shard: &Rc<Shard>, why: ErrorCode) {
         let partition = self.journal.partition().name();
         let what = M::WHAT;
@@ -321,7 +325,7 @@ impl<M: Machine> Coordinator<M> {
         shard.coordinators::<M>().reload(shard, self, why);
     }
 
-    /// Throws the machine away, for good. Whoever waits must look for the coordinator again.
+    /// Discards the machine permanently. Waiting clients must look up the coordinator again.
     pub(super) fn retire(&self) {
         self.has_ended.set(true);
         self.deadline_timer.stop();

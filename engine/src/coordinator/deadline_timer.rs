@@ -1,7 +1,7 @@
-//! The one timer of a coordinator. A coordinator that waits for nothing has none.
+//! A coordinator's single timer. A coordinator without deadlines runs no timer.
 //!
-//! Deadlines move with every heartbeat, nearly always to later. So a later one does not touch
-//! the timer that runs: it fires early once, sees that nothing is due, and sleeps on.
+//! Every heartbeat moves the deadline, almost always later. A later deadline therefore leaves the
+//! running timer alone: it fires early once, finds nothing due, and is set again.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -12,20 +12,20 @@ use millrace_runtime::{Class, Task, sleep, spawn};
 
 use super::{Coordinator, Machine};
 
-/// The longest sleep at a time, far within what a clock can express.
+/// The maximum duration of one sleep, well within the clock's range.
 const LONGEST_SLEEP_MS: u64 = 60 * 60 * 1000;
 
-/// See the module's documentation.
+/// The machine's deadline and the task that sleeps until it.
 #[derive(Default)]
 pub(super) struct DeadlineTimer {
-    /// When the machine wants to be woken.
+    /// The machine's deadline.
     due: Cell<Option<Timestamp>>,
-    /// The timer that runs, and until when it sleeps.
+    /// The running timer and its expiry.
     running: RefCell<Option<(Timestamp, Task<()>)>>,
 }
 
 impl DeadlineTimer {
-    /// The machine is to be woken at `due`, and not when it was to be before.
+    /// Sets the deadline to `due`, replacing the previous one.
     pub(super) fn set<M: Machine>(
         &self,
         due: Timestamp,
@@ -38,7 +38,7 @@ impl DeadlineTimer {
             return;
         }
         let wait = u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0);
-        // At least one turn of the others passes before what is due is done.
+        // Sleep at least 1 ms, so that other tasks run before an overdue deadline is handled.
         let wait = wait.clamp(1, LONGEST_SLEEP_MS);
         let whom: Weak<_> = Rc::downgrade(whom);
         let task = async move {
@@ -49,15 +49,15 @@ impl DeadlineTimer {
         };
         let task = spawn(Class::Foreground, task);
         let until = Timestamp(now.0.saturating_add_unsigned(wait));
-        // The timer that ran before is cancelled by being dropped.
+        // Dropping the previous timer cancels it.
         *self.running.borrow_mut() = Some((until, task));
     }
 
-    /// The timer has rung. Whether something is due; otherwise the deadline that is to be set
-    /// again, if there is one.
+    /// Handles the expiry of the timer. Returns whether the deadline is due, or else the deadline
+    /// to set again, if any.
     pub(super) fn rang(&self, now: Timestamp) -> Rang {
         if let Some((_, task)) = self.running.borrow_mut().take() {
-            // It is the task that calls: it ends by itself.
+            // The caller is this task, so it ends by itself.
             task.detach();
         }
         match self.due.get() {
@@ -70,19 +70,20 @@ impl DeadlineTimer {
         }
     }
 
-    /// Ends the timer that runs. What is due stays so, and is to be looked at with [`DeadlineTimer::rang`].
+    /// Cancels the running timer but keeps the deadline, to be checked with
+    /// [`DeadlineTimer::rang`].
     pub(super) fn cancel(&self) {
         self.running.borrow_mut().take();
     }
 
-    /// Nobody is to be woken any more.
+    /// Cancels the timer and clears the deadline.
     pub(super) fn stop(&self) {
         self.due.set(None);
         self.running.borrow_mut().take();
     }
 }
 
-/// See [`DeadlineTimer::rang`].
+/// The result of [`DeadlineTimer::rang`].
 pub(super) enum Rang {
     Due,
     Early(Timestamp),

@@ -1,10 +1,10 @@
-//! What a coordinator appends to the log of its partition, and what became of it, in order.
+//! Appends a coordinator's batches to its partition and reports their results in order.
 //!
-//! **Invariant:** after an append that failed nothing more of the same machine reaches the log,
-//! even if the log has healed before the machine learns of it. So what is durable is always a
-//! prefix of what the machine has asked for, and replaying it is right.
-//! **Invariant:** the machine is told of a failed write only when every earlier one is settled. So
-//! when it is thrown away, nothing of it is still on its way to the device.
+//! **Invariant:** after a failed append, nothing more from the same machine reaches the log, even
+//! if the log recovers before the machine learns of the failure. The durable records are therefore
+//! always a prefix of what the machine requested, and replaying them is correct.
+//! **Invariant:** the machine learns of a failed write only after all earlier writes are settled.
+//! So none of its writes is in flight when it is discarded.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -21,16 +21,16 @@ use super::machine::News;
 use crate::lane::{Place, Settle};
 use crate::partition::{Partition, ProducedBatch, Sent};
 
-/// What an append is for.
+/// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The machine asked for it.
+    /// The machine requested it.
     Machine(WriteId),
     /// A part of a checkpoint.
     Checkpoint,
 }
 
-/// What has become of an append.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fate {
     pub(super) purpose: Purpose,
@@ -38,11 +38,11 @@ pub(super) struct Fate {
 }
 
 impl Fate {
-    /// What the machine is told of its own append.
+    /// Converts the result to an input for the machine.
     pub(super) fn news(self, write: WriteId) -> News {
         match self.result {
             Ok(()) => News::Written(write),
-            // Whatever is wrong with the log, to clients it is a coordinator that is not there.
+            // Clients see every log error as an unavailable coordinator.
             Err(_) => News::WriteFailed(write, ErrorCode::CoordinatorNotAvailable),
         }
     }
@@ -53,23 +53,23 @@ struct Append {
     result: Option<Result<(), ErrorCode>>,
 }
 
-/// See the module's documentation.
+/// A coordinator's log writer, with its appends in flight.
 pub(super) struct Journal {
     partition: Rc<Partition>,
-    /// Appends whose fate the coordinator has not taken yet; the first has this number.
+    /// Appends whose result the coordinator has not taken yet. `first` is the number of the first.
     appends: RefCell<VecDeque<Append>>,
     first: Cell<u64>,
-    /// Why nothing more is appended.
+    /// The error that stops all further appends.
     failed: Cell<Option<ErrorCode>>,
     builder: RefCell<BatchBuilder>,
-    /// With which the next batch of a transaction may open it.
+    /// The guard under which the next transactional batch may open its transaction.
     guard: Cell<Option<Guard>>,
-    /// Bytes appended, with what was there when the coordinator was loaded.
+    /// Bytes appended, including those replayed when the coordinator was loaded.
     bytes: Cell<u64>,
 }
 
 impl Journal {
-    /// A journal on a log of which `bytes` were replayed.
+    /// Creates a writer for a log of which `bytes` were replayed.
     pub(super) fn new(partition: Rc<Partition>, bytes: u64) -> Self {
         Self {
             partition,
@@ -86,13 +86,13 @@ impl Journal {
         &self.partition
     }
 
-    /// The coordinator of transactions was asked with this guard about what is appended next.
+    /// Sets the guard under which the transaction coordinator verified the next append.
     pub(super) fn set_guard(&self, guard: Option<Guard>) {
         self.guard.set(guard);
     }
 
-    /// Appends a batch. `teller` is told what became of it, unless that is clear at
-    /// once; then [`Journal::next_fate`] is.
+    /// Appends a batch. The result goes to `teller`; an immediate failure is available from
+    /// [`Journal::next_fate`] instead.
     pub(super) fn append(
         &self,
         purpose: Purpose,
@@ -175,7 +175,7 @@ impl Journal {
         Ok(batch)
     }
 
-    /// Says what became of an append.
+    /// Records the result of an append.
     pub(super) fn settle(&self, number: u64, result: Result<(), ErrorCode>) {
         if let Err(code) = result
             && self.failed.get().is_none()
@@ -189,7 +189,7 @@ impl Journal {
         append.expect("an append is settled once").result = Some(result);
     }
 
-    /// The fate of the first append whose fate was not taken yet, if it is known.
+    /// Takes the result of the oldest pending append, if it is known.
     pub(super) fn next_fate(&self) -> Option<Fate> {
         let mut appends = self.appends.borrow_mut();
         let result = appends.front()?.result?;
@@ -198,22 +198,22 @@ impl Journal {
         Some(Fate { purpose, result })
     }
 
-    /// Whether nothing is on its way.
+    /// Returns whether no append is pending.
     pub(super) fn is_settled(&self) -> bool {
         self.appends.borrow().is_empty()
     }
 
-    /// The offset that the next append gets.
+    /// Returns the offset of the next append.
     pub(super) fn end(&self) -> Offset {
         self.partition.log().accepted_end()
     }
 
-    /// Bytes of the log since the last checkpoint began.
+    /// Returns the bytes in the log since the last checkpoint began.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.get()
     }
 
-    /// A checkpoint begins here.
+    /// Resets the byte count at the start of a checkpoint.
     pub(super) fn begin_checkpoint(&self) {
         self.bytes.set(0);
     }

@@ -1,4 +1,4 @@
-//! Makes a coordinator from its log.
+//! Loads a coordinator from its log.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,15 +23,17 @@ use crate::shard::Shard;
 /// Bytes read from the log at a time.
 const READ_LEN: usize = 256 << 10;
 
-/// What a compressed batch may become. Coordinators write none, but their log may be another's.
+/// Maximum decompressed size of a batch. Coordinators do not compress, but the log may have been
+/// written by other software.
 const DECOMPRESSED_LIMIT: usize = MAX_FRAME_LEN;
 
-/// Why a coordinator is loaded.
+/// The reason for loading a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Occasion {
-    /// Somebody needs it, or it has timers.
+    /// A request needs it, or it may have deadlines.
     First,
-    /// A write failed, and what the machine knew beyond its log is void. Loaded after a pause.
+    /// A write failed, so the machine's state beyond the log is invalid. The load starts after this
+    /// delay.
     AfterFailure(Duration),
 }
 
@@ -47,9 +49,9 @@ pub(super) async fn load<M: Machine>(
         let message = format!("the log {} is damaged", partition.name());
         return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
     }
-    // What is being written as a follower comes first.
+    // Wait for the writes made as a follower to finish.
     partition.leadership().await;
-    // What the machine knows counts for this leadership. Another one may begin while its log is replayed.
+    // The machine's state is valid for this epoch only. A new one may begin during replay.
     let epoch = partition.leader_epoch();
     M::quiesced(shard, log, epoch).await;
     let mut machine = M::new(shard, epoch);
@@ -57,7 +59,7 @@ pub(super) async fn load<M: Machine>(
     all_committed(&partition).await?;
     let told = replay(&partition, &mut machine).await?;
     let mut effects = Vec::new();
-    // From here on nothing is awaited: no change of the cluster can be missed.
+    // Nothing is awaited from here on, so no metadata change can be missed.
     let now = shard.coordinators::<M>().now();
     machine.loaded(shard, now, &mut effects);
     let metrics = shard.metrics();
@@ -74,7 +76,7 @@ pub(super) async fn load<M: Machine>(
     );
     let checkpoints = Checkpoints::new(match occasion {
         Occasion::First => least_bytes(),
-        // It may be for want of space that a write failed: a checkpoint would fail as well.
+        // The write may have failed for lack of space, in which case a checkpoint would fail too.
         Occasion::AfterFailure(_) => bytes + least_bytes(),
     });
     let journal = Journal::new(partition, bytes);
@@ -88,9 +90,10 @@ pub(super) async fn load<M: Machine>(
     ))
 }
 
-/// Appends a record without a key, which says nothing of what is coordinated. A coordinator answers much without writing, so without this
-/// its epoch might leave no trace: a replica with uncommitted records of an earlier epoch could lead next and commit them,
-/// and take partitions from a member that was told meanwhile that they are its own.
+/// Appends an empty record without a key to mark the new epoch. A coordinator serves many requests
+/// without writing, so its epoch might otherwise leave no trace. A replica with uncommitted records
+/// from an earlier epoch could then become leader and commit them, revoking partitions that were
+/// assigned to a member in the meantime.
 fn begin_epoch(partition: &Rc<Partition>) {
     if partition.is_alone() {
         return;
@@ -112,26 +115,26 @@ fn begin_epoch(partition: &Rc<Partition>) {
         acks: Acks::All,
     };
     if let Err(refusal) = partition.append(produced) {
-        // With too few replicas in sync it serves as far as that goes without a write.
+        // With too few in-sync replicas, the coordinator still serves requests that need no write.
         tracing::debug!(log = %partition.id(), %refusal, "a coordinator begins without a record");
     }
 }
 
-/// Nobody waits for it by itself.
+/// Ignores the result of an append.
 struct Unheard;
 
 impl Settle for Unheard {
     fn settle(&self, _place: Place, _outcome: Outcome) {}
 }
 
-/// Waits until everything that the log has is committed: an earlier leader may have acknowledged more
-/// than this one knows to be so at first.
+/// Waits until the whole log is committed. The previous leader may have acknowledged more than this
+/// one initially knows to be committed.
 async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
     let end = partition.log().accepted_end();
     loop {
         let changed = partition.log().changed();
         partition.check_leads()?;
-        // What a full disk takes back is not waited for.
+        // Do not wait for records that were rolled back after a full disk.
         if partition.high_watermark() >= end.min(partition.log().accepted_end()) {
             return Ok(());
         }
@@ -139,14 +142,15 @@ async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
     }
 }
 
-/// How much was replayed.
+/// Statistics of a replay.
 #[derive(Default)]
 struct Told {
     records: u64,
     bytes: u64,
 }
 
-/// Nobody else appends to the log meanwhile: only its coordinator does.
+/// Replays the log into the machine. There are no concurrent appends, because only the coordinator
+/// writes to this log.
 async fn replay(partition: &Rc<Partition>, machine: &mut impl Machine) -> Result<Told, Refusal> {
     let (log, seed) = (partition.log(), partition.id().checksum_seed());
     let mut told = Told::default();
@@ -173,7 +177,7 @@ async fn replay(partition: &Rc<Partition>, machine: &mut impl Machine) -> Result
     Ok(told)
 }
 
-/// Replays the records of a frame from `from` on, and says how many.
+/// Replays the records of a frame starting at `from`, and returns their number.
 fn replay_frame(
     frame: &Frame<'_>,
     from: Offset,
@@ -183,7 +187,7 @@ fn replay_frame(
     let batch = frame.batch();
     let attributes = batch.header().attributes;
     if attributes.is_control() {
-        // Others end no transaction.
+        // Other control records do not end a transaction.
         if let Some(marker) = TransactionMarker::of(&batch) {
             let told = machine.replay(&Replayed::Marker(&marker));
             told.map_err(|error| error.to_string())?;
@@ -211,7 +215,7 @@ fn replay_frame(
     Ok(replayed)
 }
 
-/// To pass over what cannot be read would be to forget what was acknowledged.
+/// Builds the error for an unreadable batch. Skipping it would lose acknowledged state.
 fn unreadable(frame: &Frame<'_>, why: &str) -> Refusal {
     let offset = frame.header().base_offset;
     let message =

@@ -1,4 +1,4 @@
-//! What the shell of a coordinator asks of its machine, whatever that coordinates.
+//! The interface between the coordinator shell and a state machine.
 
 use std::rc::Rc;
 
@@ -15,36 +15,36 @@ use crate::metrics::Counter;
 use crate::partition::PartitionLog;
 use crate::shard::Shard;
 
-/// A machine without I/O that coordinates something, and whose state is what its log says.
+/// A coordinator state machine without I/O, whose state is defined by its log.
 pub(crate) trait Machine: Sized + 'static {
-    /// What it is told.
+    /// The machine's input.
     type Input: 'static;
-    /// What it wants to have done.
+    /// The machine's output.
     type Effect: 'static;
-    /// What it answers.
+    /// The response to a request.
     type Response: 'static;
-    /// What it wants to have done that the shell does not know.
+    /// A machine-specific effect that the shell does not interpret.
     type Action: 'static;
-    /// What a shard keeps for all its machines of this kind.
+    /// Per-shard state shared by all machines of this type.
     type Shared: Default + 'static;
 
     /// The topic whose partitions are the machines' logs.
     const TOPIC: CoordinatorTopic;
-    /// What it coordinates, for people.
+    /// The name of what it coordinates, for messages.
     const WHAT: &'static str;
-    /// Where is counted what becomes of such machines.
+    /// The metrics for machines of this type.
     const COUNTERS: Counters;
 
-    /// One that has seen nothing, for a log that this broker leads in this epoch.
+    /// Creates an empty machine for a log that this broker leads in `epoch`.
     fn new(shard: &Rc<Shard>, epoch: LeaderEpoch) -> Self;
 
-    /// Takes what the log has next.
+    /// Applies the next log entry.
     ///
     /// # Errors
-    /// It is damaged.
+    /// The record is corrupt.
     fn replay(&mut self, entry: &Replayed<'_>) -> Result<(), RecordError>;
 
-    /// The log was replayed to its end. Nothing is awaited between this and the first input.
+    /// Called when replay is complete. Nothing is awaited between this call and the first input.
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<Self::Effect>);
 
     /// Handles one input.
@@ -56,25 +56,26 @@ pub(crate) trait Machine: Sized + 'static {
         effects: &mut Vec<Self::Effect>,
     );
 
-    /// All that it knows, as the log may have it instead of what is there.
+    /// Returns the complete state as batches that can replace the log's contents.
     fn snapshot(&self) -> Vec<LogBatch>;
 
-    /// What every machine is told, in this one's words.
+    /// Converts a generic event to this machine's input.
     fn hear(news: News) -> Self::Input;
 
-    /// An effect in the shell's words.
+    /// Converts an effect to the shell's representation.
     fn sort(effect: Self::Effect) -> Effect<Self>;
 
-    /// What somebody is told whose coordinator is gone for the moment: to look for it again.
+    /// Returns the response that makes a client look up its coordinator again.
     fn moved() -> Self::Response;
 
-    /// Does what the shell does not know.
+    /// Carries out a machine-specific action.
     fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: Self::Action);
 
-    /// Whether the log would take what follows on an input. Else the answer to it: the machine never sees it.
+    /// Checks that the log would accept the writes that an input causes. If not, the machine never
+    /// sees the input.
     ///
     /// # Errors
-    /// Whom to answer, and what.
+    /// The ticket and the response with which to reject the request.
     fn check(
         log: &PartitionLog,
         input: &Self::Input,
@@ -84,50 +85,51 @@ pub(crate) trait Machine: Sized + 'static {
         Ok(())
     }
 
-    /// Returns when nothing that an earlier machine of this log has set off in the same leadership can have an effect any more.
+    /// Waits until nothing that an earlier machine of this log started in the same epoch can still
+    /// take effect.
     fn quiesced(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) -> impl Future<Output = ()> {
         let _ = (shard, log, epoch);
         async {}
     }
 
-    /// The cluster has changed so.
+    /// Called after the cluster metadata has changed.
     fn cluster_changed(coordinators: &Coordinators<Self>, shard: &Rc<Shard>, changes: &[Changed]) {
         let _ = (coordinators, shard, changes);
     }
 
-    /// The broker's settings are others.
+    /// Called after the broker's settings have changed.
     fn configured(coordinators: &Coordinators<Self>, shard: &Rc<Shard>);
 }
 
-/// What the shell tells every machine.
+/// An event that the shell reports to every kind of machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum News {
-    /// Nobody waits for this answer any more.
+    /// The response to this request is no longer awaited.
     Withdrawn(Ticket),
-    /// This write and all before it are durable.
+    /// This write and all earlier ones are durable.
     Written(WriteId),
-    /// Neither this write nor any after it will be.
+    /// Neither this write nor any later one will become durable.
     WriteFailed(WriteId, ErrorCode),
-    /// What was to be waited for is due.
+    /// The deadline has passed.
     Tick,
 }
 
-/// What a machine wants to have done.
+/// An effect that a machine requests.
 pub(crate) enum Effect<M: Machine> {
-    /// To append, and to be told what became of it.
+    /// Append a batch and report the result.
     Append { write: WriteId, batch: LogBatch },
-    /// To answer.
+    /// Respond to a request.
     Respond {
         ticket: Ticket,
         response: M::Response,
     },
-    /// To be woken then, and not when it was to be before.
+    /// Set the deadline, replacing the previous one.
     WakeAt(Timestamp),
-    /// Something of its own.
+    /// A machine-specific action.
     Action(M::Action),
 }
 
-/// Something that a coordinator's log has.
+/// An entry of a coordinator's log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Replayed<'a> {
     /// A record.
@@ -135,14 +137,14 @@ pub(crate) enum Replayed<'a> {
         key: &'a [u8],
         value: Option<&'a [u8]>,
         timestamp: Timestamp,
-        /// In whose transaction, if in one.
+        /// The producer of its transaction, if it is transactional.
         producer: Option<(ProducerId, ProducerEpoch)>,
     },
     /// The end of a transaction.
     Marker(&'a TransactionMarker),
 }
 
-/// See [`Machine::COUNTERS`].
+/// The metrics of one type of machine ([`Machine::COUNTERS`]).
 pub(crate) struct Counters {
     pub(super) loads: Counter,
     pub(super) records_replayed: Counter,

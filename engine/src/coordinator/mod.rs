@@ -1,24 +1,24 @@
-//! Coordinators: one for each partition of their topic that is used, on the shard that owns the partition's log. There are
-//! two kinds, those of consumer groups ([`groups`]) and those of transactions ([`transactions`]).
+//! Coordinators for consumer groups ([`groups`]) and transactions ([`transactions`]). Each used
+//! partition of their topics has one coordinator, on the shard that owns its log.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `machine` | what is asked of a machine, whatever it coordinates |
-//! | `topic` | the topics whose partitions are the logs, and which partition a name belongs to |
+//! | `machine` | the interface of a coordinator state machine |
+//! | `topic` | the coordinator topics, and the mapping of names to partitions |
 //! | `load` | replays a log into a machine |
-//! | `coordinator` | feeds the machine, carries out its effects |
-//! | `journal` | appends, and what became of them |
+//! | `coordinator` | feeds the machine and carries out its effects |
+//! | `journal` | appends and their results |
 //! | `checkpoint` | keeps the log short |
-//! | `deadline_timer` | the coordinator's one timer |
-//! | `answer` | who waits |
+//! | `deadline_timer` | the coordinator's timer |
+//! | `answer` | pending responses |
 //!
-//! The way of a request: any shard that a client talks to finds the partition, and asks the
-//! shard that owns it, which may be itself. There the coordinator is loaded if it is not yet, and asked.
+//! The shard that receives a request finds the partition and passes the request to the owning
+//! shard, which may be itself. That shard loads the coordinator if necessary and calls it.
 //!
-//! A coordinator is loaded when its first request comes, so a start does not get slower with the
-//! number of groups. But a group whose members died with the broker must come to notice, and a transaction that was ending
-//! must end. So after the start the shard loads, one after the other and in the background, the coordinators
-//! whose log has a directory: those that were ever used.
+//! A coordinator is loaded on its first request, so startup time does not grow with the number of
+//! groups. But members that died with the broker must still expire, and transactions that were
+//! ending must complete. So after startup the shard also loads, one at a time in the background,
+//! every coordinator whose log has a directory, which means every one that was ever used.
 
 mod answer;
 mod checkpoint;
@@ -56,44 +56,43 @@ use load::Occasion;
 use machine::Machine;
 use topic::KnownTopic;
 
-/// How long a request waits for its coordinator to be loaded. Well below what clients wait
-/// for an answer, so that they are told that it takes longer.
+/// How long a request waits for its coordinator to load. Well below client timeouts, so that
+/// clients get an error saying that loading is in progress.
 const LOAD_WAIT: Duration = Duration::from_secs(5);
 
-/// Pause before a coordinator is loaded again whose log this broker was to lead, and did not lead yet.
+/// Retry delay for a load that failed because this broker was not the leader yet.
 const LOAD_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a coordinator that could not be loaded is answered with that error before the next
-/// request tries again.
+/// How long the error of a failed load is cached before the next request retries.
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Pause before a coordinator is loaded again whose write failed. It doubles with each failure up
-/// to the longest, so that a full disk does not make a shard load all the time.
+/// Delay before reloading a coordinator after a failed write. It doubles with each failure up to
+/// the maximum, so that a full disk does not cause constant reloads.
 const RELOAD_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_RELOAD_PAUSE: Duration = Duration::from_secs(8);
 
-/// A coordinator whose writes did not fail for so long starts over with the shortest pause.
+/// The delay is reset after this long without a failed write.
 const RELOADS_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// Pause between two coordinators that are loaded after the start.
+/// Pause between two coordinator loads after startup.
 const WAKE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The coordinators of one kind on a shard.
 pub(crate) struct Coordinators<M: Machine> {
     slots: RefCell<BTreeMap<LogId, Slot<M>>>,
-    /// The last failed write of a coordinator, and the pause that it was given.
+    /// The time of each coordinator's last failed write, and the reload delay used.
     failures: RefCell<BTreeMap<LogId, (Instant, Duration)>>,
-    /// A slot has left [`Slot::Loading`].
+    /// Notified when a slot leaves [`Slot::Loading`].
     changed: Notice,
-    /// Every coordinator whose log has a directory has a slot.
+    /// Raised once every coordinator whose log has a directory has a slot.
     all_found: Signal<()>,
     shared: M::Shared,
-    /// Their clock: it starts as the wall clock and never jumps.
+    /// The origin of the coordinators' clock, which starts at wall-clock time and never jumps.
     born: (Timestamp, Instant),
 }
 
 enum Slot<M: Machine> {
-    /// On disk, and nobody has asked for it yet.
+    /// On disk and not requested yet.
     Unloaded,
     Loading,
     Loaded(Rc<Coordinator<M>>),
@@ -104,7 +103,7 @@ enum Slot<M: Machine> {
 struct FailedLoad {
     refusal: Refusal,
     since: Instant,
-    /// In which leadership.
+    /// The leader epoch of the attempt.
     epoch: Option<LeaderEpoch>,
 }
 
@@ -147,15 +146,15 @@ impl<M: Machine> Service for Coordinators<M> {
 }
 
 impl Shard {
-    /// The coordinators of a kind that this shard owns.
+    /// Returns this shard's coordinators of one kind.
     fn coordinators<M: Machine>(&self) -> &Coordinators<M> {
         self.service()
     }
 }
 
 impl<M: Machine> Coordinators<M> {
-    /// Milliseconds since the Unix epoch as coordinators count them. When somebody sets the wall
-    /// clock, no member is taken for dead and no transaction for overdue.
+    /// Returns the coordinators' time in milliseconds since the Unix epoch. It is monotonic, so a
+    /// change of the wall clock expires no members or transactions.
     fn now(&self) -> Timestamp {
         let (start, since) = self.born;
         let passed = millrace_runtime::elapsed(since).saturating_add(clock::ahead());
@@ -172,7 +171,7 @@ impl<M: Machine> Coordinators<M> {
         loaded.collect()
     }
 
-    /// The coordinator, loaded if need be.
+    /// Returns the coordinator, loading it if necessary.
     async fn loaded(&self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Coordinator<M>>, Refusal> {
         if let Some(Slot::Loaded(coordinator)) = self.slots.borrow().get(&log) {
             return Ok(Rc::clone(coordinator));
@@ -213,7 +212,7 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
-    /// Loads in a task of its own: who asked may go away, others may wait.
+    /// Loads in a separate task, because the requester may go away while others wait.
     fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: Occasion) {
         let task = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {
@@ -226,8 +225,9 @@ impl<M: Machine> Coordinators<M> {
                 Ok(coordinator) => Slot::Loaded(coordinator),
                 Err(refusal) if refusal.code == ErrorCode::NotLeaderOrFollower => {
                     let coordinators = task.coordinators::<M>();
-                    // It may be about to lead, or lead again, and what is due there waits for no request. The slot stays taken
-                    // meanwhile, or a request that waits would begin the next load at once.
+                    // This broker may be about to lead, and deadlines must fire without a request,
+                    // so check again after a pause. The slot stays occupied meanwhile, or a waiting
+                    // request would start the next load at once.
                     coordinators.changed.notify();
                     sleep(LOAD_PAUSE).await;
                     coordinators.slots.borrow_mut().remove(&log);
@@ -249,21 +249,22 @@ impl<M: Machine> Coordinators<M> {
             let coordinators = task.coordinators::<M>();
             coordinators.slots.borrow_mut().insert(log, slot);
             coordinators.changed.notify();
-            // The leadership may have changed while it was loaded.
+            // Leadership may have changed during the load.
             coordinators.leadership_changed(&task, log);
         });
     }
 
-    /// This broker leads a coordinator's log from now on, in another epoch, or not any more.
+    /// Loads or retires a coordinator after this broker gained or lost leadership of its log, or
+    /// the epoch changed.
     fn leadership_changed(&self, shard: &Rc<Shard>, log: LogId) {
         let led = shard.metadata().led(log).ok();
         let mut slots = self.slots.borrow_mut();
         match slots.get(&log) {
-            // It looks itself when it is done.
+            // The load checks leadership when it finishes.
             Some(Slot::Loading) => return,
             Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == led => return,
             Some(Slot::Loaded(coordinator)) => coordinator.retire(),
-            // Who asks for it has it tried again, after a while.
+            // A later request retries the load.
             Some(Slot::Failed(failure)) if failure.epoch == led => return,
             Some(Slot::Unloaded | Slot::Failed(..)) | None => {}
         }
@@ -281,12 +282,12 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
-    /// A coordinator has thrown its machine away, and why.
+    /// Reloads a coordinator that has discarded its machine because of `why`.
     fn reload(&self, shard: &Rc<Shard>, ended: &Rc<Coordinator<M>>, why: ErrorCode) {
         let log = ended.log();
         self.slots.borrow_mut().insert(log, Slot::Loading);
         let pause = match why {
-            // Nothing is wrong with the log: somebody else leads, or this broker anew.
+            // The log is healthy: only the leader or the epoch has changed.
             ErrorCode::NotLeaderOrFollower => LOAD_PAUSE,
             _ => self.pause_after_failure(log),
         };
@@ -307,8 +308,7 @@ impl<M: Machine> Coordinators<M> {
     }
 }
 
-/// Brings to life what needs it after a start: the coordinators of this shard whose log has a
-/// directory.
+/// Loads, after startup, this shard's coordinators whose log has a directory.
 pub(crate) async fn wake<M: Machine>(shard: Rc<Shard>) {
     let coordinators = shard.coordinators::<M>();
     let logs = match M::TOPIC.find(&shard) {
@@ -321,7 +321,7 @@ pub(crate) async fn wake<M: Machine>(shard: Rc<Shard>) {
     }
     coordinators.all_found.raise(());
     for log in logs {
-        // One that cannot be loaded says so itself; the next request tries again.
+        // A failed load is logged, and the next request retries it.
         let _ = coordinators.loaded(&shard, log).await;
         sleep(WAKE_PAUSE).await;
     }
@@ -340,7 +340,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     }
 }
 
-/// Every coordinator of this shard that was ever used, loaded.
+/// Loads and returns every coordinator of this shard that was ever used.
 async fn all_here<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>>>, Refusal> {
     let coordinators = shard.coordinators::<M>();
     coordinators.all_found.wait().await;
@@ -352,8 +352,8 @@ async fn all_here<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>
     Ok(loaded)
 }
 
-/// The code for a client whose coordinator does not answer: what is wrong with storage or with a shard is, to clients, a
-/// coordinator that is not there.
+/// Maps an error to a coordinator error code. Clients see storage and shard failures as an
+/// unavailable coordinator.
 fn code_of(refusal: &Refusal) -> ErrorCode {
     match refusal.code {
         code @ (ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => code,

@@ -1,5 +1,5 @@
-//! The topics whose partitions are the logs of coordinators: `__consumer_offsets` and `__transaction_state`; and which partition
-//! belongs to a name.
+//! The coordinator topics, `__consumer_offsets` and `__transaction_state`, and the mapping of names
+//! to their partitions.
 
 use std::rc::Rc;
 
@@ -11,31 +11,31 @@ use millrace_replication::cluster::ClusterRequest;
 use crate::config::Config;
 use crate::shard::{Shard, partition_count};
 
-/// Such a topic, and how it is made when it is first used.
+/// The definition of a coordinator topic, which is created on first use.
 #[derive(Clone, Copy)]
 pub(crate) struct CoordinatorTopic {
     pub(super) name: &'static str,
     pub(super) layout: fn(&Config) -> Layout,
 }
 
-/// What is configured for it.
+/// The configured layout of a coordinator topic.
 pub(super) struct Layout {
     pub(super) partitions: u32,
-    /// As many as there are brokers to hold them, if those are fewer.
+    /// The replication factor. It is reduced if there are fewer brokers.
     pub(super) replicas: u32,
     pub(super) segment_bytes: u64,
 }
 
-/// The topic as a shard knows it.
+/// An existing coordinator topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KnownTopic {
     pub(super) id: TopicId,
-    /// How many partitions it was made with. Never changes.
+    /// The partition count at creation. It never changes.
     partitions: u32,
 }
 
 impl KnownTopic {
-    /// The log of the coordinator that a name belongs to.
+    /// Returns the coordinator log for a group or transactional id.
     pub(super) fn log_of(self, name: &str) -> LogId {
         LogId {
             topic: self.id,
@@ -45,7 +45,7 @@ impl KnownTopic {
 }
 
 impl CoordinatorTopic {
-    /// The topic, if it was ever used.
+    /// Returns the topic, if it exists.
     pub(super) fn find(self, shard: &Shard) -> Option<KnownTopic> {
         let cluster = shard.metadata().cluster();
         let topic = cluster.topic_named(self.name)?;
@@ -55,14 +55,14 @@ impl CoordinatorTopic {
         })
     }
 
-    /// The topic, made if this is its first use.
+    /// Returns the topic, creating it on first use.
     pub(super) async fn find_or_create(self, shard: &Rc<Shard>) -> Result<KnownTopic, Refusal> {
         if let Some(topic) = self.find(shard) {
             return Ok(topic);
         }
         match self.create(shard).await {
             Ok(()) => {}
-            // Somebody else was first.
+            // It was created concurrently.
             Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => {}
             Err(refusal) => return Err(refusal),
         }
@@ -70,9 +70,9 @@ impl CoordinatorTopic {
         self.find(shard).ok_or_else(missing)
     }
 
-    /// Everything is kept until a checkpoint stands for it, every write is durable before it is
-    /// acknowledged, the largest record fits in one batch, and no step of the wall clock makes a write
-    /// one of the wrong time.
+    /// Creates the topic. Its settings ensure that records are kept until a checkpoint replaces
+    /// them, every write is durable before it is acknowledged, the largest record fits in one
+    /// batch, and a wall-clock jump cannot make a timestamp invalid.
     async fn create(self, shard: &Rc<Shard>) -> Result<(), Refusal> {
         let id = random_topic_id()
             .map_err(|error| Refusal::new(ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
@@ -104,10 +104,10 @@ impl CoordinatorTopic {
     }
 }
 
-/// Replicas of a topic: as configured, or as many as there are brokers to hold them.
+/// Returns the configured replication factor, limited to the number of uncordoned brokers.
 fn replication(shard: &Shard, wanted: u32) -> usize {
     let cluster = shard.metadata().cluster();
-    // Those that are away for the moment will follow when they are back.
+    // Brokers that are currently down count too: they catch up when they return.
     let brokers = cluster.brokers().filter(|broker| !broker.cordoned);
     brokers.count().min(wanted as usize).max(1)
 }

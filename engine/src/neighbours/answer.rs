@@ -1,4 +1,4 @@
-//! The other end: a broker answers another one, for somebody who has reached that.
+//! Serves the queries that other brokers forward on behalf of their users.
 
 use std::rc::Rc;
 
@@ -22,24 +22,24 @@ use crate::operations::{
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
-/// Bytes of a value in one answer.
+/// Maximum bytes of a record value per response.
 pub(super) const PART: usize = 1 << 20;
 
-/// Topics that are told, those with the most bytes first.
+/// Maximum topics per response. The largest ones are kept.
 const MAX_TOPICS: usize = 30_000;
 
-/// Places of groups that are told. Of groups beyond only the names are.
+/// Maximum group partitions per response. Further groups are listed without their partitions.
 const MAX_PLACES: usize = 20_000;
 
-/// What the log calls the way by which people come.
+/// The listener name logged for forwarded queries.
 const LISTENER: &str = "HTTP";
 
-/// Answers another broker, if that is what it asks; else this is a path like others.
+/// Handles a query from another broker. Returns `None` if `path` is not such a query.
 pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
     let asked = path.strip_prefix(PATH)?;
     let asked: Asked<Question> = match parse(asked.to_owned()).await {
         Ok(asked) => asked,
-        // That of a later release.
+        // The query is from a later release.
         Err(error) => {
             let message = format!("this broker does not know the question: {error}");
             return Some(Err(Refusal::new(ErrorCode::InvalidRequest, message)));
@@ -158,7 +158,7 @@ fn encoded(told: &Told<impl Serialize>) -> String {
     serde_json::to_string(told).expect("answers have names as keys")
 }
 
-/// What this broker tells of itself.
+/// Returns this broker's status.
 pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
     let traffic = observe::traffic(shard).await?;
     Ok(AboutBroker {

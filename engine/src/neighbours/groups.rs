@@ -1,4 +1,4 @@
-//! Groups wherever they are coordinated.
+//! Group operations across the cluster, routed to each group's coordinator.
 
 use std::rc::Rc;
 
@@ -11,10 +11,10 @@ use crate::operations::Caller;
 use crate::operations::progress::{self, Place, Reading};
 
 impl Neighbours {
-    /// All groups that the caller may know of, and the coordinators that were not heard.
+    /// Returns all groups that the caller may describe, and the brokers that did not respond.
     ///
     /// # Errors
-    /// Those of this broker are not known yet.
+    /// This broker's coordinators are not loaded yet.
     pub(crate) async fn groups(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -29,10 +29,11 @@ impl Neighbours {
         Ok((all, unheard))
     }
 
-    /// One group, and the brokers that have not told how far the logs go that it reads.
+    /// Returns one group, its coordinator, and the brokers that did not report the end offsets of
+    /// its partitions.
     ///
     /// # Errors
-    /// There is none, or its coordinator does not answer.
+    /// The group does not exist, or its coordinator does not respond.
     pub(crate) async fn group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -51,10 +52,10 @@ impl Neighbours {
         Ok((reading, coordinator, unheard))
     }
 
-    /// Sets the offsets of a group without members. The codes are in their order.
+    /// Sets the offsets of an empty group. Returns one error code per offset, in order.
     ///
     /// # Errors
-    /// The group has members, the caller may not, or its coordinator does not answer.
+    /// The group has members, the caller is not authorized, or the coordinator does not respond.
     pub(crate) async fn set_offsets(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -73,7 +74,7 @@ impl Neighbours {
     /// Deletes a group.
     ///
     /// # Errors
-    /// As [`Neighbours::set_offsets`].
+    /// The same as [`Neighbours::set_offsets`].
     pub(crate) async fn delete_group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -89,7 +90,7 @@ impl Neighbours {
         }
     }
 
-    /// The broker that coordinates a group. Nothing is made for the question.
+    /// Returns the broker that coordinates a group, without creating the offsets topic.
     async fn coordinator(&self, group: &str) -> Result<BrokerId, Refusal> {
         let has_groups = {
             let cluster = self.shard.metadata().cluster();
@@ -102,7 +103,7 @@ impl Neighbours {
         self.shard.groups().coordinator_of(group).await
     }
 
-    /// The other brokers that coordinate groups.
+    /// Returns the other brokers that coordinate groups.
     fn coordinators(&self) -> (Vec<BrokerId>, Vec<Unheard>) {
         let cluster = self.shard.metadata().cluster();
         let Some(topic) = cluster.topic_named(GROUP_OFFSETS_TOPIC) else {
@@ -122,7 +123,7 @@ impl Neighbours {
         (others.collect(), nobody.into_iter().collect())
     }
 
-    /// Asks leaders how far logs go of which the coordinator has no replica.
+    /// Fills in the end offsets of partitions that have no replica on the coordinator's broker.
     async fn find_other_ends<'a>(
         self: &Rc<Self>,
         caller: &Caller<'_>,

@@ -1,17 +1,19 @@
-//! The whole cluster, for people who have reached one broker of it.
+//! Cluster-wide queries, so that a user connected to one broker can see the whole cluster.
 //!
-//! Where this broker has no replica, or does not coordinate a group, the one that has or does is asked, over the connections that brokers
-//! have among themselves. No answer passes through a second broker.
+//! If this broker has no replica of a partition or does not coordinate a group, it queries the
+//! responsible broker over the connections between brokers. A query is never forwarded twice.
 //!
-//! | file | what is in it |
+//! | file | contents |
 //! | --- | --- |
-//! | `question` | what is asked, as it travels |
-//! | `answer` | the other end |
-//! | `groups`, `records` | groups and partitions, wherever they are |
+//! | `question` | the wire format of queries |
+//! | `answer` | the serving side |
+//! | `groups`, `records` | group and partition operations, routed to the responsible broker |
 //!
-//! **Invariant:** a question says for whom it is, and who answers applies that person's rights, as if he had come himself.
-//! **Invariant:** a broker that does not answer costs one request a second. From then on it is named at once, and tried beside, until it
-//! is back; nobody tries it when nobody asks.
+//! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
+//! if the user had connected directly.
+//! **Invariant:** an unresponsive broker delays one request by a second. After that it is reported
+//! as unavailable immediately, and is probed in the background until it returns. It is probed only
+//! while queries arrive.
 
 mod answer;
 mod groups;
@@ -41,47 +43,47 @@ pub(crate) use answer::answer;
 pub(crate) use question::{AboutBroker, AboutTopic, Partition, Question};
 use question::{Asked, PATH, Told, refusal};
 
-/// A broker whose answer is at hand gives it in this time, or is in trouble.
+/// Timeout for queries that are served from memory.
 const QUICK: Duration = Duration::from_secs(1);
 
-/// Some of what a broker tells of itself it has to watch for a second.
+/// Timeout for status queries, some of which sample for a second.
 const WATCHED: Duration = Duration::from_secs(5);
 
-/// What has to be read from a device may take so long.
+/// Timeout for queries that may read from a device.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A broker that is away is tried again after this time.
+/// The interval between probes of an unavailable broker.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Where a broker has its console unless somebody says otherwise.
+/// The default address of a broker's console.
 const CONSOLE: &str = "127.0.0.1:9645";
 
-/// Brokers that are asked at a time.
+/// Maximum brokers queried concurrently.
 const AT_A_TIME: usize = 32;
 
-/// See the module's documentation.
+/// Sends queries to other brokers and tracks which are unavailable.
 pub(crate) struct Neighbours {
     shard: Rc<Shard>,
     away: RefCell<HashMap<BrokerId, Away>>,
 }
 
-/// A broker that has not answered.
+/// A broker that failed to respond.
 struct Away {
     why: Refusal,
     since: Instant,
     is_tried: bool,
 }
 
-/// A broker whose part is missing.
+/// A broker whose part of a result is missing.
 #[derive(Clone, Debug)]
 pub(crate) struct Unheard {
     pub(crate) broker: BrokerId,
     pub(crate) why: String,
-    /// Whether it does not answer at all.
+    /// Whether it did not respond at all.
     pub(crate) is_away: bool,
 }
 
-/// What some brokers say, and who says nothing.
+/// The responses of the brokers that responded, and the brokers that failed.
 pub(crate) type Heard<A> = (Vec<(BrokerId, A)>, Vec<Unheard>);
 
 impl Neighbours {
@@ -92,19 +94,19 @@ impl Neighbours {
         })
     }
 
-    /// All brokers but this one.
+    /// Returns all brokers except this one.
     pub(crate) fn others(&self) -> Vec<BrokerId> {
         let cluster = self.shard.metadata().cluster();
         let others = cluster.brokers().map(|broker| broker.id);
         others.filter(|id| *id != self.shard.broker()).collect()
     }
 
-    /// What this broker tells of itself, as others would hear it.
+    /// Returns this broker's status, as it would be reported to other brokers.
     pub(crate) async fn own(&self) -> Result<AboutBroker, Refusal> {
         answer::about(&self.shard).await
     }
 
-    /// Asks some brokers the same.
+    /// Sends the same query to several brokers.
     pub(crate) async fn ask_all<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -115,7 +117,7 @@ impl Neighbours {
             .await
     }
 
-    /// Asks each of some brokers something of its own.
+    /// Sends each broker its own query.
     pub(crate) async fn ask_each<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -138,10 +140,11 @@ impl Neighbours {
         (heard, unheard)
     }
 
-    /// Asks another broker.
+    /// Sends a query to another broker.
     ///
     /// # Errors
-    /// Its refusal; `BROKER_NOT_AVAILABLE` or `REQUEST_TIMED_OUT` where it does not answer, `UNSUPPORTED_VERSION` where its release does not.
+    /// The broker's own error; `BROKER_NOT_AVAILABLE` or `REQUEST_TIMED_OUT` if it does not
+    /// respond; `UNSUPPORTED_VERSION` if its release does not support the query.
     pub(crate) async fn ask<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -169,17 +172,17 @@ impl Neighbours {
                 Ok(Told::Refused { code, message }) => Err(refusal(code, message)),
                 Err(_) => Err(self.older(broker)),
             },
-            // So answers a release that does not know such questions, or not this one.
+            // The response of a release that supports no such queries, or not this one.
             Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Err(self.older(broker)),
             Err(refusal) => Err(refusal),
             Ok(_) => Err(self.older(broker)),
         }
     }
 
-    /// What a broker tells of itself at a path that all releases know.
+    /// Reads a broker's status at a path that all releases support.
     ///
     /// # Errors
-    /// As [`Neighbours::ask`].
+    /// The same as [`Neighbours::ask`].
     pub(crate) async fn observed(
         self: &Rc<Self>,
         broker: BrokerId,
@@ -211,7 +214,7 @@ impl Neighbours {
             let message = format!("broker {broker} is not known");
             return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
         };
-        // One that does not let itself be reached is found out soon, whatever it is asked.
+        // Use the short timeout for connecting, whatever the query.
         let reached = async {
             let reached = peers.connection(broker, ShardId(0)).await;
             reached
@@ -240,7 +243,7 @@ impl Neighbours {
         answer
     }
 
-    /// Refuses to wait for a broker that is known to be away.
+    /// Fails immediately if the broker is known to be unavailable.
     fn check_there(self: &Rc<Self>, broker: BrokerId) -> Result<(), Refusal> {
         let state = {
             let cluster = self.shard.metadata().cluster();
@@ -278,7 +281,8 @@ impl Neighbours {
         }
     }
 
-    /// A broker of another release has a console of its own, at the usual place unless somebody has chosen another.
+    /// Builds the error for a broker of another release. It points to that broker's own console,
+    /// assuming the default address.
     fn older(&self, broker: BrokerId) -> Refusal {
         let host = {
             let cluster = self.shard.metadata().cluster();
@@ -293,10 +297,11 @@ impl Neighbours {
         Refusal::new(ErrorCode::UnsupportedVersion, message)
     }
 
-    /// The broker that has to be asked about a partition; none where this one has a replica in sync.
+    /// Returns the broker to query for a partition, or `None` if this broker has an in-sync
+    /// replica.
     ///
     /// # Errors
-    /// There is no such partition, or nobody leads it.
+    /// The partition does not exist or has no leader.
     fn holder(&self, log: LogId) -> Result<Option<BrokerId>, Refusal> {
         let partition = self.shard.metadata().partition(log)?;
         if partition.in_sync.contains(&self.shard.broker()) {
@@ -305,7 +310,7 @@ impl Neighbours {
         self.leader(log)
     }
 
-    /// The same for what its leader alone can tell or do.
+    /// Returns the partition's leader, or `None` if it is this broker.
     fn leader(&self, log: LogId) -> Result<Option<BrokerId>, Refusal> {
         let partition = self.shard.metadata().partition(log)?;
         match partition.leader {
@@ -319,13 +324,13 @@ impl Neighbours {
     }
 }
 
-/// Parses a question or an answer, beside the shard if it is long.
+/// Parses a query or response, on another thread if it is large.
 async fn parse<T: DeserializeOwned + Send + 'static>(text: String) -> serde_json::Result<T> {
     const ITEM_LEN: usize = 64;
     beside(text.len() / ITEM_LEN, move || serde_json::from_str(&text)).await
 }
 
-/// Whether the code is that of a broker which does not answer.
+/// Returns whether the code means that a broker did not respond.
 fn is_away(code: ErrorCode) -> bool {
     [ErrorCode::BrokerNotAvailable, ErrorCode::RequestTimedOut].contains(&code)
 }

@@ -1,4 +1,5 @@
-//! What brokers ask each other for people, as it travels: JSON behind a path that brokers of earlier releases refuse.
+//! The wire format of queries between brokers: JSON after a path prefix that earlier releases
+//! reject.
 
 use millrace_latency::{Counts, TroubleEntry};
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
@@ -11,67 +12,69 @@ use crate::operations::figures::Sum;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
 
-/// Where questions go, of all that a broker tells of itself.
+/// The prefix that distinguishes queries from other `Observe` paths.
 pub(super) const PATH: &str = "/for-people ";
 
-/// A question, and for whom it is.
+/// A query and the user it is made for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Asked<Q> {
-    /// As `User:alice`; none where nobody has logged in.
+    /// The principal, such as `User:alice`, or `None` if unauthenticated.
     pub(super) user: Option<String>,
     pub(super) address: std::net::IpAddr,
     pub(super) question: Q,
 }
 
-/// An answer, or why there is none.
+/// A response or an error.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Told<A> {
     Answer(A),
     Refused { code: i16, message: String },
 }
 
-/// What is asked.
+/// A query to another broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// What passes through the broker, and what ails it: [`AboutBroker`].
+    /// The broker's traffic and faults. Returns [`AboutBroker`].
     Broker,
-    /// What topics have in their open partitions that the broker leads: a list of [`AboutTopic`].
+    /// Per-topic totals over the open partitions that the broker leads. Returns a list of
+    /// [`AboutTopic`].
     Topics,
-    /// The figures of partitions whose logs are open: a list of [`Partition`] with `Figures`.
+    /// The figures of open partitions. Returns a list of [`Partition`] with `Figures`.
     Partitions(Vec<Partition>),
-    /// The groups that it coordinates: a list of `Reading`.
+    /// The groups that the broker coordinates. Returns a list of `Reading`.
     Groups,
-    /// One of them: a `Reading`.
+    /// One group. Returns a `Reading`.
     Group(String),
-    /// For each partition of a group's places where committed records end, and what waits there: the places again.
+    /// The end offset and next timestamp of a group's partitions. Returns the entries, filled in.
     Ends(Vec<crate::operations::progress::Place>),
-    /// From where to where a partition can be read: `browse::Ends`.
+    /// The readable range of a partition. Returns `browse::Ends`.
     PartitionEnds(Partition),
-    /// Some of its records: a `Stretch`.
+    /// A page of a partition's records. Returns a `Stretch`.
     Read(Partition, RecordRange),
-    /// A part of a record's value: [`Part`].
+    /// A part of a record's value. Returns a [`Part`].
     Value {
         partition: Partition,
         #[serde(with = "as_text")]
         offset: Offset,
         from: usize,
     },
-    /// Offsets in partitions, none where no record is what is looked for: a list of [`Found`].
+    /// Offset lookups. Returns a list of [`Found`], with `None` where no record matches.
     Find(Vec<(Partition, Position)>),
-    /// How far partitions had come at some times: a list of offsets for each.
+    /// The offsets of partitions at given times. Returns a list of offsets per partition.
     Timeline(Vec<Partition>, Vec<i64>),
-    /// What was changed through it lately: a list of `Change`.
+    /// The recent changes made through the broker. Returns a list of `Change`.
     Changes,
-    /// Sets the offsets of a group without members. The codes, in their order.
+    /// Sets the offsets of an empty group. Returns the error codes, in order.
     Commit(String, Vec<(String, u32, u64)>),
     /// Deletes a group.
     DeleteGroup(String),
-    /// Appends a record: its offset.
+    /// Appends a record. Returns its offset.
     Produce(Partition, NewRecord),
 }
 
 impl Question {
-    /// Whether the answer is at hand, so that a broker which does not give it soon is in trouble.
+    /// Returns whether the query is normally served from memory, so that a slow response indicates
+    /// a fault.
     pub(super) const fn is_quick(&self) -> bool {
         matches!(
             self,
@@ -84,7 +87,7 @@ impl Question {
     }
 }
 
-/// A partition, as it travels.
+/// A partition id in wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Partition(
     #[serde(with = "as_text")] TopicId,
@@ -103,12 +106,12 @@ impl From<Partition> for LogId {
     }
 }
 
-/// What a broker tells of itself.
+/// A broker's status.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AboutBroker {
     pub(crate) version: String,
-    /// Where its console is, as its configuration says.
+    /// The configured address of its console.
     pub(crate) http: Option<String>,
     pub(crate) in_bytes: u64,
     pub(crate) in_records: u64,
@@ -118,31 +121,31 @@ pub(crate) struct AboutBroker {
     pub(crate) troubles: Vec<TroubleEntry>,
 }
 
-/// What a topic has on a broker.
+/// A topic's totals on one broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct AboutTopic(
     #[serde(with = "as_text")] pub(crate) TopicId,
     pub(crate) Sum,
 );
 
-/// An offset that was looked for, or the code and the words of a refusal.
+/// The result of an offset lookup, or an error code and message.
 pub(crate) type Found = Result<Option<u64>, (i16, String)>;
 
 /// A part of a value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// Bytes of the whole; none of a record without a value.
+    /// The length of the whole value, or `None` if the value is null.
     pub(crate) whole: Option<usize>,
-    /// In base64.
+    /// The part's bytes, in base64.
     pub(crate) bytes: String,
 }
 
-/// A refusal as it was told elsewhere.
+/// Converts an error from wire format.
 pub(super) fn refusal(code: i16, message: String) -> Refusal {
     Refusal::new(ErrorCode::from_i16(code), message)
 }
 
-/// Times as they travel.
+/// Converts timestamps from wire format.
 pub(super) fn times(ms: &[i64]) -> Vec<Timestamp> {
     ms.iter().copied().map(Timestamp).collect()
 }

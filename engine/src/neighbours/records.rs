@@ -1,4 +1,5 @@
-//! Partitions wherever they are: read here where this broker has a replica in sync, else by the one that leads.
+//! Partition operations across the cluster. A partition is read locally if this broker has an
+//! in-sync replica, and otherwise from its leader.
 
 use std::rc::Rc;
 
@@ -18,11 +19,11 @@ use crate::operations::readers::Isolation;
 use crate::operations::records::{self, Position};
 use crate::operations::{Caller, timeline};
 
-/// Questions for one leader, with the place of each among all.
+/// The queries for one leader, with their indexes in the full list.
 type Questions = (Vec<usize>, Vec<(LogId, Position)>);
 
 impl Neighbours {
-    /// As [`browse::read`].
+    /// Like [`browse::read`], for a partition on any broker.
     pub(crate) async fn read(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -38,7 +39,7 @@ impl Neighbours {
         }
     }
 
-    /// As [`browse::ends`].
+    /// Like [`browse::ends`], for a partition on any broker.
     pub(crate) async fn ends(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -53,8 +54,8 @@ impl Neighbours {
         }
     }
 
-    /// A part of a record's value, and how long the whole is; `None` without a value. Of a record of another broker as much comes as one
-    /// message holds, so whoever wants more asks again.
+    /// Returns part of a record's value and its total length, or `None` if the value is null.
+    /// Another broker returns at most one message's worth, so the caller must request the rest.
     pub(crate) async fn value(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -76,7 +77,7 @@ impl Neighbours {
         Ok(part.whole.map(|whole| (Bytes::from(bytes), whole)))
     }
 
-    /// The same for a range that may be longer than a message.
+    /// Like `value`, for a range that may exceed one message.
     pub(crate) async fn value_in(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -97,7 +98,7 @@ impl Neighbours {
         Ok(found.freeze())
     }
 
-    /// The figures of partitions whose logs are open on a broker that has a replica in sync.
+    /// Returns the figures of the partitions that are open on a broker with an in-sync replica.
     pub(crate) async fn figures(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -123,7 +124,7 @@ impl Neighbours {
         Ok((found, unheard))
     }
 
-    /// Offsets in partitions, as their leaders know them. `None` where no record is what is looked for.
+    /// Looks up offsets on the partitions' leaders. A result is `None` if no record matches.
     pub(crate) async fn find(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -190,7 +191,7 @@ impl Neighbours {
         }
     }
 
-    /// Appends a record to a partition, wherever it is led.
+    /// Appends a record to a partition through its leader.
     pub(crate) async fn produce(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -206,7 +207,8 @@ impl Neighbours {
         }
     }
 
-    /// How far partitions had come at some times: offsets for each. One that is not read here or elsewhere has none.
+    /// Returns each partition's offsets at the given times. Partitions that cannot be read on any
+    /// broker are omitted.
     pub(crate) async fn timeline(
         self: &Rc<Self>,
         caller: &Caller<'_>,

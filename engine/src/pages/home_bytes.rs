@@ -1,26 +1,26 @@
-//! Hands a slice of a shard's page to quinn by reference.
+//! Passes a slice of a shard's page to quinn by reference.
 //!
-//! Pages are shared inside a shard by an ordinary reference count, so they must not leave
-//! their thread; quinn's types ask for `Send`, because quinn can also run on many threads.
-//! Here it runs on the shard's own executor.
+//! Pages use a non-atomic reference count, so they must not leave their thread. quinn's types
+//! require `Send` because quinn can run on many threads, but here it runs on the shard's own
+//! executor.
 
 use bytes::Bytes;
 use millrace_runtime::{Place, place};
 
-/// A page that is used and dropped on the thread where it was made.
+/// A page that is used and dropped on the thread that created it.
 struct HomePage<P> {
     page: Option<P>,
     home: Place,
 }
 
-// SAFETY: the page is reached only through `as_ref`, which `Bytes::from_owner` calls once,
-// in `share`, and through `drop`, which stops the process before it touches the page when the
-// thread is not the page's own. What does travel, should quinn ever move the `Bytes`, is a
-// plain pointer to immutable memory that lives as long as the owner.
+// SAFETY: the page is accessed only by `as_ref`, which `Bytes::from_owner` calls once, in `share`,
+// and by `drop`, which panics before touching the page if it runs on another thread. If quinn ever
+// moved the `Bytes`, only a plain pointer would cross threads, to immutable memory that lives as
+// long as the owner.
 //
-// Quinn does not move it: the chunk lies in the send buffer of a connection's state, which
-// is dropped by a handle of that connection, by its driver, or by the endpoint, all of which
-// are tasks and values of this shard's executor.
+// Quinn does not move it: the chunk is in the send buffer of a connection's state, which is dropped
+// by a handle of that connection, by its driver or by the endpoint. All of these are tasks and
+// values of this shard's executor.
 unsafe impl<P> Send for HomePage<P> {}
 
 impl<P: AsRef<[u8]>> AsRef<[u8]> for HomePage<P> {
@@ -39,7 +39,7 @@ impl<P> Drop for HomePage<P> {
     }
 }
 
-/// `page` as reference-counted bytes. They must be dropped on this thread; elsewhere the
+/// Wraps `page` in reference-counted bytes. They must be dropped on this thread; on any other, the
 /// drop panics and leaks the page.
 pub(crate) fn share<P: AsRef<[u8]> + 'static>(page: P) -> Bytes {
     Bytes::from_owner(HomePage {

@@ -1,18 +1,19 @@
-//! Lends pages of this shard to clients on other shards.
+//! Lends this shard's pages to clients on other shards.
 //!
-//! A page is counted within its shard ([`super::home_bytes`]), so another shard cannot let go of it.
-//! What it gets is a loan: it reads the bytes in place, and when it has dropped the last of them,
-//! the page's own handles travel back and are dropped where they came from.
+//! A page's reference count is local to its shard ([`super::home_bytes`]), so another shard cannot
+//! drop it. That shard gets a loan instead: it reads the bytes in place, and when it drops the last
+//! slice, the page's handles are sent back and dropped on their own shard.
 //!
-//! **Bound:** the way back is as long as there are loans, and those are bounded by who asks: one response
-//! of each Kafka connection to each shard, a few runs of each forwarded consume stream.
+//! **Bound:** the return channel holds at most one entry per loan, and loans are bounded by the
+//! borrowers: one response per Kafka connection and shard, and a few runs per forwarded consume
+//! stream.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_runtime::across;
 
-/// Less than this is copied: the way back costs a message, and may wake a shard.
+/// Smaller amounts are copied, because returning a loan costs a message and may wake a shard.
 const LEND_FROM: usize = 64 << 10;
 
 /// Lends the pages of its shard.
@@ -20,11 +21,11 @@ pub(crate) struct Lender {
     home: flume::Sender<Homeward>,
 }
 
-/// What has come back to its shard.
+/// The receiver of returned loans.
 pub(crate) struct Returned(flume::Receiver<Homeward>);
 
-/// Chunks on their way back. Their shard may have ended; then they are leaked where they are, for
-/// nobody else may drop them.
+/// Chunks being returned to their shard. If that shard has ended they are leaked, because no other
+/// thread may drop them.
 struct Homeward(Vec<Bytes>);
 
 impl Drop for Homeward {
@@ -33,7 +34,7 @@ impl Drop for Homeward {
     }
 }
 
-/// Chunks that are lent together and come back together.
+/// Chunks that are lent and returned together.
 struct Loan {
     chunks: Vec<Bytes>,
     home: flume::Sender<Homeward>,
@@ -60,13 +61,13 @@ impl AsRef<[u8]> for LentChunk {
 }
 
 impl Lender {
-    /// Who lends, and what is to be served on the same shard.
+    /// Creates a lender and its receiver, which must be served on the same shard.
     pub(crate) fn new() -> (Self, Returned) {
         let (home, returned) = flume::unbounded();
         (Self { home }, Returned(returned))
     }
 
-    /// The same bytes, to be held and dropped by any shard: copied when they are few.
+    /// Returns the same bytes in a form that any shard may hold and drop. Small amounts are copied.
     pub(crate) fn lend(&self, chunks: Vec<Bytes>) -> Vec<Bytes> {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         if len < LEND_FROM {
@@ -86,7 +87,7 @@ impl Lender {
 }
 
 impl Returned {
-    /// Lets go of what comes back, until nobody lends any more.
+    /// Drops returned chunks until the lender and all loans are gone.
     pub(crate) async fn serve(self) {
         while let Ok(mut chunks) = across(self.0.recv_async()).await {
             chunks.0.clear();

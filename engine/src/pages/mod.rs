@@ -1,9 +1,9 @@
-//! Pages of the log on their way out: runs of frames by reference, within their shard and beyond it.
+//! Sends log pages to consumers by reference, within their shard and across shards.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `home_bytes` | a page as [`Bytes`](bytes::Bytes), which are dropped on the thread where it was made |
-//! | `lent` | the same for other shards, which hand it back |
+//! | `home_bytes` | wraps a page in [`Bytes`](bytes::Bytes) that must be dropped on the page's own thread |
+//! | `lent` | lends such bytes to other shards, which return them |
 
 pub(crate) mod home_bytes;
 pub(crate) mod lent;
@@ -16,13 +16,13 @@ use crate::metrics::{Counter, ShardMetrics};
 
 pub(crate) type Run = FrameRun<ShardDisk>;
 
-/// Records in a record batch, whose header holds. Compaction may have left none.
+/// Returns the record count of a batch with a valid header. It may be zero after compaction.
 pub(crate) fn records_in(batch: &[u8]) -> u32 {
     let count = batch[..BATCH_HEADER_LEN].last_chunk();
     u32::from_be_bytes(*count.expect("the count is the end of the header"))
 }
 
-/// Counts what a consumer is handed.
+/// Counts the data sent to a consumer in the metrics.
 pub(crate) fn count_out(metrics: &ShardMetrics, run: &Run, as_follower: bool) {
     let bytes = run.as_bytes();
     let (mut batches, mut records) = (0, 0);

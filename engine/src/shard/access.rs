@@ -1,9 +1,10 @@
-//! Whether clients have to log in on this broker, and the access rules that hold for whoever has.
+//! Whether clients must log in on this broker, and the ACLs that apply to them.
 //!
-//! Each shard keeps the answer ready, so that a request pays one look at it. It is worked out anew when users, rules or the
-//! configuration change. The rules are indexed once for all shards, by the one that hears of them first.
+//! Each shard caches both, so a request needs only one lookup. They are recomputed when users, ACLs
+//! or the configuration change. The ACLs are indexed once for all shards, by the first shard that
+//! sees the change.
 //!
-//! **Invariant:** where everybody has to log in the rules hold.
+//! **Invariant:** if logins are required, ACLs are enforced.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,16 +16,16 @@ use super::Shard;
 use crate::config::Config;
 use crate::notice::{Notice, Notified};
 
-/// See the module's documentation.
+/// A shard's cached login requirement and ACLs.
 pub(crate) struct Access {
     index: Arc<SharedRules>,
     asks_for_logins: Cell<bool>,
-    /// None where no rule holds.
+    /// `None` if ACLs are not enforced.
     rules: RefCell<Option<Arc<Rules>>>,
     changed: Notice,
 }
 
-/// The rules of a broker, as its shards share them.
+/// The ACL index shared by all shards of a broker.
 #[derive(Default)]
 pub(crate) struct SharedRules(Mutex<Option<Indexed>>);
 
@@ -44,27 +45,28 @@ impl Access {
         }
     }
 
-    /// Whether clients have to say who they are.
+    /// Returns whether clients must authenticate.
     pub(crate) fn asks_for_logins(&self) -> bool {
         self.asks_for_logins.get()
     }
 
-    /// What holds for clients; `None` where nothing is refused to anybody.
+    /// Returns the enforced ACLs, or `None` if everything is allowed.
     pub(crate) fn rules(&self) -> Option<Arc<Rules>> {
         self.rules.borrow().clone()
     }
 
-    /// The rules as they would hold if any did.
+    /// Returns the ACLs, whether or not they are enforced.
     pub(crate) fn rules_of(&self, cluster: &Cluster, config: &Config) -> Arc<Rules> {
         self.index.of(cluster, policy(config))
     }
 
-    /// Resolves at the next change of users, rules or the configuration: who was allowed something for long asks again then.
+    /// Resolves at the next change of users, ACLs or the configuration. Long-lived streams then
+    /// recheck their permissions.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Takes up what the cluster and the configuration say now.
+    /// Recomputes the state from the current metadata and configuration.
     pub(super) fn learn(&self, cluster: &Cluster, config: &Config) {
         let (security, has_users) = (config.security, cluster.users().len() > 0);
         let has_rules = security.has_rules(has_users);
@@ -84,9 +86,9 @@ fn policy(config: &Config) -> Policy {
 }
 
 impl SharedRules {
-    /// The rules of this image under this policy.
+    /// Returns the index for this image and policy, building it if necessary.
     fn of(&self, cluster: &Cluster, policy: Policy) -> Arc<Rules> {
-        // Nobody panics while holding the lock: it guards two assignments.
+        // The lock guards only two assignments, so it cannot be poisoned.
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let acls_version = cluster.acls_version();
         let is_same =
@@ -105,18 +107,18 @@ impl SharedRules {
 }
 
 impl Shard {
-    /// Who has to log in, and what holds for whom.
+    /// Returns the login requirement and the ACLs.
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
 
-    /// Takes up changes of users, rules and the configuration.
+    /// Applies changes of users, ACLs and the configuration.
     pub(super) fn learn_access(&self) {
         self.access.learn(&self.metadata.cluster(), &self.config());
     }
 }
 
-/// Whether a change is one of users or rules.
+/// Returns whether a change affects users or ACLs.
 pub(super) fn is_about_access(change: &Changed) -> bool {
     matches!(change, Changed::Acls | Changed::User(_))
 }

@@ -1,4 +1,4 @@
-//! Until when the certificates are good that the broker shows and trusts.
+//! Tracks the expiry of the certificates that the broker presents and trusts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,24 +7,26 @@ use std::path::Path;
 use millrace_net::ServerIdentity;
 use millrace_net::tls::{Fingerprint, TcpIdentity, TlsError, certificate_ends};
 
-/// What each certificate is called, and its end in seconds since 1970.
+/// The name of each certificate and its expiry, in seconds since the Unix epoch.
 type Ends = Vec<(&'static str, i64)>;
 
-/// What is told of the certificates in use. They are read again when the broker takes up its configuration or shows another one, not when a
-/// file changes: one that was renewed on disk and never taken up runs out all the same.
+/// The status of the certificates in use. They are reread when the configuration is reloaded or the
+/// server certificate changes, not when a file changes: a certificate that was renewed on disk but
+/// never loaded still expires.
 pub(crate) struct Certificates {
     shown: ServerIdentity,
     known: RefCell<Option<(Fingerprint, Ends)>>,
-    /// Why files are not taken up, if so: the former ones count until they are mended.
+    /// The errors of files that failed to load. The previous certificates stay in use until the
+    /// files are fixed.
     refused: RefCell<BTreeMap<CertificateFiles, String>>,
 }
 
-/// Files of certificates that are taken up together.
+/// A set of certificate files that is loaded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CertificateFiles {
-    /// What the broker shows, and the authority of its peers.
+    /// The broker's certificate and the CA of its peers.
     Own,
-    /// The authority of clients.
+    /// The CA of client certificates.
     OfClients,
 }
 
@@ -37,15 +39,16 @@ impl Certificates {
         }
     }
 
-    /// What is shown to clients over TCP, who prove by certificates of this authority who they are, if they do.
+    /// Builds the TLS configuration for TCP clients. Client certificates are verified against
+    /// `authority`, if given.
     ///
     /// # Errors
-    /// The authority's file cannot be used.
+    /// The CA file is unusable.
     pub(crate) fn over_tcp(&self, authority: Option<&Path>) -> Result<TcpIdentity, TlsError> {
         TcpIdentity::new(&self.shown, authority)
     }
 
-    /// Notes why these files are not taken up, or that they are.
+    /// Records the load error of these files, or clears it.
     pub(crate) fn note(&self, files: CertificateFiles, refused: Option<String>) {
         let mut all = self.refused.borrow_mut();
         match refused {
@@ -54,18 +57,18 @@ impl Certificates {
         }
     }
 
-    /// Why there are files that are not taken up.
+    /// Returns the errors of files that failed to load.
     pub(crate) fn refused(&self) -> Vec<String> {
         self.refused.borrow().values().cloned().collect()
     }
 
-    /// The files may have others in them by now, which are taken up.
+    /// Clears the cached expiry times after the files were reloaded.
     pub(super) fn forget(&self) {
         self.known.take();
     }
 
-    /// What each is called, and its end in seconds since 1970: that of the broker, and those of authorities, as far as there are files
-    /// with them.
+    /// Returns the name and expiry (seconds since the Unix epoch) of the broker's certificate and
+    /// of each CA that has a file.
     pub(crate) fn ends(&self, authorities: [(&'static str, Option<&Path>); 2]) -> Ends {
         let shown = self.shown.fingerprint();
         let mut known = self.known.borrow_mut();
@@ -87,10 +90,10 @@ impl Certificates {
                 Vec::new()
             })
         };
-        // The first is the broker's, what follows leads to its authority.
+        // The first certificate is the broker's; the rest is its chain.
         let shown = self.shown.certificate().to_owned();
         let server = read(&shown).first().copied();
-        // While one authority replaces another both are in the file, and the later one counts.
+        // During a CA rotation the file has both CAs, so use the later expiry.
         let last = |(name, path): (&'static str, Option<&Path>)| {
             let end = read(path?).into_iter().max()?;
             Some((name, end))

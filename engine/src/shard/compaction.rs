@@ -1,8 +1,8 @@
-//! Compaction by key, in the background: one pass at a time, the most urgent log first.
+//! Background log compaction: one pass at a time, the most urgent log first.
 //!
-//! There is no timer here. The maintenance looks at each log that is in use every few seconds, and at all open ones every
-//! `log.retention.check.interval.ms`; it says which are due. So a shard that rests goes on resting, and one with thousands of
-//! logs looks at those few.
+//! This module has no timer. The maintenance task checks each active log every few seconds, and all
+//! open logs every `log.retention.check.interval.ms`, and marks those that are due. So an idle
+//! shard stays idle, and a shard with thousands of logs checks only the active few.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
@@ -24,14 +24,15 @@ use crate::metrics::Counter;
 use crate::notice::Notice;
 use crate::partition::Partition;
 
-/// A log that could not be compacted is left alone for so long. What is wrong with it, damage or a device that
-/// fails, seldom passes by itself, and each try reads the log.
+/// Retry delay after a failed compaction. The cause, corruption or a failing device, is rarely
+/// transient, and every attempt reads the log.
 const LEFT_ALONE: Duration = Duration::from_secs(10 * 60);
 
-/// Below this a table of keys covers so little of a log at a time that its compaction would take for ever.
+/// Minimum size of the key table. A smaller one covers so little of a log per pass that compaction
+/// would never finish.
 const LEAST_MEMORY: usize = 1 << 20;
 
-/// The open logs that are due.
+/// The open logs that are due for compaction.
 #[derive(Default)]
 pub(super) struct ToCompact {
     logs: RefCell<BTreeSet<LogId>>,
@@ -39,7 +40,7 @@ pub(super) struct ToCompact {
 }
 
 impl ToCompact {
-    /// Has the log compacted if that is due, and says whether it is.
+    /// Schedules the log for compaction if it is due, and returns whether it is.
     pub(super) fn consider(&self, partition: &Partition) -> bool {
         partition.log().compact_below(partition.high_watermark());
         let is_due = partition.log().compaction_due(clock::timestamp()).is_some();
@@ -50,7 +51,8 @@ impl ToCompact {
         is_due
     }
 
-    /// The most urgent of those that are still due, but for those `left_alone`. Forgets who is not.
+    /// Returns the most urgent log that is not in `left_alone`. Removes logs that are no longer
+    /// due.
     fn most_urgent(
         &self,
         partitions: &Partitions,
@@ -73,7 +75,7 @@ impl ToCompact {
     }
 }
 
-/// Compacts logs as they become due, for ever.
+/// Compacts logs as they become due. Never returns.
 pub(super) async fn compact_logs(shard: Rc<Shard>) {
     let shards = usize::from(shard.shards.get());
     let mut left_alone = HashMap::default();
@@ -99,17 +101,17 @@ pub(super) async fn compact_logs(shard: Rc<Shard>) {
     }
 }
 
-/// How a pass has ended.
+/// The outcome of a compaction pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
     Done,
-    /// Somebody else changed the log. It may be tried again, after the next round.
+    /// The log changed concurrently. It can be retried after the next maintenance round.
     BrokenOff,
-    /// It would fail again.
+    /// A retry would fail again.
     Failed,
 }
 
-/// One pass over a log.
+/// Runs one compaction pass over a log.
 async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     let (metrics, begun) = (&shard.metrics, millrace_runtime::now());
     let compacting = partition.log().compact(clock::timestamp(), memory);
@@ -122,7 +124,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
         }
     };
     if done.found_damage {
-        // The log has said where.
+        // The log has already reported the location.
         partition.see_to_damage();
         metrics.count(Counter::CompactionFailures);
         return Pass::Failed;
@@ -146,8 +148,8 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     Pass::Done
 }
 
-/// Drives work that gives way often and is never done waiting: when it has gone on for a while, the executor has its
-/// turn.
+/// Drives a future that yields often but is always ready again, and yields to the executor after
+/// each stint.
 async fn gently<T>(work: impl Future<Output = T>) -> T {
     let (mut work, mut stint) = (pin!(work), Stint::default());
     poll_fn(|cx| {

@@ -16,7 +16,7 @@ use millrace_storage::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenM
 use super::Shard;
 use crate::planted::{Planted, is_planted};
 
-/// In the data directory. Its content is never read.
+/// The probe file in the data directory. Its content is never read.
 const PROBE_FILE: &str = "disk-probe";
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -79,7 +79,8 @@ async fn write<D: Disk>(
     Ok(())
 }
 
-/// Logs each change and passes it on. No shard is waited for: it may be blocked by the disk.
+/// Logs each change and sends it to all shards without waiting, because a shard may be blocked by
+/// the disk.
 async fn spread(shard: &Rc<Shard>) {
     let mut before = Condition::default();
     while let Some(condition) = shard.controller.next_condition().await {

@@ -1,5 +1,5 @@
-//! When the open logs have something to do because of time, nearest first. However many there are, who notes one or
-//! takes what is due pays for those only.
+//! The time-based deadlines of open logs, earliest first. The cost of adding a deadline or taking
+//! the due ones does not grow with the other logs.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
@@ -9,7 +9,7 @@ use millrace_model::{LogId, Timestamp};
 
 use crate::notice::{Notice, Notified};
 
-/// See the module's documentation.
+/// A queue with the next deadline of each log.
 #[derive(Default)]
 pub(super) struct Deadlines {
     looks: RefCell<Looks>,
@@ -24,9 +24,9 @@ struct Looks {
 
 #[derive(Clone, Copy)]
 struct Look {
-    /// What the log has said.
+    /// The deadline that the log reported.
     deadline: Timestamp,
-    /// When it is looked at: then, or later if it was tried in vain.
+    /// When the log is checked: at the deadline, or later after a failed attempt.
     at: Timestamp,
 }
 
@@ -44,8 +44,8 @@ impl Looks {
 }
 
 impl Deadlines {
-    /// A log has something to do at `deadline`. One that has something earlier is looked at then, and says again what
-    /// comes next.
+    /// Records a log's deadline. It is ignored if the log has an earlier one; the log reports its
+    /// next deadline when that is handled.
     pub(super) fn note(&self, log: LogId, deadline: Timestamp) {
         let mut looks = self.looks.borrow_mut();
         let known = looks.by_log.get(&log);
@@ -61,18 +61,18 @@ impl Deadlines {
         }
     }
 
-    /// Resolves when a log has something to do before all others.
+    /// Resolves when a new deadline precedes all others.
     pub(super) fn nearer(&self) -> Notified<'_> {
         self.nearer.notified()
     }
 
-    /// When the next log is to be looked at.
+    /// Returns when the next log is due.
     pub(super) fn nearest(&self) -> Option<Timestamp> {
         self.looks.borrow().nearest()
     }
 
-    /// Takes the logs that are to be looked at by `now`. Each is to be given back with [`Deadlines::looked_at`]; until then
-    /// nobody is woken for what it has said already.
+    /// Takes the logs that are due at `now`. Each must be returned with [`Deadlines::looked_at`];
+    /// until then, its known deadline causes no wake-up.
     pub(super) fn take_due(&self, now: Timestamp) -> Vec<LogId> {
         let mut looks = self.looks.borrow_mut();
         let mut due = Vec::new();
@@ -86,7 +86,8 @@ impl Deadlines {
         due
     }
 
-    /// A log was looked at, and has something to do at `deadline`, if at all. It is left alone until `not_before`.
+    /// Records a log's next deadline, if any, after it was checked. It is not checked again before
+    /// `not_before`.
     pub(super) fn looked_at(&self, log: LogId, deadline: Option<Timestamp>, not_before: Timestamp) {
         let mut looks = self.looks.borrow_mut();
         if let Some(deadline) = deadline {

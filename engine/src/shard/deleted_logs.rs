@@ -1,7 +1,8 @@
 //! Removes the directories of deleted partitions that are not open.
 //!
-//! Most such partitions have no directory on this broker. One task per shard finds those that do: it looks for each when they are
-//! few, and lists all directories once when they are many. What a crash leaves is removed at the next start.
+//! Most such partitions have no directory on this broker. One task per shard finds those that do:
+//! it looks them up individually if they are few, and lists all directories once if they are many.
+//! Directories left by a crash are removed at the next start.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,10 +15,10 @@ use super::Shard;
 use super::opening::remove_files;
 use crate::tasks;
 
-/// Fewer partitions than this are always looked for one by one.
+/// Fewer partitions than this are always looked up individually.
 const LEAST_LISTED: usize = 64;
 
-/// Looking for one directory costs about as much as listing this many.
+/// Looking up one directory costs about as much as listing this many.
 const ENTRIES_PER_LOOKUP: usize = 100;
 
 /// Deleted logs whose directories have to be removed.

@@ -1,9 +1,10 @@
-//! What changes of the settings while the broker runs, and how it heeds that.
+//! Applies settings that change while the broker runs.
 //!
-//! There are two ways. What is set for brokers and groups by Kafka's tools stands in the metadata by Kafka's names
-//! ([`millrace_replication::cluster::NamedOwner`]); every shard looks it up in its image, so a change counts everywhere as soon
-//! as it is published, and after a restart. What the configuration says when SIGHUP has it read again goes to each shard
-//! ([`Shard::reconfigure`]). The former goes before the latter.
+//! Changes come from two sources. Broker and group settings made with Kafka's tools are stored in
+//! the metadata under Kafka's names ([`millrace_replication::cluster::NamedOwner`]). Every shard
+//! reads them from its image, so they take effect everywhere once published, and survive restarts.
+//! The configuration that SIGHUP reloads is sent to each shard ([`Shard::reconfigure`]). Settings
+//! in the metadata take precedence.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use crate::partition::replicas::{ReplicationRates, Throttle};
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
-/// A shard's copy of the configuration in force.
+/// A shard's copy of the current configuration.
 pub(super) struct LiveConfig {
     now: RefCell<Rc<Config>>,
     changed: Notice,
@@ -51,8 +52,9 @@ impl LiveConfig {
 }
 
 impl Shard {
-    /// Takes up another configuration, which differs only in what can change while the broker runs. Returns which of the
-    /// differences do not count, because they were set for this broker or for all while the cluster runs.
+    /// Applies a new configuration that differs only in reloadable settings. Returns the changed
+    /// settings that have no effect, because a dynamic per-broker or cluster-wide value overrides
+    /// them.
     pub(crate) fn reconfigure(self: &Rc<Self>, config: Config) -> Vec<&'static str> {
         let before = self.config();
         self.metadata.configure(configured_defaults(&config));
@@ -88,7 +90,8 @@ impl Shard {
         self.storage.set_producer_expiration_ms(ms);
     }
 
-    /// Takes up how many native connections there may be. Those of Kafka's protocol are counted against what holds when they come.
+    /// Applies the limit on native connections. Kafka connections are checked against the current
+    /// limit when they are accepted.
     pub(super) fn limit_connections(&self) {
         if let Some(endpoint) = self.endpoint.get() {
             endpoint.limit_connections(self.connections_limit());
@@ -96,7 +99,7 @@ impl Shard {
     }
 }
 
-/// Bounds how fast followers catch up, as the configuration says.
+/// Applies the configured limits on follower catch-up.
 pub(crate) fn bound(throttle: &Throttle, config: &Config) {
     let bytes_per_second = match config.replica_catch_up_bytes {
         Unlimited::Unlimited => None,
@@ -109,7 +112,7 @@ pub(crate) fn bound(throttle: &Throttle, config: &Config) {
     throttle.bound(bytes_per_second, slowdown);
 }
 
-/// What the configuration says to who keeps the cluster's metadata.
+/// Extracts the controller's settings from the configuration.
 pub(crate) fn controller_settings(config: &Config) -> ControllerSettings {
     let replace_after: Duration = config.controller_quorum_voter_replace.0;
     ControllerSettings {
@@ -130,7 +133,7 @@ pub(crate) fn controller_settings(config: &Config) -> ControllerSettings {
     }
 }
 
-/// What was set for a broker, or else for all of them.
+/// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
 pub(crate) fn of_broker<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
     let own = find(cluster.named_configs(&NamedOwner::broker(broker)), name);
     own.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
@@ -141,7 +144,8 @@ fn find<'a>(settings: &'a [Override], name: &str) -> Option<&'a str> {
     found.map(|entry| entry.value.as_str())
 }
 
-/// What the configuration says of topics, Kafka's settings that are no keys of it included.
+/// Returns the topic defaults from the configuration, including Kafka settings that are not
+/// configuration keys.
 pub(super) fn configured_defaults(config: &Config) -> TopicSettings {
     let mut defaults = config.topic_defaults();
     for (name, value) in &config.settings_of_kafka {
@@ -157,7 +161,7 @@ fn set_default(defaults: &mut TopicSettings, broker_setting: &str, value: &str) 
     }
 }
 
-/// The defaults of topics with what was set for them.
+/// Returns the topic defaults with dynamic broker settings applied.
 pub(super) fn defaults_of_topics(
     cluster: &Cluster,
     broker: BrokerId,
@@ -171,10 +175,10 @@ pub(super) fn defaults_of_topics(
     defaults
 }
 
-/// Whether clients may delete topics: `delete.topic.enable`.
+/// Checks that `delete.topic.enable` allows clients to delete topics.
 ///
 /// # Errors
-/// `TOPIC_DELETION_DISABLED`: they may not.
+/// `TOPIC_DELETION_DISABLED` if it does not.
 pub(crate) fn check_deletion(config: &Config) -> Result<(), Refusal> {
     match config.settings_of_kafka.get("delete.topic.enable") {
         Some(enabled) if enabled == "false" => {
@@ -185,7 +189,7 @@ pub(crate) fn check_deletion(config: &Config) -> Result<(), Refusal> {
     }
 }
 
-/// What groups have of their own.
+/// Returns the per-group setting overrides.
 pub(crate) fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
     let groups = cluster.named_owners();
     let groups = groups.filter(|owner| owner.kind == NamedKind::Group);
@@ -202,9 +206,10 @@ pub(crate) fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
         .collect()
 }
 
-/// How fast throttled replicas may catch up that this broker leads.
+/// Returns the catch-up rates for throttled replicas of the partitions that this broker leads.
 ///
-/// A follower has one rate for all its leaders, who know nothing of each other's speed: each gives it an equal share.
+/// A follower has one rate for all its leaders. The leaders do not coordinate, so each uses an
+/// equal share.
 pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> ReplicationRates {
     let rate = |broker, name| -> Option<u64> {
         let rate = of_broker(cluster, broker, name)?.parse().ok()?;
@@ -222,7 +227,7 @@ pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> Replicat
     }
 }
 
-/// From how many brokers throttled replicas of this one catch up.
+/// Counts the leaders from which a broker's throttled replicas are catching up.
 fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
     let partitions = cluster.throttled_topics().flat_map(|topic| topic.logs());
     let behind = partitions.filter(|(_, partition)| {
@@ -234,14 +239,15 @@ fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
     leaders.len() as u64
 }
 
-/// The settings of one partition's log: some seal their segments earlier than others, as `segment.jitter.ms` says.
+/// Returns a log's settings with `segment.jitter.ms` applied, so that partitions roll their
+/// segments at different times.
 pub(super) fn with_jitter(settings: &TopicSettings, log: LogId) -> Option<TopicSettings> {
     let most = settings.segment_jitter_ms.min(settings.segment_ms - 1);
     if most == 0 {
         return None;
     }
     let id = log.topic.0.into_iter().chain(log.partition.0.to_le_bytes());
-    // FNV-1a: the same at each start, and another for each partition.
+    // FNV-1a: stable across restarts and different for each partition.
     let hash = id.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });

@@ -11,7 +11,7 @@ use crate::metrics::Counter;
 use crate::partition::partition_name;
 
 impl Shard {
-    /// Reports what `changes` did to the in-sync sets of this shard's partitions.
+    /// Reports the effect of `changes` on the in-sync sets of this shard's partitions.
     pub(super) fn report_in_sync_changes(
         &self,
         before: &Cluster,

@@ -1,5 +1,5 @@
-//! The one task that empties a shard's inbox. It never awaits the mesh, nor a client, nor a
-//! device: see [`super::mesh`] for why.
+//! The single task that drains a shard's inbox. It never awaits the mesh, a client or a device:
+//! [`super::mesh`] explains why.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use millrace_runtime::across;
 use super::Shard;
 use super::mesh::Message;
 
-/// Takes messages until every sender is gone.
+/// Processes messages until all senders are dropped.
 pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
     while let Ok(message) = across(inbox.recv_async()).await {
         let shard = Rc::clone(&shard);

@@ -1,10 +1,11 @@
-//! The journal of this shard: its file, and the turns in which logs get what it holds.
+//! The shard's journal: creates and opens its file, and destages its batches to the logs.
 //!
-//! The file is made when it is first needed, and read at each start from then on, before any log is opened. Which batches go
-//! there is decided in `partition/journaling`.
+//! The file is created when it is first needed. From then on it is read at every start, before any
+//! log is opened. `partition/journaling` decides which batches go to the journal.
 //!
-//! **Invariant:** what a journal holds belongs to the shard that owns the logs. So a journal has the number of shards in its
-//! name, and one of another number is emptied and removed before any log is opened.
+//! **Invariant:** a journal's contents belong to the shard that owns the logs. The journal's name
+//! therefore includes the shard count, and journals for another count are drained and removed
+//! before any log is opened.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -22,39 +23,39 @@ use crate::data_dir::admit_journals;
 use crate::join::Together;
 use crate::partition::Journaling;
 
-/// The most that a journal holds for logs that have yet to get it, and the part of `shard.memory.bytes` that it is at most,
-/// for it is in memory as well.
+/// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
+/// `shard.memory.bytes` divided by `PART_OF_MEMORY`.
 const MOST_HELD: usize = 24 << 20;
 const PART_OF_MEMORY: usize = 4;
 
-/// Chunks in a file. Three of them have room for all that is held, so that headers and padding have theirs, and more than half
-/// stays free: 64 MiB, or less where there is less memory.
+/// Chunks per file. Three of them fit all held data, which leaves room for headers and padding and
+/// keeps more than half free. The file is 64 MiB, or smaller with less memory.
 const CHUNKS: u32 = 8;
 const CHUNKS_HELD: usize = 3;
 
-/// Bytes of a block, and the fewest blocks of a chunk: twice the longest write.
+/// The block size, and the minimum blocks per chunk: twice the largest write.
 const BLOCK_LEN: usize = 4096;
 const LEAST_CHUNK_BLOCKS: usize = 128;
 
-/// A journal counts as filled when less than this part of its file can be written.
+/// A journal counts as full when less than this fraction of its file is free.
 const FREE_PART: f64 = 0.25;
 
-/// So many logs get what is held for them at a time, so that the device can do with one flush for all of them.
+/// Maximum logs destaged concurrently, so that one device flush can cover all of them.
 const GROUP: usize = 16;
 
-/// Pauses are taken for so many logs together that they are worth a timer.
+/// Logs are destaged in groups so that each pause is at least this long and worth a timer.
 const LEAST_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a journal holds is counted run by run, so not more often than this.
+/// Minimum interval between fill level computations, which iterate over all runs.
 const COUNT_AGAIN: Duration = Duration::from_millis(100);
 
-/// A journal that could not be made is tried again after so long.
+/// Retry delay after the journal could not be created.
 const MAKE_AGAIN: Duration = Duration::from_secs(60);
 
-/// Names of journals are `1000 * shards + shard`.
+/// Journals are numbered `1000 * shards + shard`.
 const NAMES: u32 = 1000;
 
-/// A journal cannot be read, in which there may be records that were acknowledged.
+/// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0}; the journal may hold acknowledged records that are nowhere else, so the broker does not start without it. Restore the \
@@ -68,12 +69,12 @@ impl JournalError {
     }
 }
 
-/// The journal of a shard where there are so many.
+/// Returns the number of a shard's journal for this shard count.
 fn name(shard: ShardId, shards: ShardCount) -> u32 {
     NAMES * u32::from(shards.get()) + u32::from(shard.0)
 }
 
-/// The most that the journal of a shard holds which has so much memory for producers.
+/// Returns the maximum held bytes for a shard with this much producer memory.
 fn most_held(memory: usize) -> usize {
     MOST_HELD.min(memory / PART_OF_MEMORY)
 }
@@ -88,7 +89,8 @@ fn plan(epoch: LeaderEpoch, memory: usize) -> JournalPlan {
     }
 }
 
-/// Brings into their logs what the journals of another number of shards hold, and removes them. Before any log is opened.
+/// Drains the journals of other shard counts into their logs and removes them. Must run before any
+/// log is opened.
 pub(crate) async fn drain_others(
     storage: &Storage<ShardDisk>,
     shards: ShardCount,
@@ -123,7 +125,7 @@ pub(crate) async fn drain_others(
     Ok(())
 }
 
-/// Opens the journal of a shard if there is one, before any log is opened.
+/// Opens a shard's journal if it exists. Must run before any log is opened.
 pub(crate) async fn open(
     storage: &Storage<ShardDisk>,
     (shard, shards): (ShardId, ShardCount),
@@ -153,7 +155,7 @@ pub(crate) async fn open(
     Ok(())
 }
 
-/// Makes the journal when it is first missed, for ever.
+/// Waits until a journal is first needed and creates it, retrying until that succeeds.
 pub(super) async fn make(shard: Rc<Shard>) {
     let journaling = Rc::clone(&shard.replicas().journaling);
     loop {
@@ -186,8 +188,8 @@ async fn make_now(shard: &Shard) -> Result<(), String> {
     made.map(drop).map_err(|error| error.to_string())
 }
 
-/// Brings what the journal holds into the logs, for ever: each in its turn, and all sooner when there is little room left. While
-/// nothing is held there is no timer.
+/// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
+/// no timer while the journal is empty.
 pub(super) async fn destage(shard: Rc<Shard>) {
     let journaling = Rc::clone(&shard.replicas().journaling);
     let mut counted = None;
@@ -218,10 +220,10 @@ async fn destage_next(journaling: &Journaling, count: usize) {
     Together::new(next.iter().map(|partition| partition.destage())).await;
 }
 
-/// Opens the logs of which the last life of the broker has left something in the journal, one after the other, so that its
-/// file comes free whoever uses them.
+/// Opens, one at a time, the logs that have journal entries from before the restart, so that the
+/// journal's space is freed even if no client uses them.
 pub(super) async fn bring_in_the_rest(shard: Rc<Shard>) {
-    // Before that nobody knows which logs are this broker's.
+    // Until then, the broker does not know which logs it owns.
     shard.joined().wait().await;
     let mut left = shard.storage.journal_logs();
     while !left.is_empty() {
@@ -239,11 +241,11 @@ pub(super) async fn bring_in_the_rest(shard: Rc<Shard>) {
 }
 
 impl Shard {
-    /// Brings what the journal holds of a log there. Whether nothing is left to do, or nothing can be done.
+    /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn bring_in(self: &Rc<Self>, log: LogId) -> bool {
         if !self.metadata.is_held(log) {
             if !self.partitions.is_in_use(log) {
-                // There are no files any more, or they go now; and the journal forgets it.
+                // Remove any remaining files. This also drops the log's journal entries.
                 remove_files(self, log).await;
             }
             return true;
@@ -253,12 +255,12 @@ impl Shard {
                 partition.destage().await;
                 true
             }
-            // It was told why.
+            // The error is already logged.
             Err(_) => false,
         }
     }
 
-    /// The part of what the journal may hold that it holds.
+    /// Returns the journal's fill level as a fraction of its limit.
     fn filled(&self) -> f64 {
         let Some(stats) = self.storage.journal_stats() else {
             return 0.0;
@@ -269,16 +271,18 @@ impl Shard {
         held.max(taken / (1.0 - FREE_PART))
     }
 
-    /// Brings into the logs all that the journal holds, for an orderly stop: the next start finds it empty.
+    /// Destages the whole journal during an orderly shutdown, so that the next start finds it
+    /// empty.
     pub(super) async fn empty_journal(self: &Rc<Self>) {
         let begun = millrace_runtime::now();
         for log in self.storage.journal_logs() {
             if millrace_runtime::elapsed(begun) > self.config().shutdown_timeout.0 {
-                // Right after a crash there may be many that nobody has opened yet. The next start reads what is left.
+                // Just after a crash, many logs may still be unopened. The next start reads what is
+                // left.
                 break;
             }
             if let Ok(partition) = self.replica(log).await {
-                // A failure latches the log and says so.
+                // A failure latches the log and is logged there.
                 let _ = partition.log().vouch().await;
             }
         }

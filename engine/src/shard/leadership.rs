@@ -1,13 +1,14 @@
-//! Whether this broker leads a partition still. One that was replaced may hear of it last: because it stood still, or was cut off. What it
-//! says from memory then is of the past.
+//! Confirms that this broker still leads a partition. A leader that was paused or partitioned may
+//! be the last to learn that it was replaced, and would respond with stale state.
 //!
-//! A write needs no such question, for those who must have it follow nobody whose epoch is over. So only who answers without one asks:
-//! a coordinator that is to tell how things stand, a leader that is to refuse a producer for good.
+//! Writes need no confirmation, because followers do not replicate from a leader with an old epoch.
+//! Only responses without a write need it: a coordinator that reports its state, or a leader that
+//! is about to reject a producer permanently.
 //!
-//! The next leader is one of those that are in sync. While none of them has heard of a leader epoch after that of this broker, nobody
-//! has begun to lead in one.
+//! The next leader is one of the in-sync replicas. If none of them has seen a later leader epoch
+//! than this broker's, no new leader has started.
 //!
-//! **Invariant:** a partition without other replicas costs no question.
+//! **Invariant:** a partition without other replicas needs no request.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -24,28 +25,29 @@ use super::Shard;
 use crate::join::Together;
 use crate::partition::Partition;
 
-/// How long a broker may take to answer before it is asked again.
+/// Timeout for one request to another broker.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);
 
-/// Between two questions. A broker that is gone is in sync until its lease has run out.
+/// Delay between attempts. A failed broker stays in sync until its lease expires.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// So often is asked: for longer than it takes to fence a broker that is gone.
+/// Maximum attempts. Together they take longer than fencing a failed broker.
 const QUESTIONS: u32 = 40;
 
-/// What is known after a question.
+/// The result of one round of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Nobody had begun to lead after this broker.
+    /// No later leader had started.
     Leads,
-    /// Somebody has, or is about to.
+    /// Another broker leads, or is about to.
     Replaced,
-    /// Somebody who may have did not answer.
+    /// A broker that may have become leader did not respond.
     Unknown,
 }
 
 impl Shard {
-    /// Whether this broker led the partition at some moment after this call. False also where nobody can say so in time.
+    /// Returns whether this broker led the partition at some moment after the call began. Also
+    /// returns `false` if that cannot be confirmed in time.
     pub(crate) async fn still_leads(self: &Rc<Self>, partition: &Rc<Partition>) -> bool {
         if partition.is_alone() {
             return partition.is_leader();
@@ -56,7 +58,7 @@ impl Shard {
             .await
     }
 
-    /// The latest leader epoch of a partition of which this shard has heard.
+    /// Returns the latest leader epoch of a partition that this shard knows.
     pub(crate) fn leader_epoch(&self, log: LogId) -> LeaderEpoch {
         let cluster = self.metadata.cluster();
         let partition = cluster.partition(log);
@@ -85,10 +87,12 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
     false
 }
 
-/// The rivals whose word is needed. That transactions have begun is among what a replaced leader has not heard, so it asks before, too.
+/// Returns the replicas that must confirm. They are asked even before transactions are enabled,
+/// because a replaced leader may have missed that change too.
 fn to_ask(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     if cluster.feature_level() < TRANSACTIONS {
-        // Earlier releases do not know the question. And without transactions an old answer is better than none while a replica is down.
+        // Earlier releases do not support the request. Without transactions, a stale response is
+        // also better than none while a replica is down.
         let can_answer =
             |it: &Broker| it.features.contains(TRANSACTIONS) && it.state != BrokerState::Fenced;
         rivals.retain(|rival| cluster.broker(*rival).is_some_and(can_answer));
@@ -121,7 +125,7 @@ async fn ask_all(
     }
 }
 
-/// The latest leader epoch of which a broker has heard.
+/// Asks a broker for the latest leader epoch that it knows.
 async fn ask(shard: &Rc<Shard>, log: LogId, broker: BrokerId) -> Option<LeaderEpoch> {
     let shards = {
         let cluster = shard.metadata.cluster();

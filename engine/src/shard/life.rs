@@ -1,4 +1,4 @@
-//! How a shard is put together, and how it comes to its end.
+//! Shard startup and shutdown.
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -39,7 +39,7 @@ use crate::partition::replicas::Throttle;
 use crate::peers::Peers;
 use crate::tasks;
 
-/// What a shard is made of.
+/// The inputs needed to build a shard.
 pub(crate) struct ShardParts {
     pub(crate) id: ShardId,
     pub(crate) shards: ShardCount,
@@ -48,23 +48,23 @@ pub(crate) struct ShardParts {
     pub(crate) config: Arc<Config>,
     pub(crate) mesh_endpoint: MeshEndpoint,
     pub(crate) identity: ServerIdentity,
-    /// What the broker is to the others of its cluster, if it has any.
+    /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
-    /// How fast the broker's followers catch up.
+    /// The limit on follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
-    /// The access rules, as all shards have them.
+    /// The ACL index shared by all shards.
     pub(crate) rules: Arc<SharedRules>,
-    /// What clients with quotas have used, on all shards.
+    /// The quota accounts shared by all shards.
     pub(crate) accounts: Arc<Accounts>,
-    /// Where the audit file is written.
+    /// The writer of the audit file.
     pub(crate) trail: Arc<Trail>,
-    /// Where the shard shows what it is doing.
+    /// Publishes which task the shard is running.
     pub(crate) task_watch: Arc<TaskWatch>,
-    /// Where its logs are. The journal that they share, if there is one, is open.
+    /// The shard's log storage. Its journal, if there is one, is already open.
     pub(crate) storage: Storage<ShardDisk>,
-    /// Larger at each start of the broker.
+    /// Increases with every start of the broker.
     pub(crate) epoch: LeaderEpoch,
-    /// The cluster as it is at the start.
+    /// The initial cluster metadata.
     pub(crate) published: Arc<Published>,
     pub(crate) controller: ControllerClient,
     pub(crate) services: Services,
@@ -76,29 +76,30 @@ fn limits(config: &Config, shards: u64) -> StorageLimits {
         tail_bytes: config.shard_tail_bytes.at_least().as_usize(),
         open_files: crate::checks::open_segment_files(config, shards) as usize,
         recycled_bytes: config.shard_recycle_bytes.0,
-        // The memory budget bounds what waits, whatever log it is for; with write.caching
-        // what is acknowledged stays in it until it is written.
+        // The memory budget bounds pending writes across all logs. With `write.caching`,
+        // acknowledged data counts against it until it is written.
         pending_bytes: config.shard_memory_bytes.as_usize(),
         producer_bytes: producer_bytes(config.shard_memory_bytes.as_usize(), shards),
         ..StorageLimits::default()
     }
 }
 
-/// Memory for the producer state of one shard: a quarter of `shard.memory.bytes`, or up to half where a broker has so few shards
-/// that it would otherwise remember fewer than about 230,000 producers.
+/// Returns the memory for one shard's producer state: a quarter of `shard.memory.bytes`, or up to
+/// half if the broker has so few shards that it would otherwise track fewer than about 230,000
+/// producers.
 fn producer_bytes(shard_memory: usize, shards: u64) -> usize {
     const BROKER_FLOOR: u64 = 64 << 20;
     ((BROKER_FLOOR / shards) as usize).clamp(shard_memory / 4, shard_memory / 2)
 }
 
-/// Storage in the data directory for one of so many shards.
+/// Creates the storage for one of `shards` shards in the data directory.
 pub(crate) fn storage(disk: ShardDisk, config: &Config, shards: ShardCount) -> Storage<ShardDisk> {
     let limits = limits(config, u64::from(shards.get()));
     Storage::new(disk, config.data_dir.clone(), limits)
 }
 
 impl Shard {
-    /// Puts a shard together. Other shards can talk to it from now on.
+    /// Builds a shard. Other shards can send it messages from now on.
     pub(crate) fn begin(parts: ShardParts) -> Rc<Self> {
         let metrics = ShardMetrics::new(parts.id);
         let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
@@ -174,13 +175,14 @@ impl Shard {
         shard
     }
 
-    /// Native clients reach the shard by this endpoint, whose counters go into its metrics.
+    /// Registers the endpoint for native clients, so that its counters appear in the shard's
+    /// metrics.
     pub(crate) fn reached_by(&self, endpoint: ShardEndpoint) {
-        // A clone of a handle; nobody else sets it.
+        // Cannot fail: the endpoint is set only here, once.
         let _ = self.endpoint.set(endpoint);
     }
 
-    /// Begins what happens because time passes.
+    /// Starts the maintenance tasks.
     pub(crate) fn maintain(self: &Rc<Self>) {
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
@@ -193,18 +195,18 @@ impl Shard {
         tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
         tasks::background(journal::make(Rc::clone(self)));
         tasks::background(journal::bring_in_the_rest(Rc::clone(self)));
-        // What waits for that are producers, once the journal is full.
+        // Runs in the foreground, because producers wait for it once the journal is full.
         self.spawn(named(Work::WriteJournal, journal::destage(Rc::clone(self))));
         let minutes = maintenance::keep_minutes(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));
     }
 
-    /// Resolves when every shard has drained and this one is to end.
+    /// Resolves when all shards have drained and this one must stop.
     pub(crate) async fn told_to_stop(&self) {
         self.stopping.wait().await;
     }
 
-    /// Tells every shard what is new in the cluster, this one first, then all others at the same time.
+    /// Publishes a metadata change: first on this shard, then on all others concurrently.
     pub(crate) async fn publish(self: &Rc<Self>, published: Published) {
         self.apply(&published);
         let published = Arc::new(published);
@@ -218,20 +220,20 @@ impl Shard {
         Together::new(others.map(&tell)).await;
     }
 
-    /// Tells every shard that it is doubtful whether a broker is still there, or not any more.
+    /// Notifies all shards that a broker is suspected to be down, or no longer is.
     pub(crate) fn doubt(self: &Rc<Self>, broker: BrokerId, is_doubted: bool) {
         for shard in self.all_shards() {
             let telling = Rc::clone(self);
             self.spawn(async move {
                 let tell = async move |shard: Rc<Shard>| shard.presence.doubt(broker, is_doubted);
-                // One that has ended tells nobody anything.
+                // Ignore errors: a shard that has ended serves no clients.
                 let _ = telling.on(shard, tell).await;
             });
         }
     }
 
-    /// Begins nothing new, and waits until every stream has finished what it had received,
-    /// or `shutdown.timeout.ms` is over.
+    /// Stops accepting new work, and waits until all streams have finished what they received or
+    /// `shutdown.timeout.ms` expires.
     pub(super) async fn drain(&self) {
         self.draining.raise(());
         let drained = async {
@@ -250,8 +252,8 @@ impl Shard {
         or(drained, timeout).await;
     }
 
-    /// Writes what is left to write. Returns how many logs keep what they could not write: on a full
-    /// disk, what was acknowledged from memory.
+    /// Flushes all logs. Returns the number of logs that still have unwritten data, such as records
+    /// acknowledged from memory before the disk filled up.
     pub(crate) async fn flush(self: &Rc<Self>) -> usize {
         let mut unwritten = 0;
         for partition in self.partitions.all_open() {

@@ -1,14 +1,15 @@
-//! What happens because time passes: flushes of cached writes, rolling and retention of open
-//! logs, retention of logs that nobody has opened, the sweep for stalled clients, and the copies of
-//! latencies from which those of the last minutes are told.
+//! Periodic work: flushing cached writes, rolling and retention of open logs, retention of unopened
+//! logs, disconnecting stalled clients, and per-minute snapshots of latencies.
 //!
-//! Age and size of logs are looked at each `log.retention.check.interval.ms`, as Kafka does it: until then records can be
-//! read, however old they are. Only a device that is short of space cannot wait. Then a log is trimmed when it has filled a
-//! segment, whose file the next one takes over; and when the disk is full, all are.
+//! As in Kafka, log age and size are checked every `log.retention.check.interval.ms`; until then,
+//! expired records stay readable. Only a device that is low on space cannot wait. In that case a
+//! log is trimmed whenever it fills a segment, so that the next segment reuses the file; if the
+//! disk is full, all logs are trimmed.
 //!
-//! One timer for all open logs, set to the nearest deadline ([`Deadlines`](super::deadlines::Deadlines)); a log that gets a
-//! nearer one says so. While no log is open and nobody has begun anything, only the slow round over
-//! unopened logs has a timer.
+//! All open logs share one timer, set to the earliest deadline
+//! ([`Deadlines`](super::deadlines::Deadlines)); a log reports when it gets an earlier one. While
+//! no log is open and no client transfer is in progress, only the slow scan of unopened logs has a
+//! timer.
 
 use millrace_runtime::collections::HashMap;
 use std::rc::Rc;
@@ -27,25 +28,26 @@ use crate::metrics::{Counter, MINUTE, Stage};
 use crate::partition::Partition;
 use crate::stall;
 
-/// A log that nobody uses is opened for its retention when that is due, and at least so often, for its compaction. Opening may
-/// scan a segment.
+/// An unused log is opened when its retention is due, and at least this often for compaction.
+/// Opening may scan a segment.
 const UNOPENED_MS: i64 = 60 * 60 * 1000;
 
-/// Milliseconds before a log whose deadline has passed is tried again: it was just maintained, so
-/// trying at once would be a busy loop.
+/// Retry delay in milliseconds for a log that is still overdue after maintenance. An immediate
+/// retry would be a busy loop.
 const OVERDUE_PAUSE_MS: i64 = 100;
 
-/// Pause between two unopened logs, so that the round never takes a core.
+/// Pause between two unopened logs, so that the scan never saturates a core.
 const UNOPENED_PAUSE: Duration = Duration::from_millis(100);
 
-/// The device is short of space when less than this part of it is free.
+/// The device is low on space when less than its size divided by this is free.
 const SHORT_PART: u64 = 20;
 
-/// A log that found the disk full looks for space again after so many milliseconds, and finds it when so many bytes are free.
+/// A log that hit a full disk rechecks at this interval, and resumes when `SPACE_BACK` bytes are
+/// free.
 const SPACE_PAUSE_MS: i64 = 1_000;
 const SPACE_BACK: u64 = 4 << 20;
 
-/// Keeps open logs in order, for ever.
+/// Maintains the open logs. Never returns.
 pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
     let mut next_round = millrace_runtime::now() + shard.config().log_retention_check.0;
     loop {
@@ -54,7 +56,7 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         let asked = shard.rounds.begin();
         let now = millrace_runtime::now();
         let interval = shard.config().log_retention_check.0;
-        // It may have become shorter meanwhile.
+        // The interval may have been shortened.
         next_round = next_round.min(now + interval);
         let is_round = now >= next_round;
         if is_round {
@@ -78,7 +80,7 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
             Some(wait) => or(sleep(wait), nearer).await,
             None => {
                 nearer.await;
-                // Whoever opens the first log has as much time as others.
+                // The first log to be opened also gets a full interval.
                 next_round = next_round.max(millrace_runtime::now() + interval);
             }
         }
@@ -98,7 +100,7 @@ fn take_due(shard: &Shard) -> Vec<Rc<Partition>> {
     open.collect()
 }
 
-/// How long until something is due; `None` while no log is open.
+/// Returns the time until the next deadline or round, or `None` if no log is open.
 fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
     if !shard.partitions.has_open() {
         return None;
@@ -111,7 +113,8 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
     Some(until_nearest.min(until_round))
 }
 
-/// Maintains a log, if that is due or it is time for a round of retention, and notes when it is to be looked at again.
+/// Maintains a log if its deadline has passed or this is a retention round, and records its next
+/// deadline.
 async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
     let deadline = log.next_deadline();
@@ -130,7 +133,8 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.write();
     }
     if was_full || is_full {
-        // It has left the line of those that the journal has something for, and takes no more while too much of that waits.
+        // Requeue it for destaging: it has left the journal's queue, and accepts no writes while
+        // too much is held for it.
         partition.note_held();
     }
     partition.see_to_damage();
@@ -148,7 +152,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         .looked_at(partition.id(), deadline, not_before);
 }
 
-/// A round of retention for one log.
+/// Applies retention to one log.
 async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let maintained = partition.log().maintain(clock::timestamp()).await;
     if maintained.records > 0 {
@@ -165,7 +169,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     shard
         .metrics
         .add(Counter::SegmentsRemoved, maintained.removed as u64);
-    // The log tells of a transaction that is open for too long.
+    // Called for its side effect: it logs a transaction that has been open too long.
     let _ = partition
         .held_back(shard.config().transaction_max_timeout.0)
         .await;
@@ -173,9 +177,11 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     partition.write();
 }
 
-/// Removes what deleted topics left, then goes round the unopened logs, for ever.
+/// Removes the leftovers of deleted topics, then periodically applies retention to unopened logs.
+/// Never returns.
 pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
-    // Before that, the image may lack topics that exist, whose logs would be taken for left over.
+    // Before joining, the image may lack existing topics, whose logs would be mistaken for
+    // leftovers.
     shard.joined().wait().await;
     shard.remove_directories().await;
     let mut known: HashMap<LogId, Closed> = HashMap::default();
@@ -210,7 +216,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
     }
 }
 
-/// Sleeps for `log.retention.check.interval.ms`, which may change meanwhile.
+/// Sleeps for `log.retention.check.interval.ms`, following changes to that setting.
 async fn pass_interval(shard: &Shard) {
     let begun = millrace_runtime::now();
     loop {
@@ -224,23 +230,23 @@ async fn pass_interval(shard: &Shard) {
     }
 }
 
-/// What is known of a log that is closed.
+/// The retention schedule of a closed log.
 struct Closed {
-    /// When it is to be looked at again, as long as its topic has these settings.
+    /// When to check the log again, unless its topic's settings change.
     due: Timestamp,
     settings: Rc<TopicSettings>,
 }
 
-/// Opens a log for a round of retention. Returns when the next is due.
+/// Opens a log to apply retention. Returns when it is next due.
 async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let at_last = Timestamp(clock::timestamp().0.saturating_add(UNOPENED_MS));
-    // What cannot be opened was logged.
+    // The error is already logged.
     let Ok(partition) = shard.replica(id).await else {
         return at_last;
     };
     maintain(shard, &partition).await;
     let due = partition.log().retention_due();
-    // What is known of a log in trouble goes with it.
+    // Keep a log with a fault open, because closing it would discard the fault's record.
     if !shard.to_compact.consider(&partition) && !partition.is_in_trouble() {
         shard.partitions.close_unused(&partition);
     }
@@ -248,7 +254,7 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
 }
 
 impl Shard {
-    /// Bytes that are free for logs, if the file system says so.
+    /// Returns the free bytes for logs, if the file system reports them.
     fn free_space(&self) -> Option<u64> {
         let space = file_system::space(&self.config().data_dir).ok()?;
         Some(space.usable)
@@ -259,14 +265,14 @@ impl Shard {
         space.is_ok_and(|space| space.usable < space.total / SHORT_PART)
     }
 
-    /// Whether a log has found the disk full since this was last asked.
+    /// Returns whether a log has hit a full disk since the last call.
     fn has_filled_up(&self) -> bool {
         let host = self.replicas.get();
         host.is_some_and(|host| host.troubles.has_filled_up())
     }
 }
 
-/// Ends slow clients as far as others need what they hold, for ever.
+/// Disconnects slow clients when other tasks need their memory. Never returns.
 pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
     loop {
         shard.stalls.something_begun().await;
@@ -281,7 +287,7 @@ pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
     }
 }
 
-/// Copies the latencies a minute after something was recorded, and again while something is, for ever.
+/// Takes a snapshot of the latencies every minute while there is activity. Never returns.
 pub(super) async fn keep_minutes(shard: Rc<Shard>) {
     let mut stint = Stint::default();
     loop {

@@ -1,26 +1,22 @@
-//! How shards talk: one bounded inbox per shard, typed messages, one-shot answers.
+//! Communication between shards: one bounded inbox per shard, typed messages and one-shot replies.
 //!
-//! Data never takes this way when the client is on the owning shard. What does:
-//! control requests for a partition, the opening of forwarded streams
-//! (whose frames then flow through bounded channels of their own), broadcasts of metadata,
-//! and questions about metrics and health.
+//! Data never uses the mesh if the client is on the owning shard. The mesh carries control requests
+//! for partitions, the opening of forwarded streams (whose frames then use their own bounded
+//! channels), metadata broadcasts, and queries for metrics and health.
 //!
-//! # Why a full inbox cannot block two shards for ever
-//! - An inbox is emptied by one task that never awaits a mesh: it hands each message to a task
-//!   of its own (or handles it at once) and takes the next. So an inbox always drains.
-//! - A sender that meets a full inbox awaits a slot, as a session's task. Its shard goes on
-//!   serving, its own inbox included.
-//! - An answer goes into a channel made for that one answer, with room for it, so answering
-//!   never waits.
-//! - A question that may wait for long (to join a group waits for the other members) says
-//!   when its asker has gone, so that no handler outlives the session that it works for.
-//! - The handler of a message never sends into the mesh, but for shard 0's controller,
-//!   whose broadcasts are answered by handlers that do not. So no two handlers wait for each
-//!   other.
+//! # Why full inboxes cannot deadlock two shards
+//! - Each inbox is drained by one task that never awaits the mesh: it handles a message at once or
+//!   spawns a task for it, and takes the next. So an inbox always drains.
+//! - A sender that finds an inbox full waits for a slot in its session's task. Its shard keeps
+//!   running, including its own inbox.
+//! - Each reply has its own channel with room for it, so replying never waits.
+//! - A request that may wait for long (a group join waits for other members) is cancelled when its
+//!   sender goes away, so no handler outlives its session.
+//! - A message handler never sends into the mesh, except for the controller on shard 0, whose
+//!   broadcasts go to handlers that do not. So no two handlers wait for each other.
 //!
-//! The number of handlers is bounded by the number of sessions of the broker: a QUIC stream has at
-//! most one question on its way, a Kafka connection one to each shard for each of its requests in
-//! flight.
+//! The number of handlers is bounded by the number of sessions on the broker: a QUIC stream has at
+//! most one request outstanding, and a Kafka connection one per shard for each request in flight.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,47 +30,48 @@ use millrace_runtime::across;
 use super::Shard;
 use crate::metrics::{Counter, ShardMetrics};
 
-/// Messages that wait in an inbox; a sender beyond waits for a slot. Room for every stream
-/// of a few busy connections at once, at 100 bytes a message.
+/// The capacity of an inbox; further senders wait for a slot. Enough for all streams of a few busy
+/// connections, at 100 bytes per message.
 const INBOX_SLOTS: usize = 1024;
 
-/// Where an answer goes.
+/// The sending half of a one-shot reply.
 pub(crate) struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
-    /// Answers. Whoever asked may have gone; that is no error.
+    /// Sends the reply. It is not an error if the receiver is gone.
     pub(crate) fn send(self, answer: T) {
         let _ = self.0.send(answer);
     }
 }
 
-/// Where an answer goes, and where it comes.
+/// Creates a one-shot reply channel.
 pub(crate) fn reply<T>() -> (Reply<T>, oneshot::Receiver<T>) {
     let (reply, answer) = oneshot::channel();
     (Reply(reply), answer)
 }
 
-/// Work for another shard. It is begun at once, in the order in which it arrives; what takes
-/// longer it spawns there.
+/// Work for another shard. It runs immediately, in arrival order, and spawns a task for anything
+/// that takes longer.
 pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
-/// What one shard asks of another.
+/// A message between shards.
 pub(crate) enum Message {
-    /// See [`Shard::on`].
+    /// Runs a closure on the receiving shard: see [`Shard::on`].
     Work(Work),
-    /// The cluster has changed. From shard 0 only.
+    /// A metadata change. Sent by shard 0 only.
     Image(Arc<Published>, Reply<()>),
-    /// Shows by its answer that the shard is alive.
+    /// A liveness check.
     Ping(Reply<()>),
-    /// Give up what other brokers can lead; answered with the uptime that ends. To shard 0 only.
+    /// Hands over leadership where possible, and replies with the broker epoch that is ending. Sent
+    /// to shard 0 only.
     PrepareToStop(Reply<Option<BrokerEpoch>>),
-    /// Begin nothing new and finish what was received.
+    /// Stops accepting new work and finishes what was received.
     Drain(Reply<()>),
-    /// Every shard has drained: flush and end.
+    /// All shards have drained: flush and stop.
     Stop,
 }
 
-/// A shard did not answer: it has ended.
+/// The target shard has ended and cannot reply.
 #[derive(Debug, thiserror::Error)]
 #[error("shard {0} has ended")]
 pub(crate) struct ShardEnded(pub(crate) ShardId);
@@ -85,7 +82,7 @@ pub(crate) struct MeshEndpoint {
     inbox: flume::Receiver<Message>,
 }
 
-/// Makes the mesh of `shards` shards: one endpoint each, in order.
+/// Creates the mesh for `shards` shards. Returns one endpoint per shard, in order.
 pub(crate) fn mesh(shards: u8) -> Vec<MeshEndpoint> {
     let channels: Vec<_> = (0..shards).map(|_| flume::bounded(INBOX_SLOTS)).collect();
     let inboxes: Vec<_> = channels.iter().map(|(sender, _)| sender.clone()).collect();
@@ -99,37 +96,37 @@ pub(crate) fn mesh(shards: u8) -> Vec<MeshEndpoint> {
 }
 
 impl MeshEndpoint {
-    /// The mesh as its shard uses it, and the shard's inbox.
+    /// Returns the shard's mesh handle and its inbox.
     pub(super) fn attach(&self, metrics: ShardMetrics) -> (Mesh, flume::Receiver<Message>) {
         let inboxes = self.inboxes.clone();
         (Mesh { inboxes, metrics }, self.inbox.clone())
     }
 
-    /// The inboxes, for who is no shard: the broker's handle.
+    /// Returns the inboxes, for use by the broker's handle outside the shards.
     pub(crate) fn inboxes(&self) -> Vec<flume::Sender<Message>> {
         self.inboxes.clone()
     }
 }
 
-/// A shard's way to the others.
+/// A shard's handle for sending to other shards.
 pub(crate) struct Mesh {
     inboxes: Vec<flume::Sender<Message>>,
     metrics: ShardMetrics,
 }
 
 impl Mesh {
-    /// Every shard.
+    /// Returns the ids of all shards.
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         let count = u8::try_from(self.inboxes.len()).expect("a broker has at most 255 shards");
         (0..count).map(ShardId)
     }
 
-    /// Messages that wait in a shard's inbox.
+    /// Returns the number of messages in a shard's inbox.
     pub(crate) fn queued(&self, shard: ShardId) -> u64 {
         self.inboxes[usize::from(shard.0)].len() as u64
     }
 
-    /// Asks a shard and waits for the answer.
+    /// Sends a message to a shard and waits for the reply.
     pub(crate) async fn ask<T>(
         &self,
         to: ShardId,
@@ -140,7 +137,7 @@ impl Mesh {
         across(answer).await.map_err(|_| ShardEnded(to))
     }
 
-    /// Apart from [`Self::ask`], so that it is compiled once and not for each type of answer.
+    /// Separate from [`Self::ask`], so that it is compiled once rather than for each reply type.
     async fn send(&self, to: ShardId, message: Message) -> Result<(), ShardEnded> {
         self.metrics.count(Counter::MeshMessages);
         let inbox = &self.inboxes[usize::from(to.0)];
@@ -149,7 +146,7 @@ impl Mesh {
     }
 }
 
-/// Asks a shard from a thread that is no shard, and blocks until it has answered.
+/// Sends a message from a non-shard thread and blocks until the reply arrives.
 pub(crate) fn ask_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,

@@ -1,4 +1,4 @@
-//! A shard's image of the cluster, with the settings of each topic as numbers.
+//! A shard's image of the cluster metadata, with a cache of parsed topic settings.
 
 use millrace_runtime::collections::HashMap;
 use std::cell::{Ref, RefCell};
@@ -22,24 +22,24 @@ use millrace_runtime::sleep;
 use super::dynamic;
 use crate::notice::Notice;
 
-/// How long producers wait for this broker to lead what another is about to hand over. That takes some 50 ms.
+/// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const SUCCESSION: Duration = Duration::from_millis(500);
 
-/// See the module's documentation.
+/// A shard's copy of the cluster metadata and the topic settings derived from it.
 pub(crate) struct MetadataImage {
     broker: BrokerId,
     cluster: RefCell<Cluster>,
     settings: RefCell<HashMap<TopicId, Rc<TopicSettings>>>,
-    /// As this broker was configured.
+    /// The topic defaults from this broker's configuration.
     configured: RefCell<TopicSettings>,
-    /// The same with what the cluster has for all its brokers.
+    /// The same defaults with dynamic broker settings applied.
     defaults: RefCell<Rc<TopicSettings>>,
-    /// The image is another.
+    /// Notified when the image is replaced.
     changed: Notice,
 }
 
 impl MetadataImage {
-    /// An image that starts as `cluster`, for a broker with these defaults.
+    /// Creates an image of `cluster` for a broker with these topic defaults.
     pub(super) fn new(broker: BrokerId, cluster: Cluster, defaults: TopicSettings) -> Self {
         let of_all = defaults_in(&cluster, broker, &defaults);
         Self {
@@ -52,7 +52,7 @@ impl MetadataImage {
         }
     }
 
-    /// Takes over the next image, in which this is different.
+    /// Replaces the image with `next`. `changes` lists the differences.
     pub(super) fn become_image(&self, next: &Cluster, changes: &[Changed]) {
         self.cluster.replace(next.clone());
         self.changed.notify();
@@ -74,7 +74,7 @@ impl MetadataImage {
         }
     }
 
-    /// This broker is configured with other defaults.
+    /// Sets the topic defaults from a reloaded configuration.
     pub(super) fn configure(&self, defaults: TopicSettings) {
         self.configured.replace(defaults);
         self.defaults_changed();
@@ -87,7 +87,7 @@ impl MetadataImage {
         self.settings.borrow_mut().clear();
     }
 
-    /// What was set for this broker, or for all, while the cluster runs.
+    /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
     pub(crate) fn broker_setting<T: FromStr>(&self, name: &str) -> Option<T> {
         let cluster = self.cluster.borrow();
         dynamic::of_broker(&cluster, self.broker, name)?
@@ -95,34 +95,34 @@ impl MetadataImage {
             .ok()
     }
 
-    /// The image.
+    /// Borrows the image.
     pub(crate) fn cluster(&self) -> Ref<'_, Cluster> {
         self.cluster.borrow()
     }
 
-    /// What holds for a topic that has no settings of its own.
+    /// Returns the settings of a topic without overrides.
     pub(crate) fn defaults(&self) -> Rc<TopicSettings> {
         Rc::clone(&self.defaults.borrow())
     }
 
-    /// The name of a topic, or its id if there is none.
+    /// Returns the name of a topic, or its id if the topic is unknown.
     pub(crate) fn name(&self, topic: TopicId) -> Arc<str> {
         let cluster = self.cluster.borrow();
         let name = cluster.topic(topic).map(|topic| Arc::clone(&topic.name));
         name.unwrap_or_else(|| topic.to_string().into())
     }
 
-    /// The settings of a partition's topic, if the partition exists.
+    /// Returns the settings of a partition's topic, if the partition exists.
     pub(crate) fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         Ok(self.known_settings(topic))
     }
 
-    /// The same, for a partition to which clients may write.
+    /// Like `settings`, for a partition that clients may write to.
     ///
     /// # Errors
-    /// There is none, or it is the broker's own.
+    /// The partition does not exist, or its topic is internal.
     pub(crate) fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
@@ -139,10 +139,10 @@ impl MetadataImage {
         Rc::clone(known.or_insert_with(|| Rc::new(of_topic(&self.defaults(), topic))))
     }
 
-    /// The epoch in which this broker leads a partition.
+    /// Returns the epoch in which this broker leads a partition.
     ///
     /// # Errors
-    /// There is no such partition, or this broker does not lead it.
+    /// The partition does not exist, or this broker is not its leader.
     pub(crate) fn led(&self, log: LogId) -> Result<LeaderEpoch, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
@@ -152,17 +152,17 @@ impl MetadataImage {
         }
     }
 
-    /// Refuses consumers of a partition of which this broker has no replica that is in sync.
+    /// Checks that this broker has an in-sync replica of the partition.
     ///
     /// # Errors
-    /// There is no such partition, this broker holds none of it, or its replica has fallen behind.
+    /// The partition does not exist, this broker has no replica, or its replica is out of sync.
     pub(crate) fn in_sync(&self, log: LogId) -> Result<(), Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         if partition.in_sync.contains(&self.broker) {
             return Ok(());
         }
-        // The one code that sends every client for news of the leader.
+        // The only code that makes every client refresh its metadata.
         Err(match partition.replicas.contains(&self.broker) {
             true => {
                 let (topic, partition) = (&topic.name, log.partition);
@@ -174,8 +174,8 @@ impl MetadataImage {
         })
     }
 
-    /// Returns when this broker leads a partition whose leader is stopping, or has not come to for [`SUCCESSION`]; at
-    /// once where it is not its successor.
+    /// If this broker is the successor of a partition's stopping leader, waits for the handover,
+    /// for at most [`SUCCESSION`]. Otherwise returns at once.
     pub(crate) async fn succession(&self, log: LogId) {
         let over = async {
             loop {
@@ -189,33 +189,33 @@ impl MetadataImage {
         or(over, sleep(SUCCESSION)).await;
     }
 
-    /// Whether this broker is about to lead a partition, for its leader is stopping.
+    /// Returns whether this broker is about to take over a partition from a stopping leader.
     pub(crate) fn succeeds(&self, log: LogId) -> bool {
         self.cluster.borrow().successor(log) == Some(self.broker)
     }
 
-    /// Whether this broker is about to stop.
+    /// Returns whether this broker is shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
         let cluster = self.cluster.borrow();
         let broker = cluster.broker(self.broker);
         broker.is_some_and(|broker| broker.state == BrokerState::ShuttingDown)
     }
 
-    /// The state of a partition.
+    /// Returns the state of a partition.
     ///
     /// # Errors
-    /// There is no such partition.
+    /// The topic or the partition does not exist.
     pub(crate) fn partition(&self, log: LogId) -> Result<Partition, Refusal> {
         find(&self.cluster.borrow(), log).map(|(_, partition)| partition.clone())
     }
 
-    /// Refuses a partition of the broker's own topics to a client that would change it.
+    /// Rejects a client's change to a partition of an internal topic.
     pub(crate) fn refuse_internal(&self, log: LogId) -> Result<(), Refusal> {
         let cluster = self.cluster.borrow();
         cluster.topic(log.topic).map_or(Ok(()), refuse_internal)
     }
 
-    /// Whether the partition exists and this broker holds a replica of it.
+    /// Returns whether the partition exists and this broker has a replica of it.
     pub(crate) fn is_held(&self, log: LogId) -> bool {
         let cluster = self.cluster.borrow();
         cluster
@@ -264,18 +264,18 @@ fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Ref
     Refusal::new(ErrorCode::NotLeaderOrFollower, message)
 }
 
-/// Whether the topic itself sets this setting.
+/// Returns whether the topic overrides this setting.
 pub(crate) fn overrides(topic: &ClusterTopic, name: &str) -> bool {
     topic.overrides.iter().any(|entry| entry.name == name)
 }
 
-/// Replicas of a topic that is created without a number.
+/// Returns the default replication factor.
 pub(crate) fn default_replication(shard: &super::Shard) -> usize {
     usize::try_from(shard.config().default_replication_factor.get()).unwrap_or(usize::MAX)
 }
 
-/// The longest batch that a topic takes at present: `max.message.bytes`, or less while there may be brokers that have no
-/// frames for longer ones.
+/// Returns a topic's current maximum batch size: `max.message.bytes`, or less while some brokers
+/// may not support long frames.
 pub(crate) fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> usize {
     let has_long_frames = shard.metadata().cluster().feature_level() >= LONG_FRAMES;
     let longest = settings.max_message_bytes as usize;
@@ -285,14 +285,14 @@ pub(crate) fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> u
     }
 }
 
-/// The settings of a topic of this shard's metadata.
+/// Returns the effective settings of a topic.
 pub(crate) fn settings_of(shard: &super::Shard, topic: &ClusterTopic) -> TopicSettings {
     of_topic(&shard.metadata.defaults(), topic)
 }
 
-/// The settings of a topic. Those of the broker's own keep what they have until the broker itself says that it is
-/// of no use any more, whatever holds for others or was set for them, and keep it as the broker wrote it: who sets
-/// `retention.ms` on all topics does not want groups to lose their offsets.
+/// Resolves the settings of a topic. Internal topics ignore the settings that could delete or alter
+/// their records, so only the broker decides when those are obsolete. Setting `retention.ms` on all
+/// topics must not make groups lose their offsets.
 fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
     let settings = resolve(defaults, &topic.overrides);
     match is_internal_topic(&topic.name) {
@@ -312,17 +312,17 @@ fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
     }
 }
 
-/// The broker writes its own topics in batches of up to this length.
+/// The maximum size of the batches that the broker writes to internal topics.
 const LONGEST_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;
 
-/// No record of the broker's own is too old or too new.
+/// Disables the timestamp checks for internal topics.
 const ANY_TIME: u64 = i64::MAX as u64;
 
-/// Whether the settings of a topic can be changed so: each to a value, or back to its default. Of a topic that
-/// does not exist only the values are judged.
+/// Validates changes to a topic's settings, each a new value or a reset. If the topic does not
+/// exist, only the values are checked.
 ///
 /// # Errors
-/// What would be wrong with the settings.
+/// `INVALID_CONFIG` if the resulting settings are invalid.
 pub(crate) fn check_changes(
     shard: &super::Shard,
     topic: &str,
@@ -343,17 +343,17 @@ pub(crate) fn check_changes(
     .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
 }
 
-/// What holds for topics of a broker that is configured so.
+/// Returns a broker's topic defaults: its configuration with dynamic settings applied.
 fn defaults_in(cluster: &Cluster, broker: BrokerId, configured: &TopicSettings) -> TopicSettings {
     let defaults = resolve(configured, cluster.configs(ConfigOwner::AllBrokers));
     dynamic::defaults_of_topics(cluster, broker, defaults)
 }
 
-/// Settings that the cluster took were checked then. One that a later version refuses is
-/// passed over with a warning, so that its topic can still be served and altered.
+/// Applies overrides that were validated when they were stored. One that this version rejects is
+/// skipped with a warning, so that the topic can still be served and altered.
 fn resolve(defaults: &TopicSettings, overrides: &[Override]) -> TopicSettings {
     let mut settings = defaults.clone();
-    // What tells the cluster from others is kept among its brokers' settings, and is none.
+    // The cluster's founding id is stored among the broker settings, but is not a setting.
     let settings_of = |entry: &&Override| entry.name != FOUNDING_SETTING;
     for entry in overrides.iter().filter(settings_of) {
         if let Err(error) = settings.set(&entry.name, &entry.value) {

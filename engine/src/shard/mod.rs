@@ -1,7 +1,7 @@
-//! One shard: what a core owns, and the loops that run on it.
+//! A shard: the state that one core owns, and the tasks that run on it.
 //!
-//! Everything here is for one thread and shared by `Rc`. Work arrives from the servers
-//! of the protocols, which the broker installs here ([`services`]), as messages of other shards ([`mesh`]) and as deadlines
+//! Everything here is single-threaded and shared by `Rc`. Work comes from the protocol servers that
+//! the broker installs ([`services`]), from other shards ([`mesh`]) and from deadlines
 //! ([`maintenance`]). An idle shard has no timer shorter than its retention check.
 
 pub(crate) mod access;
@@ -82,10 +82,10 @@ pub(crate) use metadata::{
 };
 pub(crate) use rounds::Switchboard;
 
-/// Streams that wait for memory at a time. More are told to slow down.
+/// Maximum streams waiting for memory. Further ones get a throttling error.
 const MAX_BUDGET_WAITERS: usize = 16 * 1024;
 
-/// What a core owns. Shared by all its tasks.
+/// The state that one core owns, shared by all its tasks.
 pub(crate) struct Shard {
     id: ShardId,
     shards: ShardCount,
@@ -93,13 +93,13 @@ pub(crate) struct Shard {
     cluster_id: Arc<str>,
     config: LiveConfig,
     storage: Storage<ShardDisk>,
-    /// Larger at each start of the broker.
+    /// Increases with every start of the broker.
     epoch: LeaderEpoch,
     partitions: Partitions,
     openings: Openings,
-    /// What the partitions need of the shard, once there is one.
+    /// The context shared by the shard's partitions, created on first use.
     replicas: OnceCell<Rc<ReplicaContext>>,
-    /// How fast the broker's followers catch up.
+    /// The limit on follower catch-up.
     throttle: Arc<Throttle>,
     metadata: MetadataImage,
     access: Access,
@@ -107,47 +107,46 @@ pub(crate) struct Shard {
     presence: Presence,
     controller: ControllerClient,
     condition: Cell<Condition>,
-    /// This uptime of the broker, once it is registered.
+    /// The current broker epoch, once the broker is registered.
     broker_epoch: Cell<Option<BrokerEpoch>>,
     producer_ids: ProducerIds,
     mesh: Mesh,
     lender: Lender,
     budget: MemoryBudget,
-    /// For Kafka responses that are being read or not yet written.
+    /// The budget for Kafka responses that are being read or not yet written.
     responses: MemoryBudget,
-    /// For what native streams receive while they wait for memory.
+    /// The budget for data that native streams receive while they wait for memory.
     waiting_streams: MemoryBudget,
-    /// The one turn for which paused listings queue.
+    /// The single permit that paused listings queue for.
     slice_turns: MemoryBudget,
     stalls: Rc<StallWatches>,
     metrics: ShardMetrics,
     audit: Rc<Audit>,
-    /// Keeps the executor awake when something is about to happen.
+    /// Keeps the executor awake when an event is expected soon.
     spinner: Spinner,
     services: Services,
     certificates: Certificates,
-    /// The other brokers, where there are any.
-    /// `None` for a broker alone.
+    /// The connections to other brokers. `None` for a standalone broker.
     peers: Option<Peers>,
-    /// Set once the shard serves.
+    /// The QUIC endpoint, set once the shard serves clients.
     endpoint: OnceCell<ShardEndpoint>,
-    /// Where it serves HTTP, if it does.
+    /// The HTTP address, if this shard serves HTTP.
     http: OnceCell<SocketAddr>,
-    /// Raised when the broker serves in its cluster for the first time: before that its image may lack
-    /// what everybody else knows.
+    /// Raised when the broker first becomes active in its cluster. Until then, its image may be
+    /// stale.
     joined: Signal<()>,
-    /// Raised when the broker shuts down: nothing new is begun.
+    /// Raised when the broker begins to shut down. No new work is started.
     draining: Signal<()>,
-    /// Raised when every shard has drained: flush and end.
+    /// Raised when all shards have drained: flush and stop.
     stopping: Signal<()>,
     sessions: Cell<usize>,
     session_ended: Notice,
-    /// When the maintenance looks at which open log.
+    /// The maintenance deadlines of the open logs.
     deadlines: Deadlines,
     deleted_logs: DeletedLogs,
-    /// Who waits until it has looked at all of them.
+    /// Requests for a full maintenance round.
     rounds: Rounds,
-    /// Which of them it found due for compaction.
+    /// The logs that are due for compaction.
     to_compact: ToCompact,
     begun: Instant,
     task_watch: Arc<TaskWatch>,
@@ -162,18 +161,18 @@ impl Shard {
         self.shards
     }
 
-    /// Where people and scrapers reach this broker. The shard that serves them knows it.
+    /// Returns the broker's HTTP address. Only the shard that serves HTTP knows it.
     pub(crate) fn http(&self) -> Option<SocketAddr> {
         self.http.get().copied()
     }
 
-    /// Tells where it serves HTTP.
+    /// Records the address on which this shard serves HTTP.
     pub(crate) fn serves_http(&self, address: SocketAddr) {
-        // It does so once.
+        // Called only once.
         let _ = self.http.set(address);
     }
 
-    /// Since when this shard is there.
+    /// Returns when this shard started.
     pub(crate) fn begun(&self) -> Instant {
         self.begun
     }
@@ -182,7 +181,7 @@ impl Shard {
         &self.cluster_id
     }
 
-    /// The configuration as it is by now: SIGHUP may change it, so it is not to be kept.
+    /// Returns the current configuration. Do not cache it, because SIGHUP can change it.
     pub(crate) fn config(&self) -> Rc<Config> {
         self.config.now()
     }
@@ -191,27 +190,28 @@ impl Shard {
         &self.metadata
     }
 
-    /// Who has just gone.
+    /// Returns the tracker of suspected and recently fenced brokers.
     pub(crate) fn presence(&self) -> &Presence {
         &self.presence
     }
 
-    /// Returns when what is known of who leads is likely to be true: at once for a broker alone.
+    /// Waits until the known leaders are likely to be current. Returns at once on a standalone
+    /// broker.
     pub(crate) async fn doubts_resolved(&self) {
         if self.peers.is_some() {
             self.presence.doubts_resolved().await;
         }
     }
 
-    /// Who changes the cluster.
+    /// Returns the client of the metadata controller.
     pub(crate) fn controller(&self) -> &ControllerClient {
         &self.controller
     }
 
-    /// This uptime of the broker.
+    /// Returns the current broker epoch.
     ///
     /// # Errors
-    /// It is not registered yet.
+    /// `COORDINATOR_NOT_AVAILABLE` if the broker is not registered yet.
     pub(crate) fn broker_epoch(&self) -> Result<BrokerEpoch, Refusal> {
         self.broker_epoch.get().ok_or_else(|| {
             let message = "the broker is not registered with the cluster yet; try again";
@@ -219,12 +219,12 @@ impl Shard {
         })
     }
 
-    /// The other brokers; `None` for a broker alone.
+    /// Returns the connections to other brokers, or `None` on a standalone broker.
     pub(crate) fn peers(&self) -> Option<&Peers> {
         self.peers.as_ref()
     }
 
-    /// Who lends pages of this shard to others.
+    /// Returns the lender that shares this shard's pages with other shards.
     pub(crate) fn lender(&self) -> &Lender {
         &self.lender
     }
@@ -253,17 +253,17 @@ impl Shard {
         &self.metrics
     }
 
-    /// Where it is told who has tried and changed what.
+    /// Returns the audit log.
     pub(crate) fn audit(&self) -> &Rc<Audit> {
         &self.audit
     }
 
-    /// What keeps the executor awake when something is about to happen.
+    /// Returns the spinner that keeps the executor awake when an event is expected soon.
     pub(crate) fn spinner(&self) -> Spinner {
         self.spinner
     }
 
-    /// Until when the certificates are good.
+    /// Returns the status of the broker's certificates.
     pub(crate) fn certificates(&self) -> &Certificates {
         &self.certificates
     }
@@ -272,7 +272,7 @@ impl Shard {
         self.broker
     }
 
-    /// Connections of one kind that this shard serves: its share of `max.connections`.
+    /// Returns this shard's share of `max.connections`, which applies to each protocol separately.
     pub(crate) fn connections_limit(&self) -> usize {
         let all = self.metadata.broker_setting("max.connections");
         let all = all.unwrap_or(self.config().max_connections.get() as usize);
@@ -283,7 +283,7 @@ impl Shard {
         self.joined.awaited()
     }
 
-    /// Refuses who needs an image of the cluster that is up to date, while there is none.
+    /// Checks that this broker has an up-to-date metadata image.
     ///
     /// # Errors
     /// The broker has not joined its cluster yet, or its metadata is outdated.
@@ -301,27 +301,27 @@ impl Shard {
         self.draining.awaited()
     }
 
-    /// Every log that has a directory.
+    /// Lists all logs that have a directory.
     pub(crate) async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
         self.storage.directories().await
     }
 
-    /// The shard that owns a partition.
+    /// Returns the shard that owns a partition.
     pub(crate) fn owner(&self, log: LogId) -> ShardId {
         log.shard(self.shards)
     }
 
-    /// Whether this shard owns it.
+    /// Returns whether this shard owns a partition.
     pub(crate) fn owns(&self, log: LogId) -> bool {
         self.owner(log) == self.id
     }
 
-    /// The settings of a partition's topic.
+    /// Returns the settings of a partition's topic.
     pub(crate) fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         self.metadata.settings(log)
     }
 
-    /// Asks another shard, or this one.
+    /// Sends a message to a shard, possibly this one, and waits for the reply.
     pub(crate) async fn ask<T>(
         &self,
         shard: ShardId,
@@ -334,8 +334,8 @@ impl Shard {
         })
     }
 
-    /// Does `work` on another shard, or on this one, and waits for what it gives. Works of one task
-    /// for one shard are begun in the order in which they were first polled.
+    /// Runs `work` on a shard, possibly this one, and returns its result. Calls from one task to
+    /// one shard start in the order in which they were first polled.
     pub(crate) async fn on<T, F>(
         self: &Rc<Self>,
         shard: ShardId,
@@ -357,7 +357,8 @@ impl Shard {
         self.ask(shard, begin).await
     }
 
-    /// Does `work` on all shards at the same time, so that it takes as long on many as on one. What each gives, in their order.
+    /// Runs `work` on all shards concurrently, so that the latency does not grow with their number.
+    /// Returns the results in shard order.
     pub(crate) async fn on_all<T, F>(
         self: &Rc<Self>,
         work: impl FnOnce(Rc<Shard>) -> F + Clone + Send + 'static,
@@ -370,7 +371,7 @@ impl Shard {
         crate::join::all(each, usize::MAX).await
     }
 
-    /// Every shard of the broker.
+    /// Returns the ids of all shards of the broker.
     pub(crate) fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.mesh.shards()
     }
@@ -380,7 +381,7 @@ impl Shard {
         tasks::foreground(task);
     }
 
-    /// Runs a task among the cold reads, detached.
+    /// Runs a task on the catch-up queue, detached.
     pub(crate) fn spawn_catch_up_detached(&self, task: impl Future<Output = ()> + 'static) {
         tasks::catch_up_detached(task);
     }
@@ -390,7 +391,7 @@ impl Shard {
         tasks::background(task);
     }
 
-    /// Runs a task among the cold reads and waits for it. Dropping the future cancels it.
+    /// Runs a task on the catch-up queue and waits for it. Dropping the future cancels it.
     pub(crate) async fn spawn_catch_up<T: 'static>(
         &self,
         task: impl Future<Output = T> + 'static,
@@ -398,7 +399,7 @@ impl Shard {
         tasks::catch_up(task).await
     }
 
-    /// Streams that are served now.
+    /// Returns the number of active sessions.
     pub(crate) fn sessions(&self) -> usize {
         self.sessions.get()
     }

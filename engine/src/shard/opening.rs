@@ -1,4 +1,4 @@
-//! Partitions come into memory when somebody uses them, and leave with their topic.
+//! Opens partitions on first use, and removes them when their topic is deleted.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,24 +22,24 @@ use crate::partition::{Partition, Remedy, partition_name, skip_damage};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
-/// How often a removal looks whether the last user of a log has let go. Users are told first,
-/// so this is a matter of a few rounds.
+/// How often a removal checks whether the last reference to a log is gone. Users are notified
+/// first, so this takes only a few rounds.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Shard {
-    /// A partition that this broker leads, opened if need be.
+    /// Returns a partition that this broker leads, opening it if necessary.
     ///
     /// # Errors
-    /// There is none, another broker leads it, or its log cannot be opened.
+    /// The partition does not exist, another broker leads it, or its log cannot be opened.
     pub(crate) async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
         self.metadata.led(id)?;
         self.replica(id).await
     }
 
-    /// This broker's replica of a partition for consumers, who may read from any that is in sync.
+    /// Returns this broker's replica for consumers, which may read from any in-sync replica.
     ///
     /// # Errors
-    /// There is none, it is not in sync, or its log cannot be opened.
+    /// This broker has no replica, it is out of sync, or its log cannot be opened.
     pub(crate) async fn in_sync_replica(
         self: &Rc<Self>,
         id: LogId,
@@ -48,10 +48,10 @@ impl Shard {
         self.replica(id).await
     }
 
-    /// This broker's replica of a partition, opened if need be.
+    /// Returns this broker's replica of a partition, opening it if necessary.
     ///
     /// # Errors
-    /// There is no such partition, or its log cannot be opened.
+    /// The partition does not exist, or its log cannot be opened.
     pub(crate) async fn replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
         assert!(self.owns(id), "only the owner opens a log");
         if let Some(partition) = self.partitions.open(id) {
@@ -64,7 +64,7 @@ impl Shard {
                 Found::Failed(refusal) => return Err(refusal),
                 Found::Opening => self.partitions.opened_or_removed(id).await,
                 Found::ToOpen => {
-                    // A task of its own: the caller may be cancelled, others may wait.
+                    // Open in a separate task: this caller may be cancelled while others wait.
                     let opening = open(Rc::clone(self), id, settings);
                     let opening = named(Work::OpenLog.on(id), opening);
                     tasks::catch_up_detached(opening);
@@ -73,17 +73,17 @@ impl Shard {
         }
     }
 
-    /// The partition if it is open.
+    /// Returns the partition if it is open.
     pub(crate) fn open_partition(&self, id: LogId) -> Option<Rc<Partition>> {
         self.partitions.open(id)
     }
 
-    /// The partitions that are open.
+    /// Returns all open partitions.
     pub(crate) fn open_partitions(&self) -> Vec<Rc<Partition>> {
         self.partitions.all_open()
     }
 
-    /// The bytes that a partition has on the disk. One that nobody uses is not opened for this.
+    /// Returns a partition's size on disk, without opening it.
     pub(crate) async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
         match self.partitions.open(id) {
             Some(partition) => Ok(partition.log().stats().disk_bytes),
@@ -91,7 +91,7 @@ impl Shard {
         }
     }
 
-    /// Carries out a change of the cluster on this shard.
+    /// Applies a metadata change on this shard.
     pub(crate) fn apply(self: &Rc<Self>, published: &Published) {
         let begins = self.broker_epoch.replace(published.broker_epoch) != published.broker_epoch;
         self.presence.learn(
@@ -122,7 +122,7 @@ impl Shard {
                 }
                 Changed::TopicConfigs(id) => self.apply_settings(Some(*id)),
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
-                // A disk fault.
+                // Per-broker entries record disk faults.
                 Changed::BrokerConfigs(Some(_)) => brokers_changed = true,
                 Changed::NamedConfigs(owner) => match owner.kind {
                     NamedKind::Broker => {
@@ -160,7 +160,7 @@ impl Shard {
         }
     }
 
-    /// Whether no other broker surely has what this one has of a partition.
+    /// Returns whether no other broker is known to have this replica's data.
     fn has_the_only_copy(&self, log: LogId) -> bool {
         self.metadata.partition(log).is_ok_and(|state| {
             let is_alone = state.replicas.len() == 1;
@@ -169,14 +169,14 @@ impl Shard {
         })
     }
 
-    /// The partitions that this shard owns of a topic with so many.
+    /// Returns this shard's partitions of a topic with `partitions` partitions.
     fn own_logs(&self, topic: TopicId, partitions: u32) -> impl Iterator<Item = LogId> {
         let logs = (0..partitions).map(PartitionId);
         let logs = logs.map(move |partition| LogId { topic, partition });
         logs.filter(|log| self.owns(*log))
     }
 
-    /// Ends partitions of deleted topics, and removes their files.
+    /// Closes the partitions of deleted topics and removes their files.
     fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
         let gone = logs.iter().copied();
         for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
@@ -184,12 +184,12 @@ impl Shard {
             let removing = remove(Rc::clone(self), partition);
             tasks::background(named(doing, removing));
         }
-        // The task that uses or opens a log removes it afterwards.
+        // A log that is in use or being opened is removed later by that task.
         logs.retain(|log| !self.partitions.is_in_use(*log));
         self.remove_unopened(logs);
     }
 
-    /// Of a topic, or of all.
+    /// Applies the current settings to the open partitions of one topic, or of all topics.
     pub(super) fn apply_settings(&self, topic: Option<TopicId>) {
         let open = match topic {
             None => self.partitions.all_open(),
@@ -206,8 +206,8 @@ impl Shard {
         }
     }
 
-    /// Removes the directories of this shard that are of no topic, or not this broker's to hold. The broker must have joined
-    /// its cluster.
+    /// Removes this shard's directories that belong to no topic or to no replica of this broker.
+    /// The broker must have joined its cluster.
     pub(super) async fn remove_directories(self: &Rc<Self>) {
         let found = match self.storage.directories().await {
             Ok(found) => found,
@@ -240,14 +240,14 @@ impl FindPartition for Rc<Shard> {
     }
 }
 
-/// The settings of a partition's log.
+/// Returns the settings for a partition's log, with segment jitter applied.
 fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
     dynamic::with_jitter(&settings, id).map_or(settings, Rc::new)
 }
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
     let turn = shard.openings.turn().await;
-    // Boxed after the wait, so that an opening that waits takes little memory.
+    // Boxed after the wait, so that a queued opening takes little memory.
     let result = Box::pin(recover(&shard, id, settings)).await;
     drop(turn);
     finish_opening(shard, id, result).await;
@@ -288,23 +288,23 @@ async fn recover(
 async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition>, Refusal>) {
     let has_failed = result.is_err();
     if !shard.partitions.opened(id, result) {
-        // The partition was taken away meanwhile; its log may have been made again by this.
+        // The partition was removed in the meantime, and opening may have recreated its log.
         Box::pin(remove_files(&shard, id)).await;
         shard.partitions.left(id);
         return;
     }
     if has_failed && !is_planted(Planted::FailedOpeningForgotten) {
-        // A replica is not asked for, as others are.
+        // Retry here, because no client request triggers the opening of a follower.
         sleep(RETRY_AFTER).await;
         return shard.open_if_replicated(id);
     }
-    // Settings may have changed meanwhile.
+    // The settings may have changed in the meantime.
     if let (Some(partition), Ok(settings)) =
         (shard.partitions.open(id), shard.metadata.settings(id))
     {
         partition.apply_settings(settings);
     }
-    // Whatever it says of itself: the maintenance may rest while no log is open.
+    // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
     shard.deadlines.note(id, clock::timestamp());
 }
 
@@ -330,10 +330,10 @@ fn tell(name: &str, report: &RecoveryReport) {
     }
 }
 
-/// Removes a partition's files once nobody uses its log.
+/// Removes a partition's files once its log is no longer in use.
 pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
     let id = partition.id();
-    // It would hold on to the partition until it is through.
+    // A compaction pass would hold the partition until it finishes.
     partition.log().stop_compaction().await;
     while Rc::strong_count(&partition) > 1 {
         sleep(REMOVAL_INTERVAL).await;
@@ -346,7 +346,7 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 pub(super) async fn remove_files(shard: &Shard, id: LogId) {
     match shard.storage.remove_log(id).await {
         Ok(()) => tracing::debug!(log = %id, "removed the log of a deleted topic"),
-        // What is left is removed at the next start.
+        // Remaining files are removed at the next start.
         Err(error) => tracing::warn!(log = %id, %error, "a deleted topic's log was not removed"),
     }
 }

@@ -1,7 +1,8 @@
-//! Bounds the logs that a shard recovers at a time, so that the memory of a restart does not grow with the number of partitions.
+//! Limits how many logs a shard recovers concurrently, so that memory use at startup does not grow
+//! with the number of partitions.
 //!
-//! Replicas that no request needs yet wait in a queue of ids. At most half of the turns go to them, so a log that a client or a
-//! follower waits for does not wait behind all of them.
+//! Replicas that no request needs yet wait in a queue of ids. They get at most half of the permits,
+//! so a log that a client or follower needs does not wait behind all of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,10 +14,11 @@ use super::Shard;
 use crate::budget::{MemoryBudget, Permit};
 use crate::tasks;
 
-/// What recovery holds for a large segment: a read, and a window of the same size, with room to spare.
+/// The memory needed to recover a large segment: one read and a window of the same size, plus a
+/// margin.
 const BYTES_PER_OPENING: usize = 4 << 20;
 
-/// Openings at a time. They mostly wait for the disk, and share its flushes.
+/// Bounds on concurrent openings. They mostly wait for the disk and share its flushes.
 const LEAST_TURNS: usize = 2;
 const MOST_TURNS: usize = 32;
 
@@ -28,7 +30,7 @@ pub(super) struct Openings {
 }
 
 impl Openings {
-    /// For a shard with this `shard.memory.bytes`.
+    /// Creates the limit for a shard with this `shard.memory.bytes`.
     pub(super) fn new(shard_memory: usize) -> Self {
         let turns = (shard_memory / BYTES_PER_OPENING).clamp(LEAST_TURNS, MOST_TURNS);
         Self {
@@ -50,7 +52,7 @@ impl Openings {
 }
 
 impl Shard {
-    /// Opens a replica after those that were queued before it.
+    /// Queues a replica to be opened in the background.
     pub(super) fn open_in_turn(self: &Rc<Self>, log: LogId) {
         let openings = &self.openings;
         openings.queue.borrow_mut().push_back(log);
@@ -62,9 +64,9 @@ impl Shard {
         tasks::catch_up_detached(async move {
             let openings = &shard.openings;
             while let Some(log) = openings.next() {
-                // The replica may have been moved away meanwhile.
+                // The replica may have been reassigned in the meantime.
                 if shard.metadata.is_held(log) && shard.draining().raised().is_none() {
-                    // What cannot be opened was logged.
+                    // The error is already logged.
                     let _ = shard.replica(log).await;
                 }
             }

@@ -1,9 +1,11 @@
-//! Keeps work that grows with the number of topics, partitions, groups or transactions from holding a shard.
+//! Keeps work that grows with the number of topics, partitions, groups or transactions from
+//! blocking a shard.
 //!
-//! A loop over such items goes through a [`Pace`], which pauses after each *slice*. A step that cannot be divided, such as sorting,
-//! encoding or freeing a large answer, runs on another thread ([`beside`]).
+//! A loop over such items uses a [`Pace`], which yields after each *slice*. An indivisible step,
+//! such as sorting, encoding or freeing a large response, runs on another thread ([`beside`]).
 //!
-//! **Invariant:** one paused task resumes per round of the executor, so any number of listings delay a producer as little as one.
+//! **Invariant:** one paused task resumes per executor round, so any number of listings delay a
+//! producer no more than one does.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -22,13 +24,14 @@ const SLICE_ITEMS: usize = 1024;
 /// A slice of expensive items ends after this time.
 const SLICE_TIME: Duration = Duration::from_micros(500);
 
-/// The clock is read after this many items. A request with fewer never pauses.
+/// The clock is read once per this many items. A request with fewer never pauses.
 const CLOCK_ITEMS: usize = 16;
 
-/// Undivided work on fewer items takes about a millisecond at most, and stays on the shard.
+/// Indivisible work on fewer items takes at most about a millisecond, and stays on the shard.
 const BESIDE_ITEMS: usize = 4096;
 
-/// How long work waits for a thread. The threads also open files, and a hung disk must not keep clients from their metadata.
+/// How long work waits for a thread before it runs on the shard. The threads also open files, and a
+/// hung disk must not block metadata requests.
 const THREAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The progress of one task through its current slice.
@@ -40,7 +43,7 @@ pub(crate) struct Pace<'a> {
 }
 
 impl Shard {
-    /// A pace for a task on this shard.
+    /// Creates a `Pace` for a task on this shard.
     pub(crate) fn pace(&self) -> Pace<'_> {
         Pace::new(&self.slice_turns, &self.metrics)
     }
@@ -85,7 +88,7 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// As [`Iterator::map`], collected.
+    /// Like [`Iterator::map`], collected into a vector.
     pub(crate) async fn map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
@@ -97,7 +100,8 @@ impl<'a> Pace<'a> {
         made
     }
 
-    /// As [`Iterator::filter_map`], collected. Items that are left out count too, unlike those of a filter before [`Pace::map`].
+    /// Like [`Iterator::filter_map`], collected into a vector. Dropped items count towards the
+    /// slice, unlike with a filter before [`Pace::map`].
     pub(crate) async fn filter_map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
@@ -119,7 +123,7 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// Does `work`, which handles about `items` items, on another thread unless they are few.
+/// Runs `work` on another thread, or inline if `items`, its approximate item count, is small.
 pub(crate) async fn beside<T: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> T + Send + 'static,
@@ -144,7 +148,8 @@ pub(crate) async fn beside<T: Send + 'static>(
     outcome.expect("the thread that claims the work returns its outcome")
 }
 
-/// Frees `value`, which has about `items` allocations, on another thread unless they are few.
+/// Drops `value` on another thread, or inline if `items`, its approximate allocation count, is
+/// small.
 pub(crate) fn discard(items: usize, value: impl Send + 'static) {
     if items >= BESIDE_ITEMS {
         tasks::background(beside(items, move || drop(value)));
@@ -185,7 +190,7 @@ mod tests {
                     Pace::new(&turns, &metrics).for_each(0..ITEMS, count).await;
                 });
             }
-            // The first slice of each needs no turn.
+            // The first slice of each listing needs no permit.
             while handled.get() < LISTINGS * SLICE_ITEMS {
                 yield_to_all().await;
             }

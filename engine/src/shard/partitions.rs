@@ -1,5 +1,5 @@
-//! The partitions of a shard: opened on first use, by one opener whoever asks, and gone
-//! when their topic is.
+//! The partition table of a shard. A partition is opened once, on first use, however many tasks
+//! request it, and is removed with its topic.
 
 use millrace_runtime::collections::{HashMap, HashSet};
 use std::cell::RefCell;
@@ -12,17 +12,17 @@ use millrace_replication::Refusal;
 use crate::notice::Notice;
 use crate::partition::Partition;
 
-/// How long a partition whose log could not be opened is answered with that error before the
-/// next request tries again: opening may read a whole segment.
+/// How long the error of a failed opening is cached before the next request retries. Opening may
+/// read a whole segment.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// See the module's documentation.
+/// The open, opening and failed partitions of a shard.
 #[derive(Default)]
 pub(super) struct Partitions {
     slots: RefCell<HashMap<LogId, Slot>>,
-    /// Partitions that are gone and whose users, or whoever was opening them, have not all let go.
+    /// Removed partitions that are still referenced by a user or an opening task.
     leaving: RefCell<HashSet<LogId>>,
-    /// A slot has left [`Slot::Opening`].
+    /// Notified when a slot leaves [`Slot::Opening`].
     changed: Notice,
 }
 
@@ -32,23 +32,23 @@ enum Slot {
     Failed(Refusal, Instant),
 }
 
-/// What a caller of [`Partitions::find`] is to do.
+/// The action that a caller of [`Partitions::find`] must take.
 pub(super) enum Found {
-    /// Use it.
+    /// Use the partition.
     Open(Rc<Partition>),
     /// Open it, then call [`Partitions::opened`].
     ToOpen,
-    /// Wait for [`Partitions::opened_or_removed`], then ask again.
+    /// Wait for [`Partitions::opened_or_removed`], then retry.
     Opening,
-    /// Give up.
+    /// Return the error.
     Failed(Refusal),
 }
 
 impl Partitions {
-    /// The partition, or the caller's part in opening it.
+    /// Looks up a partition. If it has to be opened, the first caller is assigned to open it.
     pub(super) fn find(&self, id: LogId) -> Found {
         if self.leaving.borrow().contains(&id) {
-            // It may be back before its files are gone.
+            // A partition can be assigned again before its old files are removed.
             return Found::Opening;
         }
         let mut slots = self.slots.borrow_mut();
@@ -66,7 +66,8 @@ impl Partitions {
         Found::ToOpen
     }
 
-    /// Says how opening went. False when the partition was removed meanwhile.
+    /// Records the result of an opening. Returns `false` if the partition was removed in the
+    /// meantime.
     pub(super) fn opened(&self, id: LogId, result: Result<Rc<Partition>, Refusal>) -> bool {
         let mut slots = self.slots.borrow_mut();
         let wanted = slots.contains_key(&id);
@@ -82,7 +83,7 @@ impl Partitions {
         wanted
     }
 
-    /// Waits until no one opens `id`, or removes its files.
+    /// Waits until `id` is neither being opened nor being removed.
     pub(super) async fn opened_or_removed(&self, id: LogId) {
         loop {
             let changed = self.changed.notified();
@@ -94,7 +95,7 @@ impl Partitions {
         }
     }
 
-    /// The partition if it is open.
+    /// Returns the partition if it is open.
     pub(super) fn open(&self, id: LogId) -> Option<Rc<Partition>> {
         match self.slots.borrow().get(&id) {
             Some(Slot::Open(partition)) => Some(Rc::clone(partition)),
@@ -102,13 +103,13 @@ impl Partitions {
         }
     }
 
-    /// Whether any is open.
+    /// Returns whether any partition is open.
     pub(super) fn has_open(&self) -> bool {
         let slots = self.slots.borrow();
         slots.values().any(|slot| matches!(slot, Slot::Open(_)))
     }
 
-    /// All that are open.
+    /// Returns all open partitions.
     pub(super) fn all_open(&self) -> Vec<Rc<Partition>> {
         let slots = self.slots.borrow();
         let open = slots.values().filter_map(|slot| match slot {
@@ -118,7 +119,7 @@ impl Partitions {
         open.collect()
     }
 
-    /// Those that could not be opened when somebody last tried: why, and when that was.
+    /// Returns the partitions whose last opening failed, with the error and its time.
     pub(super) fn all_failed(&self) -> Vec<(LogId, Refusal, Instant)> {
         let slots = self.slots.borrow();
         let failed = slots.iter().filter_map(|(id, slot)| match slot {
@@ -128,7 +129,7 @@ impl Partitions {
         failed.collect()
     }
 
-    /// Whether the partition's log is in use: open, being opened, or not let go yet.
+    /// Returns whether the partition's log is open, being opened or being removed.
     pub(super) fn is_in_use(&self, id: LogId) -> bool {
         self.leaving.borrow().contains(&id)
             || matches!(
@@ -137,8 +138,9 @@ impl Partitions {
             )
     }
 
-    /// Takes away the partitions in `gone`, with `why` for their users, and returns
-    /// those that were open. Who opens one finds it gone ([`Partitions::opened`]), and removes it; nobody opens it again before that.
+    /// Removes the partitions in `gone`, ends their users with `why`, and returns those that were
+    /// open. A task that is opening one learns of this from [`Partitions::opened`] and removes its
+    /// files; it cannot be reopened before that.
     pub(super) fn remove(
         &self,
         gone: impl IntoIterator<Item = LogId>,
@@ -162,16 +164,17 @@ impl Partitions {
         ended
     }
 
-    /// The last user of a removed partition has let go, and its files are gone.
+    /// Records that a removed partition has no more users and its files are gone.
     pub(super) fn left(&self, id: LogId) {
         self.leaving.borrow_mut().remove(&id);
         self.changed.notify();
     }
 
-    /// Lets go of a partition that nobody uses. False when somebody does.
+    /// Closes a partition if it is unused. Returns whether it was closed.
     pub(super) fn close_unused(&self, partition: &Rc<Partition>) -> bool {
         let id = partition.id();
-        // The slot's and the caller's. Other brokers may come at any time.
+        // The two references are the slot's and the caller's. A replicated partition stays open,
+        // because other brokers may connect at any time.
         let unused = Rc::strong_count(partition) <= 2
             && partition.is_settled()
             && partition.is_alone()

@@ -1,12 +1,13 @@
-//! Who has just gone, as this shard tells clients.
+//! Tracks recently failed brokers, to speed up client failover.
 //!
-//! A client whose broker dies asks another at once where its partitions are, and then, told nothing new,
-//! perhaps not again for a second. So the answer waits a little while a broker is *doubted*: something says
-//! that its process has ended, and the cluster is about to know. And a broker that was fenced is *listed* for
-//! a while: clients that find it in the list no more throw away what they have to send to it, instead of
-//! taking it to the next leader (librdkafka does), and mostly it comes back.
+//! A client whose broker dies immediately requests metadata from another one. If the response is
+//! unchanged, it may not ask again for a second. So the response waits briefly while a broker is
+//! *doubted*: its process appears to have ended, and the cluster is about to record that. A fenced
+//! broker also stays *listed* for a while, because some clients (librdkafka) discard the data
+//! queued for a broker that disappears from the list instead of sending it to the next leader, and
+//! the broker usually returns.
 //!
-//! Nothing depends on either but how soon clients go on.
+//! Both affect only how quickly clients recover.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,17 +20,17 @@ use millrace_runtime::sleep;
 
 use crate::notice::Notice;
 
-/// How long every answer waits: a client learns of the end of a broker in the same instant as this broker does, and
-/// its question may be read first.
+/// The minimum delay of every response. A client and this broker notice a failure at the same
+/// moment, and the client's request may be read first.
 const GRACE: Duration = Duration::from_millis(2);
 
-/// How long an answer waits for the cluster to know: an election of the quorum and a commit.
+/// Maximum time to wait for the cluster to record a failure: a quorum election and a commit.
 const DOUBT: Duration = Duration::from_millis(500);
 
-/// How long a fenced broker is listed: until its clients have gone elsewhere.
+/// How long a fenced broker stays listed, so that its clients can move elsewhere.
 const FAREWELL: Duration = Duration::from_secs(10);
 
-/// See the module's documentation.
+/// The doubted and recently fenced brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     doubted_until: RefCell<BTreeMap<BrokerId, Instant>>,
@@ -38,7 +39,7 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    /// Something says that a broker's process has ended; or that it has not.
+    /// Marks a broker as suspected to be down, or clears that mark.
     pub(super) fn doubt(&self, broker: BrokerId, is_doubted: bool) {
         let mut doubted = self.doubted_until.borrow_mut();
         match is_doubted {
@@ -49,7 +50,7 @@ impl Presence {
         self.changed.notify();
     }
 
-    /// The cluster has changed from one image to the next.
+    /// Updates the state from a metadata change.
     pub(super) fn learn(&self, before: &Cluster, after: &Cluster, changes: &[Changed]) {
         let mut any = false;
         for change in changes {
@@ -70,7 +71,7 @@ impl Presence {
         }
     }
 
-    /// Returns when nobody is doubted, in half a second at most.
+    /// Waits until no broker is doubted. A doubt lasts at most half a second.
     pub(crate) async fn doubts_resolved(&self) {
         sleep(GRACE).await;
         loop {
@@ -82,14 +83,14 @@ impl Presence {
         }
     }
 
-    /// When the last doubt is over, if there is one.
+    /// Returns when the last doubt expires, if there is one.
     fn last_doubt(&self, now: Instant) -> Option<Instant> {
         let mut doubted = self.doubted_until.borrow_mut();
         doubted.retain(|_, until| *until > now);
         doubted.values().max().copied()
     }
 
-    /// Whether a broker was fenced so short a time ago that it is still listed.
+    /// Returns whether a broker was fenced recently enough to still be listed.
     pub(crate) fn has_just_gone(&self, broker: BrokerId) -> bool {
         let since = self.fenced_since.borrow().get(&broker).copied();
         since.is_some_and(|since| millrace_runtime::elapsed(since) < FAREWELL)
@@ -144,7 +145,7 @@ mod tests {
         millrace_runtime::run(Kind::Uring, waits).unwrap();
     }
 
-    /// A cluster in which one command follows another, as a shard is told of it.
+    /// A cluster that applies commands and reports the changes as a shard would see them.
     struct Told {
         cluster: Cluster,
         presence: Presence,

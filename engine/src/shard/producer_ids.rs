@@ -1,4 +1,4 @@
-//! Identities of idempotent producers, from blocks that the cluster gives out.
+//! Allocates ids for idempotent producers from blocks that the controller assigns.
 
 use std::cell::Cell;
 
@@ -8,7 +8,7 @@ use millrace_replication::cluster::{Answer, Command};
 
 use super::Shard;
 
-/// What is left of this shard's block.
+/// The unused part of this shard's block.
 #[derive(Default)]
 pub(super) struct ProducerIds {
     next: Cell<i64>,
@@ -31,19 +31,19 @@ impl ProducerIds {
 }
 
 impl Shard {
-    /// An identity that no producer had before.
+    /// Allocates a producer id that has never been used.
     pub(crate) async fn producer_id(&self) -> Result<ProducerId, Refusal> {
         loop {
             if let Some(id) = self.producer_ids.take() {
                 return Ok(id);
             }
-            // Two who come here at once get two blocks, and one block is not used up.
+            // Concurrent callers each get a block, and part of one is wasted.
             let (first, count) = self.producer_id_block().await?;
             self.producer_ids.refill(first, count);
         }
     }
 
-    /// Identities that no producer had before: the first of them, and how many.
+    /// Requests a block of unused producer ids. Returns the first id and the count.
     pub(crate) async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
         let command = Command::AllocateProducerIds {
             broker: self.broker,

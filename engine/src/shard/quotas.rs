@@ -1,7 +1,8 @@
-//! The quotas that count for clients on this broker, and what is left of them.
+//! Client quotas on this broker and their current usage.
 //!
-//! Where nobody has a quota, a shard knows that by one look. Where somebody has, his connections on a shard spend from one [`Meter`],
-//! which settles ten times a second with the account that all shards of the broker have in common.
+//! If no quotas are configured, a shard needs a single check. Otherwise, a client's connections on
+//! a shard spend from one [`Meter`], which synchronizes ten times per second with an account shared
+//! by all shards of the broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,13 +17,13 @@ use millrace_security::quota::{Account, Allowance, Limit, Quota, Quotas, SharedB
 use super::Shard;
 use crate::notice::{Notice, Notified};
 
-/// Accounts that there may be before the first look for those that nobody needs any more.
+/// The number of accounts at which unused ones are first swept.
 const FIRST_SWEEP: usize = 1_000;
 
-/// What quotas call a client that has not logged in, as in Kafka.
+/// The user name of unauthenticated clients in quotas, as in Kafka.
 const NOBODY: &str = "ANONYMOUS";
 
-/// The accounts of a broker. Who shares one is told by the quota.
+/// The quota accounts of a broker. The quota determines which clients share an account.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     begun: OnceLock<Instant>,
@@ -34,50 +35,50 @@ type Key = (Quota, SharedBy);
 #[derive(Debug, Default)]
 struct Open {
     accounts: BTreeMap<Key, Arc<Mutex<Account>>>,
-    /// How many there may be before the next sweep.
+    /// The number of accounts that triggers the next sweep.
     sweep_at: usize,
 }
 
-/// An account as who spends from it has it.
+/// A handle to an account.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedAccount {
     all: Arc<Accounts>,
     account: Arc<Mutex<Account>>,
 }
 
-/// What the connections of a shard spend together.
+/// A shard's local allowance from an account, shared by its connections.
 #[derive(Debug)]
 pub(crate) struct Meter {
     account: SharedAccount,
     allowance: RefCell<Allowance>,
 }
 
-/// The quotas that count for one client.
+/// The quotas that apply to one client.
 #[derive(Debug)]
 pub(crate) struct ClientQuotas {
-    /// What they were found in.
+    /// The quota set that these were resolved from.
     all: Rc<Quotas>,
-    /// Bytes that it produces.
+    /// Produced bytes.
     pub(crate) produced: Option<Rc<Meter>>,
-    /// Bytes that it consumes, and how many a second.
+    /// Consumed bytes, and the rate in bytes per second.
     pub(crate) consumed: Option<(Rc<Meter>, f64)>,
-    /// Percents of a shard's time, in seconds.
+    /// Shard time, in seconds multiplied by 100, because the quota is a percentage.
     pub(crate) time: Option<Rc<Meter>>,
-    /// Partitions that it creates and deletes.
+    /// Partitions created and deleted.
     pub(crate) mutations: Option<SharedAccount>,
 }
 
-/// See the module's documentation.
+/// A shard's view of the quotas and its meters.
 pub(crate) struct ShardQuotas {
     accounts: Arc<Accounts>,
-    /// None where nobody has any.
+    /// `None` if no quotas are configured.
     all: RefCell<Option<Rc<Quotas>>>,
     meters: RefCell<BTreeMap<Key, Weak<Meter>>>,
     changed: Notice,
 }
 
 impl Accounts {
-    /// Milliseconds of a clock that all shards have in common.
+    /// Returns milliseconds on a clock shared by all shards.
     fn now_ms(&self) -> u64 {
         let begun = *self.begun.get_or_init(millrace_runtime::now);
         let passed = millrace_runtime::now().saturating_duration_since(begun);
@@ -108,7 +109,8 @@ impl Accounts {
 }
 
 impl Open {
-    /// Forgets accounts that nobody has and that owe nothing, now and then: clients choose their names.
+    /// Occasionally removes accounts that are unused and have no debt. Clients choose their ids, so
+    /// the map would otherwise grow without bound.
     fn sweep(&mut self, now_ms: u64) {
         if self.accounts.len() < self.sweep_at.max(FIRST_SWEEP) {
             return;
@@ -119,13 +121,13 @@ impl Open {
     }
 }
 
-/// Nobody panics while holding one: they guard arithmetic.
+/// Ignores poisoning: these locks guard only arithmetic, which does not panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SharedAccount {
-    /// How long it takes until the quota has paid for what was spent beyond it.
+    /// Returns how long it takes to get back within the quota.
     pub(crate) fn owed(&self) -> Duration {
         let now = self.all.now_ms();
         Duration::from_millis(lock(&self.account).owed_ms(now))
@@ -138,7 +140,7 @@ impl SharedAccount {
 }
 
 impl Meter {
-    /// How long whoever spends from it waits before more is spent.
+    /// Returns how long a client must wait before it spends more.
     pub(crate) fn owed(&self) -> Duration {
         let now = self.account.all.now_ms();
         let mut allowance = self.allowance.borrow_mut();
@@ -150,14 +152,14 @@ impl Meter {
         Duration::from_millis(grant.wait_ms)
     }
 
-    /// Spends, also what is not there.
+    /// Spends `amount`, even if that exceeds the allowance.
     pub(crate) fn spend(&self, amount: f64) {
         self.allowance.borrow_mut().spend(amount);
     }
 }
 
 impl ClientQuotas {
-    /// Whether any quota counts for the client.
+    /// Returns whether any quota applies to the client.
     pub(crate) fn has_any(&self) -> bool {
         let is_measured = self.produced.is_some() || self.consumed.is_some() || self.time.is_some();
         is_measured || self.mutations.is_some()
@@ -174,23 +176,24 @@ impl ShardQuotas {
         }
     }
 
-    /// Whether anybody has a quota.
+    /// Returns whether any quotas are configured.
     pub(crate) fn exist(&self) -> bool {
         self.all.borrow().is_some()
     }
 
-    /// Resolves when somebody has other quotas.
+    /// Resolves when the quotas change.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Whether these are still the quotas of their client.
+    /// Returns whether a client's cached quotas are still current.
     pub(crate) fn are_current(&self, quotas: &ClientQuotas) -> bool {
         let all = self.all.borrow();
         all.as_ref().is_some_and(|all| Rc::ptr_eq(all, &quotas.all))
     }
 
-    /// Those that count for a client, to be kept while they are current. None where nobody has any.
+    /// Resolves a client's quotas, which may be cached while they are current. Returns `None` if no
+    /// quotas are configured.
     pub(crate) fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
         let all = self.all.borrow().clone()?;
         let user = user.unwrap_or(NOBODY);
@@ -207,14 +210,14 @@ impl ShardQuotas {
         })
     }
 
-    /// What new connections from an address are counted on.
+    /// Returns the connection rate account for an address.
     pub(crate) fn of_address(&self, address: IpAddr) -> Option<SharedAccount> {
         let limit = self.all.borrow().as_ref()?.of_address(address)?;
         Some(self.accounts.open(Quota::ConnectionRate, &limit))
     }
 
     fn meter(&self, quota: Quota, limit: &Limit) -> Rc<Meter> {
-        // Also where there is a meter: the quota may be another one by now.
+        // Open the account even if a meter exists, because the limit may have changed.
         let account = self.accounts.open(quota, limit);
         let mut meters = self.meters.borrow_mut();
         let key = (quota, limit.shared_by.clone());
@@ -241,18 +244,18 @@ impl ShardQuotas {
 }
 
 impl Shard {
-    /// How much clients may use.
+    /// Returns the client quotas.
     pub(crate) fn quotas(&self) -> &ShardQuotas {
         &self.quotas
     }
 
-    /// Takes up the quotas that the cluster has now.
+    /// Reloads the quotas from the current metadata.
     pub(super) fn learn_quotas(&self) {
         self.quotas.learn(&self.metadata.cluster());
     }
 }
 
-/// Whether a change is one of quotas.
+/// Returns whether a change affects quotas.
 pub(super) fn is_about_quotas(change: &Changed) -> bool {
     matches!(change, Changed::Quotas(_))
 }

@@ -22,17 +22,18 @@ use crate::planted::{Planted, is_planted};
 /// How long a request waits for a connection before it takes another route.
 const CONNECT_WAIT: Duration = Duration::from_millis(250);
 
-/// How often a request that is not answered yet looks at the state of its broker.
+/// How often a pending request checks the state of its target broker.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Brokers that are tried as the relay of one request.
+/// Maximum brokers tried as the relay for one request.
 const RELAYS: usize = 2;
 
 impl Shard {
-    /// Asks a shard of another broker. The caller bounds the time that the response may take.
+    /// Sends a request to a shard of another broker. The caller must apply a timeout.
     ///
     /// # Errors
-    /// As [`Peers::ask`]; `REQUEST_TIMED_OUT` also when the broker is fenced or its disk hangs meanwhile.
+    /// The same as [`Peers::ask`]; also `REQUEST_TIMED_OUT` if the broker is fenced or its disk
+    /// hangs in the meantime.
     pub(crate) async fn ask_about_transaction(
         &self,
         to: (BrokerId, ShardId),
@@ -41,7 +42,8 @@ impl Shard {
         or(self.ask_on_any_route(to, request), self.dropped_out(to.0)).await
     }
 
-    /// Such a broker may not know that its partitions have moved, and would keep the request waiting for a write that never commits.
+    /// Fails once the broker is fenced or its disk hangs. Such a broker may not know that its
+    /// partitions have moved, and would keep the request waiting for a write that never commits.
     async fn dropped_out(&self, broker: BrokerId) -> Result<TransactionResponse, Refusal> {
         loop {
             sleep(LOOK_INTERVAL).await;
@@ -83,10 +85,10 @@ impl Shard {
         about_transaction(broker, peers.ask(broker, shard, &request).await?)
     }
 
-    /// Forwards the request of another broker.
+    /// Forwards another broker's request.
     ///
     /// # Errors
-    /// As [`Peers::ask`].
+    /// The same as [`Peers::ask`].
     pub(crate) async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
         let (peers, broker, shard) = (self.other_brokers()?, relayed.broker, relayed.shard);
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
@@ -102,7 +104,7 @@ impl Shard {
         self.peers().ok_or_else(alone)
     }
 
-    /// The shards of this broker spread over those of a relay.
+    /// Returns the relay candidates. This broker's shards are spread over those of each relay.
     fn relays(&self, to: BrokerId) -> Vec<(BrokerId, ShardId)> {
         let cluster = self.metadata.cluster();
         let third = cluster.brokers();
@@ -113,7 +115,8 @@ impl Shard {
     }
 }
 
-/// A link whose last attempt failed is tried again in the background, and the request does not wait for it.
+/// Returns whether the link is up. A link whose last attempt failed is retried in the background,
+/// without waiting.
 async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
     let wait = match peers.has_failed(broker, shard) {
         true => Duration::ZERO,

@@ -1,5 +1,5 @@
-//! What the cluster's image means for the replicas of a shard: which of them are open, what each is
-//! told, and how they reach the leaders on other brokers.
+//! Applies the metadata image to a shard's replicas: opens them, passes them their assignments, and
+//! connects them to leaders on other brokers.
 
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::peers::{PeerConnection, Peers};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
-/// What the producers of all shards had until now.
+/// Returns the cumulative producer load of all shards.
 async fn produced(shard: Weak<Shard>) -> ProducerLoad {
     let mut all = ProducerLoad::default();
     let Some(shard) = shard.upgrade() else {
         return all;
     };
     let of_one = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
-    // One that has ended has no producers.
+    // A shard that has ended has no producers.
     for one in shard.on_all(of_one).await.into_iter().flatten() {
         all.add(&one);
     }
@@ -38,7 +38,7 @@ async fn produced(shard: Weak<Shard>) -> ProducerLoad {
 }
 
 impl Shard {
-    /// What the replicas of this shard need of it.
+    /// Returns the context shared by this shard's replicas.
     pub(crate) fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
         self.replicas.get_or_init(|| {
             let context = ReplicaContext::new(self.replica_context_parts());
@@ -78,8 +78,9 @@ impl Shard {
                 self.config().journal,
                 self.shards,
             )),
-            // As much again as for clients, and not of theirs: producers hold what they have until followers have it, and brokers
-            // that follow each other would wait for each other's producers.
+            // A separate budget of the same size as the clients'. Producers hold memory until
+            // followers have their data, so with a shared budget, brokers that follow each other
+            // would deadlock.
             budget: match is_planted(Planted::SharedMemory) {
                 true => self.budget.clone(),
                 false => MemoryBudget::new(self.budget.limit(), MAX_BUDGET_WAITERS),
@@ -108,7 +109,7 @@ impl Shard {
         }
     }
 
-    /// Tells a partition what the image has of it. Before this uptime is registered, nothing is.
+    /// Passes a partition its state from the image. Does nothing until the broker is registered.
     pub(super) fn assign(&self, partition: &Partition) {
         let cluster = self.metadata.cluster();
         let (Some(broker_epoch), Some(state)) =
@@ -120,7 +121,7 @@ impl Shard {
         partition.assigned(state, standings, broker_epoch);
     }
 
-    /// Notes that the broker serves in its cluster.
+    /// Raises `joined` once the broker is active in its cluster.
     pub(super) fn note_joined(&self) {
         let is_active = self.metadata.cluster().is_active(self.broker);
         if self.broker_epoch.get().is_some() && is_active && self.joined.raised().is_none() {
@@ -128,7 +129,8 @@ impl Shard {
         }
     }
 
-    /// What is known of brokers has changed, and so who may be in sync.
+    /// Passes changed broker states to the open partitions, because they affect which replicas may
+    /// be in sync.
     pub(super) fn standings_changed(&self) {
         let cluster = self.metadata.cluster();
         for partition in self.partitions.all_open() {
@@ -138,8 +140,8 @@ impl Shard {
         }
     }
 
-    /// A partition is new to this broker, or has another leader, other replicas or another in-sync
-    /// set.
+    /// Handles a partition that is new to this broker, or whose leader, replicas or in-sync set
+    /// changed.
     pub(super) fn partition_changed(self: &Rc<Self>, log: LogId) {
         if !self.owns(log) {
             return;
@@ -149,13 +151,13 @@ impl Shard {
         }
         match self.metadata.is_held(log) {
             true => self.open_if_replicated(log),
-            // Most changes are of partitions that this broker never had.
+            // Most changes concern partitions that this broker never had.
             false if self.partitions.is_in_use(log) => self.let_go(log),
             false => {}
         }
     }
 
-    /// A replica that this broker no longer has: its files go.
+    /// Removes a replica that is no longer assigned to this broker, including its files.
     fn let_go(self: &Rc<Self>, log: LogId) {
         let ended = self
             .partitions
@@ -166,8 +168,8 @@ impl Shard {
         }
     }
 
-    /// Opens the replicas of this shard that others have too, of one topic or of all: a follower must
-    /// fetch, and a leader be there for who does. Those that nobody else has wait for their first use.
+    /// Opens this shard's replicated partitions, of one topic or of all: followers must fetch, and
+    /// leaders must be ready for them. Unreplicated partitions are opened on first use.
     pub(super) fn open_replicas(self: &Rc<Self>, topic: Option<TopicId>) {
         if self.broker_epoch.get().is_none() {
             return;
@@ -187,7 +189,7 @@ impl Shard {
         }
     }
 
-    /// Opens a replica that others have too. One that cannot be opened is tried again after a while.
+    /// Opens a partition if it is replicated. A failed opening is retried after a delay.
     pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
         let is_replicated = {
             let cluster = self.metadata.cluster();
@@ -202,7 +204,7 @@ impl Shard {
     }
 }
 
-/// The way of a shard's replicas to the leaders on other brokers.
+/// Connects a shard's replicas to the leaders on other brokers.
 struct PeerLink {
     peers: Peers,
     shard: Weak<Shard>,
@@ -244,7 +246,7 @@ impl Link for PeerLink {
     }
 }
 
-/// Half of a stream to a peer, whose connection stays as long as it is used.
+/// One half of a stream to a peer. It keeps the connection alive.
 struct PeerStream<S> {
     stream: S,
     _connection: Rc<PeerConnection>,

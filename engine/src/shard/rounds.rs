@@ -1,4 +1,4 @@
-//! Rounds of the maintenance that somebody asks for and waits for, and the clock of a process whose shards are told when it is turned.
+//! On-demand maintenance rounds, and advancing the process clock on all shards.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -12,10 +12,10 @@ use super::mesh::{Message, reply};
 use crate::clock;
 use crate::notice::{Notice, Notified};
 
-/// The farthest that a clock can be turned, all in all: a hundred years.
+/// The maximum total offset of the clock: a hundred years.
 const FARTHEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// The rounds of a shard: how many were asked for, and how many of these have ended.
+/// Counts a shard's requested and completed maintenance rounds.
 #[derive(Default)]
 pub(super) struct Rounds {
     asked: Cell<u64>,
@@ -25,12 +25,13 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Resolves when somebody asks for a round.
+    /// Resolves when a round is requested.
     pub(super) fn asked(&self) -> Notified<'_> {
         self.is_asked.notified()
     }
 
-    /// A look at the logs begins. Whether it is to be a round: then up to which, for [`Rounds::end`].
+    /// Called when maintenance starts. If a round is pending, returns its number for
+    /// [`Rounds::end`].
     pub(super) fn begin(&self) -> Option<u64> {
         let asked = self.asked.get();
         (asked > self.ended.get()).then_some(asked)
@@ -43,7 +44,7 @@ impl Rounds {
         }
     }
 
-    /// Returns when a round has ended that began after this call.
+    /// Requests a round, and waits until one that started after this call has ended.
     async fn pass(&self) {
         let round = self.asked.get() + 1;
         self.asked.set(round);
@@ -58,19 +59,20 @@ impl Rounds {
     }
 }
 
-/// The way to all shards of all brokers of a process.
+/// The inboxes of all shards of all brokers in a process.
 #[derive(Default)]
 pub(crate) struct Switchboard(Mutex<Vec<flume::Sender<Message>>>);
 
 impl Switchboard {
-    /// Shards that are to be told from now on.
+    /// Registers shards to be notified.
     pub(crate) fn connect(&self, inboxes: &[flume::Sender<Message>]) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.extend_from_slice(inboxes);
     }
 
-    /// Turns the clock of this process forward. When it returns, records that are too old are gone, and members of groups and transactions
-    /// whose time is over have ended. False, and nothing has changed, where it would be too far ahead.
+    /// Advances the process clock. On return, expired records are deleted, and expired group
+    /// members and transactions have ended. Returns `false` and changes nothing if the offset would
+    /// be too large.
     pub(crate) async fn turn_clock(&self, by: Duration) -> bool {
         if !clock::turn(by, FARTHEST) {
             return false;
@@ -90,7 +92,7 @@ impl Switchboard {
                     to.send(());
                 });
             }));
-            // A shard that has ended has nothing to look at.
+            // Skip a shard that has ended.
             if across(inbox.send_async(work)).await.is_ok() {
                 answers.push(answer);
             }

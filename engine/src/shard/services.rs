@@ -1,6 +1,7 @@
-//! What the broker installs on a shard beside its partitions: the servers of the protocols, the coordinators of groups.
+//! The services that the broker installs on a shard: protocol servers and coordinators.
 //!
-//! The shard keeps them, tells them what happens, and knows none of them. Who does know one finds it by its type.
+//! The shard stores them and notifies them of events without knowing their types. Other code looks
+//! up a service by its type.
 
 use std::any::Any;
 use std::future::Future;
@@ -12,52 +13,54 @@ use millrace_replication::cluster::Changed;
 
 use super::Shard;
 
-/// An answer that may give way to others before it is complete.
+/// A boxed future, so that a service can yield while it builds a result.
 pub(crate) type Gathered<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Something that runs on each shard and has a state of its own there.
+/// A component that runs on every shard and has its own state there.
 pub(crate) trait Service: Any {
-    /// The cluster has changed so, and the shard's image with it.
+    /// Called after the shard's metadata image has changed.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let _ = (shard, changes);
     }
 
-    /// The broker's configuration has changed so far as it can while the broker runs.
+    /// Called after the configuration has been reloaded.
     fn configured(&self, shard: &Rc<Shard>) {
         let _ = shard;
     }
 
-    /// The broker's metadata has become outdated: its clients have to use other brokers.
+    /// Called when the broker's metadata has become outdated, so that clients must use other
+    /// brokers.
     fn disconnect_clients(&self) {}
 
-    /// The clock was turned, so that what was to come later may be due.
+    /// Called after the clock has been advanced, which may make deadlines due.
     fn clock_turned(&self) {}
 
-    /// Whether somebody waits for memory that slow clients may hold, beside who waits for the shard's budget.
+    /// Returns whether a task waits for memory that slow clients may hold, outside the shard's
+    /// budget.
     fn awaits_memory(&self) -> bool {
         false
     }
 
-    /// A minute is over in which something happened on the shard.
+    /// Called at the end of each minute in which the shard was active.
     fn minute_over(&self) -> Gathered<'_, ()> {
         Box::pin(async {})
     }
 
-    /// The connections that it serves.
+    /// Lists the service's connections.
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> Gathered<'a, Vec<Connected>> {
         let _ = shard;
         Box::pin(async { Vec::new() })
     }
 
-    /// What clients have told it of their own work.
+    /// Returns the metrics that clients have pushed.
     fn told_by_clients(&self) -> Vec<ClientEntry> {
         Vec::new()
     }
 }
 
-/// A connection as its shard knows it.
+/// An entry of a shard's connection listing.
 pub(crate) struct Connected {
-    /// Tells apart those of one address.
+    /// Distinguishes connections from the same address.
     pub(crate) id: usize,
     pub(crate) entry: ConnectionEntry,
 }
@@ -66,7 +69,7 @@ pub(crate) struct Connected {
 pub(crate) struct Services(Vec<Box<dyn Service>>);
 
 impl Services {
-    /// Those that are looked up most come first.
+    /// Creates the set. Lookup is linear, so put the most used services first.
     pub(crate) fn new(all: Vec<Box<dyn Service>>) -> Self {
         Self(all)
     }
@@ -87,12 +90,12 @@ impl Services {
 }
 
 impl Shard {
-    /// The service of this type.
+    /// Returns the service of this type.
     pub(crate) fn service<S: Service>(&self) -> &S {
         self.services.get()
     }
 
-    /// Every service.
+    /// Returns all services.
     pub(crate) fn services(&self) -> &Services {
         &self.services
     }

@@ -1,8 +1,8 @@
-//! A shard's metrics at one moment: what was counted as it happened, and what is gathered
-//! from those who keep it, only when somebody asks.
+//! Snapshots of a shard's metrics. Some values are counted as events happen; the rest are collected
+//! on request.
 //!
-//! Walks over partitions give way to others: a broker may have ten thousands of them, and whoever looks at it
-//! every few seconds must not be felt by its clients.
+//! Loops over partitions yield to other tasks, because a broker may have tens of thousands, and a
+//! scrape every few seconds must not affect clients.
 
 use std::time::{Duration, Instant};
 
@@ -17,17 +17,17 @@ use crate::metrics::{Counter, Gauge, ShardMetrics, ShardSnapshot, thread_time};
 use crate::partition::HeldBack;
 use crate::partition::troubles::{Trouble, TroubleKind};
 
-/// Bytes of a block of a journal.
+/// The size of a journal block.
 const BLOCK_LEN: u64 = 4096;
 
 impl Shard {
-    /// The shard's metrics as they are now.
+    /// Returns the shard's current metrics.
     pub(crate) async fn snapshot(&self) -> ShardSnapshot {
         self.gather().await;
         self.metrics.snapshot()
     }
 
-    /// Brings the metrics up to date with those who keep what is counted elsewhere.
+    /// Updates the metrics whose values are kept by other components.
     pub(crate) async fn gather(&self) {
         self.gather_logs().await;
         self.gather_held().await;
@@ -61,7 +61,7 @@ impl Shard {
         self.metrics.set(Gauge::LogBytes, bytes);
     }
 
-    /// How many replicas this shard owns.
+    /// Counts the replicas that this shard owns.
     async fn gather_held(&self) {
         let cluster = self.metadata.cluster().clone();
         let (mut held, mut pace) = (0, self.pace());
@@ -83,7 +83,7 @@ impl Shard {
         self.metrics.set(Gauge::OfflinePartitions, offline);
     }
 
-    /// The open logs of this shard that are in trouble, by their ids. Cheap while there are none.
+    /// Returns the faults of this shard's open logs, ordered by log id. Cheap if there are none.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let host = self.replicas.get();
         host.map_or_else(Vec::new, |host| {
@@ -91,7 +91,8 @@ impl Shard {
         })
     }
 
-    /// The open logs of this shard whose readers of committed records wait for the end of a transaction.
+    /// Returns this shard's open logs in which an open transaction holds back `read_committed`
+    /// consumers.
     pub(crate) async fn held_back(&self) -> Vec<(LogId, HeldBack)> {
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut all, mut pace) = (Vec::new(), self.pace());
@@ -103,12 +104,13 @@ impl Shard {
         all
     }
 
-    /// What is wrong with an open log of this shard, for a person.
+    /// Returns a description of an open log's fault, if it has one.
     pub(crate) fn trouble_of(&self, log: LogId) -> Option<String> {
         self.replicas.get()?.troubles.of(log)
     }
 
-    /// Partitions whose log could not be opened here: why, and when somebody last tried.
+    /// Returns the partitions whose log failed to open, with the error and the time of the last
+    /// attempt.
     pub(crate) fn offline(&self) -> Vec<(LogId, Refusal, Timestamp)> {
         let now = clock::timestamp();
         let failed = self.partitions.all_failed().into_iter();
@@ -163,7 +165,7 @@ impl Shard {
     }
 }
 
-/// What the shard has done with files, and where the time of its thread has gone, since that was last asked: asking takes it away.
+/// Adds the runtime's file I/O and CPU statistics. Reading them resets them.
 fn gather_ring(metrics: &ShardMetrics) {
     let done = millrace_runtime::take_stats();
     metrics.add(Counter::DeviceReads, done.reads);

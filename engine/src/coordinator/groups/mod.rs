@@ -1,11 +1,12 @@
-//! Consumer groups: the machine of `millrace-groups` behind the shell of coordinators, and how groups are asked.
+//! The group coordinator: runs the state machine of `millrace-groups` in the coordinator shell, and
+//! routes requests to it.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `topics_image` | the topics as machines see them |
-//! | `report` | lag and members, for metrics |
+//! | `topics_image` | the topic metadata that the machines see |
+//! | `report` | lag and member counts, for metrics |
 //!
-//! The asker's end of a question tells the owner when nobody waits any more.
+//! Dropping a request's future withdraws the request on the owning shard.
 
 mod report;
 mod topics_image;
@@ -42,14 +43,14 @@ use crate::shard::dynamic::of_groups;
 pub(crate) use report::report;
 use topics_image::Images;
 
-/// The coordinator of the groups of one partition of `__consumer_offsets`.
+/// The state machine for the groups of one `__consumer_offsets` partition.
 pub(crate) struct GroupMachine(Machinery);
 
-/// What the coordinators of groups on a shard share.
+/// The state shared by a shard's group coordinators.
 #[derive(Default)]
 pub(crate) struct Shared {
     images: Images,
-    /// Logs are being opened so that [`report`] can tell how far they have come.
+    /// Whether logs are being opened so that [`report`] can read their high watermarks.
     opens_logs: Cell<bool>,
 }
 
@@ -107,7 +108,7 @@ impl Machine for GroupMachine {
 
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<GroupEffect>) {
         let image = images(shard).image(shard);
-        // Which may have changed since it began.
+        // The settings may have changed during the load.
         let own = of_groups(&shard.metadata().cluster());
         self.0.configure(shard.config().group_settings(), &own);
         self.0.loaded(now, image, effects);
@@ -151,7 +152,8 @@ impl Machine for GroupMachine {
         moved()
     }
 
-    /// What is said in a transaction is refused where that has ended meanwhile, and so are markers of who is fenced.
+    /// Rejects transactional commits whose transaction has ended in the meantime, and markers of
+    /// fenced producers or coordinators.
     fn check(
         log: &PartitionLog,
         input: &Input,
@@ -205,7 +207,7 @@ impl Machine for GroupMachine {
         }
     }
 
-    /// The broker's settings for groups are others, or those that groups have of their own.
+    /// Applies changed broker-wide or per-group settings.
     fn configured(coordinators: &Coordinators<Self>, shard: &Rc<Shard>) {
         let own = of_groups(&shard.metadata().cluster());
         for coordinator in coordinators.all_loaded() {
@@ -215,7 +217,7 @@ impl Machine for GroupMachine {
     }
 }
 
-/// The leader of a classic group is answered once in each generation.
+/// Detects a new generation: the leader of a classic group gets one join response per generation.
 fn is_new_generation(effect: &GroupEffect) -> bool {
     let GroupEffect::Respond { response, .. } = effect else {
         return false;
@@ -227,7 +229,7 @@ fn images(shard: &Shard) -> &Images {
     &shard.coordinators::<GroupMachine>().shared.images
 }
 
-/// Asks a coordinator of this shard. Dropping the future withdraws the request.
+/// Sends a request to a coordinator on this shard. Dropping the future withdraws the request.
 fn ask(
     shard: &Shard,
     coordinator: &Rc<Coordinator<GroupMachine>>,
@@ -242,8 +244,9 @@ fn ask(
     })
 }
 
-/// Ends a transaction for what groups of this shard have committed in it, in this leadership of the log. Returns when that is durable,
-/// or why it is not.
+/// Writes a transaction marker for the offsets that this shard's groups committed in the
+/// transaction, if the log is still in this leader epoch. Returns once the marker is durable, or
+/// with the error.
 pub(super) async fn end_transaction(
     shard: &Rc<Shard>,
     (log, epoch): (LogId, LeaderEpoch),
@@ -264,13 +267,13 @@ pub(super) async fn end_transaction(
 }
 
 impl Shard {
-    /// Consumer groups, whichever shard owns them.
+    /// Returns a handle to the consumer groups on all shards.
     pub(crate) fn groups(self: &Rc<Self>) -> Groups<'_> {
         Groups::of(self)
     }
 }
 
-/// Consumer groups, as seen from one shard.
+/// Routes group requests from one shard to the owning shard.
 #[derive(Clone, Copy)]
 pub(crate) struct Groups<'a> {
     shard: &'a Rc<Shard>,
@@ -281,13 +284,13 @@ impl<'a> Groups<'a> {
         Self { shard }
     }
 
-    /// Asks the coordinator of the request's group, or every coordinator for a list. Dropping the
+    /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
     /// future withdraws the request.
     pub(crate) async fn ask(self, client: Client, request: Request) -> Response {
         self.ask_with(client, request, None).await
     }
 
-    /// As [`Groups::ask`], for an answer that may wait for news: once `enough` resolves, it waits no more.
+    /// Like [`Groups::ask`], for a response that may be held. The hold ends when `enough` resolves.
     pub(crate) async fn ask_until(
         self,
         client: Client,
@@ -297,7 +300,7 @@ impl<'a> Groups<'a> {
         let (hurry, hurried) = flume::bounded(1);
         let hurrying = async move {
             enough.await;
-            // The coordinator may have answered, or be gone.
+            // The coordinator may have responded already, or be gone.
             let _ = hurry.try_send(Hurry);
             pending().await
         };
@@ -322,7 +325,7 @@ impl<'a> Groups<'a> {
         if owner == self.shard.id() {
             return answer_here(self.shard, log, client, request, hurried).await;
         }
-        // Nothing is sent here: it ends when nobody waits any more.
+        // Never carries a message. It disconnects when the requester goes away.
         let (alive, asker) = flume::bounded::<Infallible>(0);
         let question = async move |owner: Rc<Shard>| {
             let answer = answer_here(&owner, log, client, request, hurried);
@@ -337,7 +340,8 @@ impl<'a> Groups<'a> {
         answer.unwrap_or_else(failed)
     }
 
-    /// Commits offsets in a producer's transaction. The first that is said in it needs the leave of its coordinator.
+    /// Commits offsets in a producer's transaction. The first commit must be admitted by the
+    /// transaction coordinator.
     pub(crate) async fn commit_in_transaction(
         self,
         client: Client,
@@ -355,10 +359,10 @@ impl<'a> Groups<'a> {
         committed.unwrap_or_else(failed)
     }
 
-    /// The broker whose shard is the group's coordinator.
+    /// Returns the broker that coordinates the group.
     ///
     /// # Errors
-    /// There is none at present.
+    /// No coordinator is currently available.
     pub(crate) async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
         let log = self.log_of(group).await?;
         let missing = || {
@@ -369,21 +373,21 @@ impl<'a> Groups<'a> {
         leader.ok_or_else(missing)
     }
 
-    /// The partition of `__consumer_offsets` that has the group's offsets.
+    /// Returns the partition of `__consumer_offsets` that stores the group's offsets.
     ///
     /// # Errors
-    /// The topic cannot be made.
+    /// The topic cannot be created.
     pub(crate) async fn partition_of(self, group: &str) -> Result<PartitionId, Refusal> {
         Ok(self.log_of(group).await?.partition)
     }
 
-    /// The log of the group's coordinator. The topic is made if need be.
+    /// Returns the log of the group's coordinator, creating the topic if necessary.
     async fn log_of(self, group: &str) -> Result<LogId, Refusal> {
         let topic = GroupMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(group))
     }
 
-    /// The groups of all coordinators.
+    /// Lists the groups of all coordinators.
     async fn list(self) -> Response {
         let mut groups = Vec::new();
         let list = async |shard: Rc<Shard>| list_here(&shard).await;
@@ -432,10 +436,10 @@ async fn commit_here(
     asked.await
 }
 
-/// The answer is wanted now.
+/// A signal to release a held response.
 struct Hurry;
 
-/// Answers on the shard that owns the log.
+/// Handles a request on the shard that owns the log.
 async fn answer_here(
     shard: &Rc<Shard>,
     log: LogId,
@@ -452,7 +456,8 @@ async fn answer_here(
         Err(refusal) => return failed(refusal),
     };
     let waits_for_others = matches!(request, Request::Join(_) | Request::Sync(_));
-    // Who goes on from where a transaction has come must not hear of an earlier one. Others are content with what is known here.
+    // A consumer that resumes after a transaction must not get stale offsets, so leadership is
+    // confirmed. Other requests accept the local state.
     let has_to_be_current =
         matches!(&request, Request::FetchOffsets(fetch) if fetch.require_stable);
     let mut answer = ask(shard, &coordinator, client, request);
@@ -461,7 +466,7 @@ async fn answer_here(
         let hurry = async {
             match across(hurried.recv_async()).await {
                 Ok(Hurry) => None,
-                // Who asked is gone, and this ends as well.
+                // The requester is gone, so this future is about to be dropped.
                 Err(_) => pending().await,
             }
         };
@@ -490,7 +495,7 @@ async fn answer_here(
     or(answer, draining).await
 }
 
-/// The groups of this shard's coordinators.
+/// Lists the groups of this shard's coordinators.
 async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<GroupMachine>(shard).await? {
@@ -503,7 +508,7 @@ async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
     Ok(groups)
 }
 
-/// The group that a request is about; none for a list.
+/// Returns the group of a request, or `None` if it has no single group.
 fn group_of(request: &Request) -> Option<&str> {
     match request {
         Request::Join(join) => Some(&join.group),
@@ -532,7 +537,7 @@ fn failed(refusal: Refusal) -> Response {
     })
 }
 
-/// What a client is told whose coordinator is gone for the moment: to look for it again.
+/// Returns the response that makes a client look up its coordinator again.
 fn moved() -> Response {
     Response::Failed(Failure {
         code: ErrorCode::NotCoordinator,

@@ -1,8 +1,8 @@
-//! How far groups have come, gathered when somebody looks at the metrics.
+//! Collects group progress for the metrics, on request.
 //!
-//! First every shard tells what its loaded coordinators know, then the owners of the partitions
-//! tell how far these have come. Nothing is kept between two looks, and nothing happens on the
-//! way of a batch or of a commit.
+//! Each shard first reports the state of its loaded coordinators; then the partitions' owners
+//! report their high watermarks. Nothing is cached between scrapes, and nothing is added to the
+//! produce or commit path.
 
 use millrace_runtime::collections::HashMap;
 use std::collections::BTreeMap;
@@ -17,20 +17,20 @@ use crate::coordinator::coordinator::Coordinator;
 use crate::metrics::{GroupProgress, GroupsInState, GroupsReport};
 use crate::shard::{Shard, partition_count};
 
-/// Committed offsets that one shard shows. Ten thousand lines are about a megabyte of text; with
-/// more, somebody who watches groups asks for them by the protocol.
+/// Maximum committed offsets reported per shard. Ten thousand lines are about a megabyte of text;
+/// beyond that, monitoring tools should use the protocol.
 const MAX_OFFSETS_A_SHARD: usize = 10_000;
 
-/// What the coordinators of one shard know.
+/// The groups of one shard's coordinators.
 #[derive(Default)]
 struct GroupsHere {
-    /// Groups and members by protocol and state.
+    /// Group and member counts by group type and state.
     states: BTreeMap<(&'static str, &'static str), (u64, u64)>,
     progress: Vec<GroupProgress>,
     omitted: u64,
 }
 
-/// All groups of the broker.
+/// Builds the report for all groups of the broker.
 pub(crate) async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
@@ -71,7 +71,7 @@ impl GroupsHere {
     }
 }
 
-/// What this shard's coordinators know.
+/// Collects the groups of this shard's loaded coordinators.
 async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
     let mut here = GroupsHere::default();
     let mut pace = shard.pace();
@@ -134,7 +134,7 @@ async fn look_at(
     }
 }
 
-/// Asks the owners how far the partitions have come.
+/// Fills in each partition's high watermark from its owning shard.
 async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Refusal> {
     let mut asked: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     let mut logs = Vec::with_capacity(progress.len());
@@ -172,8 +172,8 @@ fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
     })
 }
 
-/// The high watermarks of those of these partitions whose logs are open. The others are opened in
-/// the background, one after the other, so that the next look finds them.
+/// Returns the high watermarks of the partitions that are open. The others are opened in the
+/// background, one at a time, for the next scrape.
 fn ends_here(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
     let mut ends = Vec::with_capacity(logs.len());
     let mut closed = Vec::new();
@@ -193,7 +193,7 @@ fn ends_here(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
         let opener = Rc::clone(shard);
         shard.spawn_background(async move {
             for log in closed {
-                // Who needs it is told why it cannot be opened.
+                // Ignore the error: clients that need the partition get it themselves.
                 let _ = opener.partition(log).await;
             }
             opener

@@ -1,11 +1,14 @@
-//! The topics as coordinators see them: one image for all coordinators of a shard, made again
-//! when topics change, and only while a coordinator is loaded.
+//! The topic metadata for group coordinators: one image per shard, rebuilt when topics change, and
+//! only while a coordinator is loaded.
 //!
-//! An image shares its maps with the cluster's metadata. Each group looks at a new one, so after coordinators got one, changes gather for [`PAUSE`]. Only that a topic was deleted is
-//! never missed, also when it is back by then: what a group has committed is of the topic that is gone.
+//! An image shares its maps with the cluster metadata. Every group examines a new image, so after
+//! one is delivered, further changes are batched for [`PAUSE`]. A topic deletion is never skipped,
+//! even if the topic has been recreated by then, because the committed offsets belong to the
+//! deleted topic.
 //!
-//! **Invariant:** who was told of a topic can commit to it, and is given its partitions, at once: neither a commit nor a
-//! subscription waits for the pause, and a commit is not taken for one of the topic that had the name before.
+//! **Invariant:** a client that has seen a topic can commit to it and is assigned its partitions
+//! immediately. Neither a commit nor a subscription waits for the pause, and a commit is never
+//! attributed to an earlier topic of the same name.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -21,33 +24,32 @@ use super::GroupMachine;
 use crate::coordinator::Coordinators;
 use crate::shard::Shard;
 
-/// Time between two images while topics change all the time. Groups learn of a new partition
-/// that much later, at most.
+/// The interval between images while topics keep changing. Groups learn of a new partition at most
+/// this much later.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The image in force.
+/// The current image and its delivery state.
 #[derive(Default)]
 pub(super) struct Images {
     image: RefCell<Option<Arc<TopicsImage>>>,
-    /// What coordinators were told last.
+    /// The image last delivered to the coordinators.
     told: RefCell<Option<Arc<TopicsImage>>>,
-    /// Names of topics that were deleted since coordinators were told.
+    /// The names of topics deleted since the last delivery.
     deleted: RefCell<BTreeSet<String>>,
-    /// Coordinators have not been told of the last change.
+    /// Whether there is an undelivered change.
     is_news: Cell<bool>,
-    /// A task tells them.
+    /// Whether the delivery task is running.
     is_told: Cell<bool>,
 }
 
 impl Images {
-    /// The image of the topics as they are.
+    /// Returns the current image.
     pub(super) fn image(&self, shard: &Shard) -> Arc<TopicsImage> {
         let mut image = self.image.borrow_mut();
         Arc::clone(image.get_or_insert_with(|| Arc::new(make(shard))))
     }
 
-    /// The topics have changed, perhaps because one was deleted: every coordinator that is loaded
-    /// will be told.
+    /// Schedules a new image for all loaded coordinators. `deleted` names a deleted topic.
     pub(super) fn topics_changed(&self, shard: &Rc<Shard>, deleted: Option<String>) {
         self.image.borrow_mut().take();
         if coordinators(shard).all_loaded().is_empty() {
@@ -61,15 +63,15 @@ impl Images {
         }
     }
 
-    /// Tells coordinators of a change that has not waited long enough, if a request may be about what they have not
-    /// heard of.
+    /// Delivers a pending change immediately if the request may refer to a topic that the
+    /// coordinators do not know yet.
     pub(super) fn hasten_for(&self, shard: &Shard, request: &Request) {
         if self.is_news.get() && !self.is_all_known(request) {
             self.tell_now(shard);
         }
     }
 
-    /// Whether coordinators have heard of all topics that a request commits to or subscribes to.
+    /// Returns whether the coordinators know all topics that a request commits or subscribes to.
     fn is_all_known(&self, request: &Request) -> bool {
         let told = self.told.borrow();
         let deleted = self.deleted.borrow();
@@ -112,7 +114,7 @@ impl Images {
     }
 }
 
-/// Tells every coordinator of the topics, until they do not change any more.
+/// Delivers images to all coordinators until the topics stop changing.
 async fn tell(shard: Rc<Shard>) {
     let images = &coordinators(&shard).shared.images;
     while images.is_news.get() {
@@ -122,7 +124,7 @@ async fn tell(shard: Rc<Shard>) {
     images.is_told.set(false);
 }
 
-/// The image without topics of these names, if there are any.
+/// Returns the image without the named topics, or `None` if it contains none of them.
 fn without(image: &TopicsImage, names: &BTreeSet<String>) -> Option<Arc<TopicsImage>> {
     let is_back = |name: &&String| image.by_name.contains_key(*name);
     let back: Vec<&String> = names.iter().filter(is_back).collect();

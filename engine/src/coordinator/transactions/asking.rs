@@ -1,4 +1,4 @@
-//! Asks the coordinator of a transactional id, on whichever broker it is.
+//! Routes requests to the coordinator of a transactional id, on any broker.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,23 +16,25 @@ use crate::coordinator::machine::Machine;
 use crate::coordinator::{all_here, code_of};
 use crate::shard::Shard;
 
-/// How long a coordinator on another broker may take. What waits for the end of a transaction waits there for a tenth of a second.
+/// Timeout for a coordinator on another broker. A request that waits there for a transaction to end
+/// does so for a tenth of a second.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a producer waits for its id, and between two looks.
+/// How long a producer waits for its id, and the interval between attempts.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_FOR_IDS: Duration = Duration::from_millis(5);
 
-/// Who asks about a transactional id.
+/// The kind of client that refers to a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asker {
-    /// Somebody who looks whether there is one.
+    /// A client that only looks up the id, which may not exist.
     Anybody,
-    /// The producer that was given it. So there is one, also where this broker was cut off before the first.
+    /// The producer that owns the id. The topic therefore exists, even if this broker was cut off
+    /// before it was created.
     Producer,
 }
 
-/// Transactions, as seen from one shard.
+/// Routes transaction requests from one shard to their coordinators.
 #[derive(Clone, Copy)]
 pub(crate) struct Transactions<'a> {
     shard: &'a Rc<Shard>,
@@ -43,10 +45,10 @@ impl<'a> Transactions<'a> {
         Self { shard }
     }
 
-    /// The broker that coordinates an id. The first use of transactions makes what they need.
+    /// Returns the broker that coordinates an id. Enables transactions on first use.
     ///
     /// # Errors
-    /// There is none at present, or a broker of the cluster knows no transactions yet.
+    /// No coordinator is available, or a broker of the cluster does not support transactions yet.
     pub(crate) async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
         let log = self.begin(id).await?;
         let missing = || {
@@ -57,7 +59,7 @@ impl<'a> Transactions<'a> {
         leader.ok_or_else(missing)
     }
 
-    /// Asks the coordinator of the request's id, which has to be on this broker.
+    /// Sends a request to its coordinator, which must be on this broker.
     pub(crate) async fn ask_here(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
@@ -75,7 +77,8 @@ impl<'a> Transactions<'a> {
         answer.unwrap_or_else(|refusal| Response::Failed(code_of_unasked(&refusal)))
     }
 
-    /// A coordinator that was just loaded has no producer ids for a moment. Clients that are told so come again after half a second.
+    /// Retries while a freshly loaded coordinator has no producer ids yet. A client that got the
+    /// error would wait half a second.
     async fn ask_patiently(self, log: LogId, request: Request) -> Result<Response, Refusal> {
         let until = millrace_runtime::now() + PRODUCER_ID_TIMEOUT;
         loop {
@@ -89,10 +92,10 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// Asks the coordinator wherever it is, in the words of the native protocol.
+    /// Sends a native protocol request to its coordinator on any broker.
     ///
     /// # Errors
-    /// It refuses, or is not reached.
+    /// The coordinator rejects the request or is unreachable.
     pub(crate) async fn ask(
         self,
         request: TransactionRequest,
@@ -131,7 +134,7 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// The transactions that this broker coordinates.
+    /// Lists the transactions that this broker coordinates.
     ///
     /// # Errors
     /// A coordinator cannot be loaded.
@@ -185,7 +188,7 @@ impl<'a> Transactions<'a> {
         .await
     }
 
-    /// The log of the coordinator, where there are transactions.
+    /// Returns the coordinator's log, if the transaction topic exists.
     fn log_of(self, id: &str, asker: Asker) -> Result<LogId, Refusal> {
         let topic = TransactionMachine::TOPIC.find(self.shard);
         let unknown = || match asker {
@@ -198,14 +201,14 @@ impl<'a> Transactions<'a> {
         Ok(topic.ok_or_else(unknown)?.log_of(id))
     }
 
-    /// The same. The first use of transactions makes their topic.
+    /// Returns the coordinator's log, creating the transaction topic on first use.
     async fn begin(self, id: &str) -> Result<LogId, Refusal> {
         self.raise_level().await?;
         let topic = TransactionMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(id))
     }
 
-    /// From the first transaction on, every broker of the cluster has to know them.
+    /// Raises the feature level, so that all brokers must support transactions from now on.
     async fn raise_level(self) -> Result<(), Refusal> {
         {
             let cluster = self.shard.metadata().cluster();
@@ -221,15 +224,16 @@ impl<'a> Transactions<'a> {
             .propose(Command::SetFeatureLevel { level })
             .await;
         match raised {
-            // Somebody else was first.
+            // It was raised concurrently.
             Err(_) if self.shard.metadata().cluster().feature_level() >= level => Ok(()),
             raised => raised.map(drop),
         }
     }
 }
 
-/// Whether an answer states what the coordinator knows, and no write stands for it. That a partition has joined needs none: it did so
-/// in a write, and where its transaction has ended since, its leader has the marker or will get it.
+/// Returns whether a response reflects in-memory state without a write, and so needs leadership to
+/// be confirmed. `Added` does not: the partition was added by a write, and if the transaction has
+/// ended since, its leader has or will get the marker.
 fn is_from_memory(response: &Response) -> bool {
     match response {
         Response::Verified { .. } | Response::Described(_) => true,
@@ -246,7 +250,7 @@ async fn list_here(
 ) -> Result<Vec<ListedTransaction>, Refusal> {
     let (mut all, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_here::<TransactionMachine>(shard).await? {
-        // The filter looks at transactions that it does not list, too.
+        // The filter also visits transactions that it does not return.
         let walked = coordinator.machine(|machine| machine.0.walked_by(&filter));
         pace.steps(walked).await;
         let request = Request::List(filter.clone());
@@ -260,7 +264,7 @@ async fn list_here(
     Ok(all)
 }
 
-/// What a client is told whose coordinator was not asked.
+/// Returns the error code for a request that did not reach its coordinator.
 fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
     match refusal.code {
         code @ (ErrorCode::InvalidProducerIdMapping | ErrorCode::InvalidRequest) => code,
@@ -268,7 +272,7 @@ fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
     }
 }
 
-/// Why a coordinator refuses, for a person.
+/// Adds a readable message to a coordinator's error code.
 pub(crate) fn refusal_of(code: ErrorCode) -> Refusal {
     let message = match code {
         ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {

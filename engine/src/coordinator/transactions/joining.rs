@@ -1,5 +1,5 @@
-//! Before the first batch of a transaction is appended to a partition, its leader asks the coordinator: whether the producer has added
-//! the partition, or to add it.
+//! Before appending the first batch of a transaction, the partition leader asks the coordinator to
+//! verify that the producer has added the partition, or to add it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use crate::clock;
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// In whose transaction something is said.
+/// The transaction that a batch or offset commit belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InTransaction {
     /// The transactional id.
     pub(crate) id: Arc<str>,
-    /// Whether the partition joins with the first batch, or was added before.
+    /// Whether the first batch adds the partition implicitly, or the producer added it beforehand.
     pub(crate) flow: TransactionFlow,
 }
 
-/// Has the coordinator admit a producer to a partition of this shard. Returns at once where its transaction is open there. What is
-/// appended next needs what is returned.
+/// Asks the coordinator to admit a producer to a partition of this shard. Returns at once if its
+/// transaction is already open there. The next append needs the returned guard.
 ///
 /// # Errors
-/// The code of the coordinator's refusal, or why it was not asked.
+/// The coordinator's error code, or the reason why it could not be asked.
 pub(crate) async fn admit(
     shard: &Rc<Shard>,
     partition: &Partition,
@@ -55,7 +55,8 @@ pub(crate) async fn admit(
         joins: transaction.flow == TransactionFlow::Tv2,
     };
     match shard.transactions().ask(request).await {
-        // The guard is void if the log has followed another leader meanwhile, which is not the producer's fault.
+        // The guard is invalid if the log has followed another leader in the meantime, which is not
+        // the producer's fault.
         Ok(_) if partition.leader_epoch() != epoch => Err(ErrorCode::NotLeaderOrFollower),
         Ok(_) => Ok(Some(guard)),
         Err(refusal) => Err(refusal.code),

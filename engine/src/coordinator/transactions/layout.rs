@@ -1,5 +1,5 @@
-//! Says in the data directory that there may be transactions in its logs, before there is the first: earlier releases, which would take
-//! them for damage, do not start on it then.
+//! Marks the data directory as containing transactions before the first one is written. Earlier
+//! releases, which would treat them as corruption, then refuse to start on it.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use super::TransactionMachine;
 use crate::data_dir::admit_transactions;
 use crate::shard::Shard;
 
-/// Whether that is said, as far as a shard knows.
+/// Whether this shard knows that the directory is marked.
 #[derive(Default)]
 pub(super) struct Layout {
     is_said: Cell<bool>,
@@ -23,10 +23,10 @@ impl Layout {
     }
 }
 
-/// Returns when it is durable.
+/// Marks the directory, and returns once that is durable.
 ///
 /// # Errors
-/// The disk refuses.
+/// `KAFKA_STORAGE_ERROR` if the write fails.
 pub(super) async fn say(shard: &Shard) -> Result<(), Refusal> {
     let layout = &shard.coordinators::<TransactionMachine>().shared.layout;
     if layout.is_said() {

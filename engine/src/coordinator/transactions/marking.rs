@@ -1,8 +1,10 @@
-//! Writes the ends of transactions to partitions that this broker leads. All that come together are appended before anybody waits,
-//! so that those of one partition share a device write. A partition that is slow holds back its own only.
+//! Writes transaction markers to partitions that this broker leads. All markers of a request are
+//! appended before any is awaited, so those of one partition share a device write. A slow partition
+//! delays only its own markers.
 //!
-//! **Invariant:** a marker that was answered as late is written once, however often it is asked for, and in the leadership in which it
-//! came. So none of it is left when the transaction has ended.
+//! **Invariant:** a marker that was reported as timed out is written only once, however often it is
+//! requested, and only in the leader epoch in which it arrived. So no copy of it is pending after
+//! the transaction has ended.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,16 +30,16 @@ use crate::partition::{Partition, ProducedBatch, Sent};
 use crate::planted::{Planted, is_planted};
 use crate::shard::{Shard, partition_count};
 
-/// How long markers are waited for before the coordinator is told of those that are written. It asks again for the rest, which hold
-/// nobody else back then.
+/// How long to wait for markers before reporting the finished ones to the coordinator. It retries
+/// the rest, which then no longer delay other transactions.
 const MARKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Who wants to have markers written.
+/// The origin of a request to write markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
-    /// A coordinator: it asks again for what takes long.
+    /// A coordinator, which retries slow markers.
     Coordinator,
-    /// A person, who asks once.
+    /// An administrator, whose request is sent only once.
     Person,
 }
 
@@ -50,7 +52,7 @@ struct Ending {
 }
 
 impl Ending {
-    /// What it is known by. No other transaction has it before this one has ended.
+    /// Returns the marker's key. No other transaction has the same key until this one has ended.
     fn key(&self) -> Key {
         let Ending { log, marker, .. } = self;
         let is_committed = marker.result == TransactionResult::Commit;
@@ -61,11 +63,11 @@ impl Ending {
 
 type Key = (LogId, (i64, i16), i32, bool);
 
-/// A marker's place among all, and the partition's among those of the marker.
+/// The index of a marker in the request, and of a partition within the marker.
 type At = (usize, usize);
 
-/// Writes markers, and tells for each partition of each what became of it. When the answer comes, those that were written are
-/// durable and committed.
+/// Writes markers and returns an error code for each partition of each. On return, the successful
+/// ones are durable and committed.
 pub(crate) async fn write_markers(
     shard: &Rc<Shard>,
     asker: Asker,
@@ -97,7 +99,7 @@ pub(crate) async fn write_markers(
         async move {
             let (places, endings): (Vec<_>, Vec<_>) = endings.into_iter().unzip();
             let written = shard.on(owner, move |owner| write_here(owner, asker, endings));
-            // A shard that has ended leads nothing.
+            // A shard that has ended leads no partitions.
             for ((marker, partition), code) in
                 places.into_iter().zip(written.await.unwrap_or_default())
             {
@@ -135,7 +137,8 @@ fn locate(shard: &Shard, topic: &str, partition: u32) -> Option<LogId> {
     })
 }
 
-/// Writes markers to partitions of this shard. Whoever has to wait long for one hears of the others first.
+/// Writes markers to partitions of this shard. A coordinator gets the results of the fast ones
+/// without waiting for slow ones.
 async fn write_here(shard: Rc<Shard>, asker: Asker, endings: Vec<Ending>) -> Vec<ErrorCode> {
     let begun: Vec<Begun> = endings.iter().map(|ending| begin(&shard, ending)).collect();
     let is_awaited = |begun: &&Begun| begun.is_new || asker == Asker::Person;
@@ -154,7 +157,7 @@ async fn write_here(shard: Rc<Shard>, asker: Asker, endings: Vec<Ending>) -> Vec
         .collect()
 }
 
-/// A marker that is being written, for this request or for one before.
+/// A marker being written for this request or an earlier one.
 struct Begun {
     marker: Rc<Underway>,
     is_new: bool,
@@ -170,7 +173,7 @@ fn begin(shard: &Rc<Shard>, ending: &Ending) -> Begun {
     }
     let marker = Rc::new_cyclic(|me| Underway {
         ending: *ending,
-        // In another leadership it would come after others, and might end the wrong transaction.
+        // In a later epoch it could follow newer records and end the wrong transaction.
         epoch: shard.leader_epoch(ending.log),
         shard: Rc::downgrade(shard),
         me: Weak::clone(me),
@@ -198,14 +201,14 @@ fn begin(shard: &Rc<Shard>, ending: &Ending) -> Begun {
     Begun { marker, is_new }
 }
 
-/// The markers that are being written to the partitions of a shard. One that is sent again meanwhile is not written again.
+/// The markers in flight on a shard. A marker that is resent in the meantime is not written again.
 #[derive(Default)]
 pub(super) struct AllUnderway(RefCell<HashMap<Key, Rc<Underway>>>);
 
-/// One of them.
+/// A marker in flight.
 struct Underway {
     ending: Ending,
-    /// The leadership in which it came.
+    /// The leader epoch in which it arrived.
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
     me: Weak<Self>,
@@ -213,7 +216,7 @@ struct Underway {
 }
 
 impl Underway {
-    /// Opens the partition first.
+    /// Opens the partition and appends the marker.
     async fn open(&self, shard: &Rc<Shard>) {
         match shard.partition(self.ending.log).await {
             Ok(partition) if partition.leads_in().is_none_or(|epoch| epoch == self.epoch) => {
@@ -224,7 +227,7 @@ impl Underway {
         }
     }
 
-    /// Has the coordinator of groups write it, which is to know what it ends.
+    /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
     async fn tell_groups(&self, shard: &Rc<Shard>) {
         let Ending { log, marker, flow } = self.ending;
         self.end(groups::end_transaction(shard, (log, self.epoch), marker, flow).await);
@@ -278,7 +281,8 @@ impl Settle for Underway {
     }
 }
 
-/// The coordinator forgets a transaction that has its markers, so these outlive a power cut also where records may not.
+/// Flushes the log. The coordinator forgets a transaction once its markers are written, so they
+/// must survive a power loss even with `write.caching`.
 async fn make_durable(partition: &Partition) -> ErrorCode {
     match partition.log().flush().await {
         Ok(()) => ErrorCode::None,

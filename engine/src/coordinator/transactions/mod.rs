@@ -1,17 +1,18 @@
-//! Transactions: the machine of `millrace-transactions` behind the shell of coordinators, and all that goes on between it and the
-//! partitions.
+//! The transaction coordinator: runs the state machine of `millrace-transactions` in the
+//! coordinator shell, and connects it to the partitions.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `asking` | asks the coordinator of a transactional id, on whichever broker it is |
-//! | `joining` | a partition's leader asks before the first batch of a transaction |
-//! | `senders` | carries markers to the leaders of partitions |
+//! | `asking` | routes requests to the coordinator of a transactional id, on any broker |
+//! | `joining` | the partition leader's check before the first batch of a transaction |
+//! | `senders` | sends markers to partition leaders |
 //! | `marking` | writes markers to partitions that this broker leads |
-//! | `layout` | says in the data directory that there are transactions |
-//! | `wire` | the machine's words in those of the native protocol |
+//! | `layout` | marks the data directory as containing transactions |
+//! | `wire` | converts between the machine's messages and the native protocol |
 //!
-//! **Invariant:** of one machine's markers each is answered once, and a second machine of the same leader epoch begins when all of the
-//! first are: else a late one could end the transaction after its own.
+//! **Invariant:** each marker of a machine is answered once, and a second machine in the same
+//! leader epoch starts only after all markers of the first are answered. Otherwise a late marker
+//! could end the following transaction.
 
 mod asking;
 mod joining;
@@ -45,13 +46,13 @@ use marking::AllUnderway;
 pub(crate) use marking::{Asker, write_markers};
 use senders::Senders;
 
-/// How long a coordinator waits for producer ids that the cluster cannot give out now.
+/// Retry delay when the cluster cannot allocate producer ids.
 const PAUSE_WITHOUT_IDS: Duration = Duration::from_millis(100);
 
-/// The coordinator of the transactional ids of one partition of `__transaction_state`.
+/// The state machine for the transactional ids of one `__transaction_state` partition.
 pub(crate) struct TransactionMachine(Machinery);
 
-/// What the coordinators of transactions on a shard share.
+/// The state shared by a shard's transaction coordinators.
 #[derive(Default)]
 pub(crate) struct Shared {
     senders: Senders,
@@ -59,7 +60,7 @@ pub(crate) struct Shared {
     layout: Layout,
 }
 
-/// What it wants to have done beside appends and answers.
+/// The machine's effects other than appends, responses and timers.
 pub(crate) enum TransactionAction {
     SendMarkers {
         to: millrace_model::BrokerId,
@@ -201,7 +202,8 @@ impl Machine for TransactionMachine {
         if changes.iter().any(is_setting) {
             Self::configured(coordinators, shard);
         }
-        // Followers, too, will have some in their logs.
+        // Mark the directory on every broker, because followers also get transactions in their
+        // logs.
         let has_begun = shard.metadata().cluster().feature_level() >= TRANSACTIONS;
         if has_begun && !coordinators.shared.layout.is_said() {
             let task = Rc::clone(shard);
@@ -228,16 +230,18 @@ impl Machine for TransactionMachine {
 }
 
 impl Shard {
-    /// Transactions, whichever shard or broker coordinates them.
+    /// Returns a handle to the transaction coordinators on all shards and brokers.
     pub(crate) fn transactions(self: &Rc<Self>) -> Transactions<'_> {
         Transactions::of(self)
     }
 }
 
-/// The setting of all brokers that has the finalized level of Kafka's feature of this name, where it is not the highest.
+/// The cluster-wide broker setting that stores the finalized level of the Kafka feature of the same
+/// name. If it is unset, the highest level applies.
 pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// The finalized level of that feature. `None` while a broker of the cluster knows no transactions.
+/// Returns the finalized `transaction.version`, or `None` while a broker of the cluster does not
+/// support transactions.
 pub(crate) fn transaction_version(cluster: &Cluster) -> Option<TransactionVersion> {
     let level = cluster.feature_level().max(TRANSACTIONS);
     cluster.check_feature_level(level).ok()?;

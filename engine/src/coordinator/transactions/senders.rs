@@ -1,7 +1,8 @@
-//! Markers on their way to the leaders of partitions: those of all transactions for one broker travel together.
+//! Sends markers to partition leaders, batching those of all transactions for the same broker.
 //!
-//! While a request to a broker is answered, what comes meanwhile gathers, and goes with the next. So the more transactions end, the more
-//! of them share a request and a device write, and one that ends alone waits for nobody.
+//! Markers that arrive while a request to a broker is in flight go with the next one. So under
+//! load, more transactions share a request and a device write, while a single transaction is not
+//! delayed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,28 +23,29 @@ use crate::notice::Notice;
 use crate::peers::strange;
 use crate::shard::Shard;
 
-/// Requests to one broker at a time.
+/// Maximum concurrent requests per broker.
 const CARRIERS: usize = 2;
 
-/// Markers in one request.
+/// Maximum markers per request.
 const MOST_MARKERS: usize = 500;
 
-/// How long a broker may take to answer. It does so before markers are written that take long.
+/// Timeout for a broker's response. The broker responds without waiting for slow markers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// After a request whose fate nobody knows: by then a broker that is still there has read it, and has written what it will write.
+/// Delay after a request with an unknown outcome. By then, a live broker has read it and written
+/// whatever it will write.
 const QUIESCED_AFTER: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// A shard's outgoing marker queues, one per broker.
 #[derive(Default)]
 pub(crate) struct Senders {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
-    /// Markers of each coordinator that are not answered.
+    /// The number of unanswered markers of each coordinator.
     unanswered: RefCell<BTreeMap<Leadership, usize>>,
     answered: Notice,
 }
 
-/// A coordinator's log, and the epoch in which it is led. Leaders of partitions refuse what is left of an earlier one.
+/// A coordinator's log and its leader epoch. Partition leaders reject markers from earlier epochs.
 type Leadership = (LogId, LeaderEpoch);
 
 #[derive(Default)]
@@ -59,7 +61,7 @@ struct Outgoing {
 }
 
 impl Senders {
-    /// Has markers written by a broker, which may be this one.
+    /// Queues markers for a broker, which may be this one.
     pub(super) fn send(
         &self,
         shard: &Rc<Shard>,
@@ -86,7 +88,7 @@ impl Senders {
         }
     }
 
-    /// Returns when no marker of this leadership is on its way.
+    /// Waits until no marker of this log and epoch is in flight.
     pub(super) async fn quiesced(&self, of: Leadership) {
         loop {
             let answered = self.answered.notified();
@@ -114,7 +116,7 @@ impl Senders {
     }
 }
 
-/// Carries what waits until nothing does.
+/// Sends queued markers until the queue is empty.
 async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
     let senders = &shard.coordinators::<TransactionMachine>().shared.senders;
     loop {
@@ -126,7 +128,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         if batch.is_empty() {
             return;
         }
-        // What a machine wanted that was thrown away its successor wants, too.
+        // Drop the markers of a discarded machine: its successor sends them again.
         let is_wanted = |outgoing: &Outgoing| {
             let coordinator = outgoing.coordinator.upgrade();
             coordinator.is_some_and(|coordinator| !coordinator.has_ended())
@@ -154,7 +156,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
     }
 }
 
-/// The codes of each marker's partitions.
+/// Sends markers to a broker, and returns the error codes for each marker's partitions.
 async fn write(
     shard: &Rc<Shard>,
     to: BrokerId,

@@ -1,4 +1,5 @@
-//! The machine's words in those of the native protocol, which brokers speak to each other.
+//! Converts between the machine's messages and the native protocol that brokers use with each
+//! other.
 
 use millrace_model::{CoordinatorEpoch, ErrorCode};
 use millrace_transactions::{
@@ -44,7 +45,8 @@ fn topics(partitions: &Partitions) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// What the coordinator of the id is asked; `None` where that is nobody's business alone.
+/// Converts a request for the coordinator of its transactional id. Returns `None` if the request is
+/// not for a single coordinator.
 pub(super) fn request(request: TransactionRequest) -> Option<Request> {
     Some(match request {
         TransactionRequest::Begin {
