@@ -36,7 +36,7 @@ use crate::shard::Shard;
 pub(super) struct Arrival {
     /// Time taken to receive the request.
     pub(super) receive_nanos: u64,
-    /// When its last byte was there.
+    /// When its last byte arrived.
     pub(super) whole: Instant,
     /// The replicas that must have the batches before they are acknowledged.
     pub(super) acks: Acks,

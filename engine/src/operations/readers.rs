@@ -8,7 +8,7 @@ use millrace_replication::Refusal;
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// Which replica a consumer reads from.
+/// The replicas that a consumer may read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadSource {
     /// Only the leader, which has all committed records.

@@ -134,7 +134,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
     }
     if was_full || is_full {
         // Requeue it for destaging: it has left the journal's queue, and accepts no writes while
-        // too much is held for it.
+        // the journal holds too much of its data.
         partition.note_held();
     }
     partition.see_to_damage();
