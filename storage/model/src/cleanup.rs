@@ -1,27 +1,27 @@
-//! How old data is cleaned up: what the settings of a topic that have to do with it are made of.
+//! Value types for the topic settings that control log cleanup.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// What is done with old data: Kafka's `cleanup.policy`.
+/// How old data is cleaned up: Kafka's `cleanup.policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum CleanupPolicy {
-    /// Whole segments are removed when retention no longer keeps them.
+    /// Whole segments are deleted when they exceed the retention limits.
     #[default]
     Delete,
-    /// Of each key the newest record is kept, for ever.
+    /// The latest record for each key is kept indefinitely.
     Compact,
-    /// Both: of each key the newest record is kept, as long as retention keeps its segment.
+    /// The latest record for each key is kept until retention deletes its segment.
     CompactDelete,
-    /// Neither: everything is kept.
+    /// All records are kept.
     Keep,
 }
 
 impl CleanupPolicy {
-    /// All of them.
+    /// All policies.
     pub const ALL: [Self; 4] = [Self::Delete, Self::Compact, Self::CompactDelete, Self::Keep];
 
-    /// Kafka's name.
+    /// Returns the name that Kafka uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -44,7 +44,8 @@ impl CleanupPolicy {
         matches!(self, Self::Delete | Self::CompactDelete)
     }
 
-    /// The policy that is named so, by Kafka's names in any order. None of them keeps everything.
+    /// Parses a comma-separated list of Kafka's policy names, in any order. An empty list keeps all
+    /// records.
     pub(crate) fn from_names(value: &str) -> Result<Self, String> {
         if value.is_empty() {
             return Ok(Self::Keep);
@@ -65,8 +66,8 @@ impl CleanupPolicy {
     }
 }
 
-/// The part of a log, by bytes, that was not compacted yet: Kafka's `min.cleanable.dirty.ratio`, in
-/// millionths, so that it can be compared.
+/// The fraction of a log's bytes that has not been compacted: Kafka's `min.cleanable.dirty.ratio`.
+/// It is stored in millionths so that it has a total order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirtyRatio {
     millionths: u32,
@@ -78,7 +79,7 @@ impl DirtyRatio {
         millionths: MILLION / 2,
     };
 
-    /// Whether `dirty` bytes are more than this part of themselves and `clean` ones.
+    /// Whether `dirty / (dirty + clean)` exceeds this ratio.
     #[must_use]
     pub const fn is_exceeded(self, dirty: u64, clean: u64) -> bool {
         let (dirty, clean) = (dirty as u128, clean as u128);
@@ -88,14 +89,14 @@ impl DirtyRatio {
 
 const MILLION: u32 = 1_000_000;
 
-/// As Java writes a `double`, which is how Kafka's tools know it.
+/// Formats like a Java `double`, as Kafka's tools expect.
 impl fmt::Display for DirtyRatio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", f64::from(self.millionths) / f64::from(MILLION))
     }
 }
 
-/// The text is no number from 0 to 1.
+/// The string is not a number from 0 to 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is a number from 0 to 1")]
 pub struct NotARatio;

@@ -1,4 +1,4 @@
-//! Numbers and identities that the brokers of a cluster agree on.
+//! Epochs and identifiers shared by the brokers of a cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,17 +6,17 @@ use std::str::FromStr;
 use crate::ids::number;
 
 number!(
-    /// One uptime of a broker: the place of its registration in the metadata log, so that a
-    /// later one is greater, whichever broker it is (KIP-903).
+    /// The broker epoch (KIP-903): the position of the broker's registration in the metadata log. A
+    /// later registration has a greater epoch, even across brokers.
     BrokerEpoch(u64)
 );
 number!(
-    /// Version of a partition's state: grows by one with every change of it (KIP-841).
+    /// Version of a partition's state, incremented on every change (KIP-841).
     PartitionEpoch(u32)
 );
 
 impl PartitionEpoch {
-    /// The version after this one.
+    /// Returns the next epoch.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -57,12 +57,13 @@ macro_rules! identity {
 }
 
 identity!(
-    /// Identity of a cluster, drawn when it is made. A broker refuses peers of another.
+    /// The cluster id, generated when the cluster is created. A broker rejects peers with a
+    /// different id.
     ClusterId
 );
 identity!(
-    /// Identity of one run of a broker's process, drawn when it starts: it tells a
-    /// registration that is sent again from a second process with the same number.
+    /// Identifies one run of a broker process and is generated at startup. It distinguishes a
+    /// retried registration from a second process with the same broker id.
     IncarnationId
 );
 

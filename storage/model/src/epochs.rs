@@ -1,24 +1,25 @@
-//! The leader-epoch cache (KIP-101): at which offset each leader began to append.
+//! The leader epoch cache (KIP-101), which maps each leader epoch to its start offset.
 
 use crate::{LeaderEpoch, Offset};
 
 /// The first offset that a leader appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The leader's term.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset of that term.
+    /// The first offset of that epoch.
     pub start: Offset,
 }
 
-/// LeaderEpochs with data in the log, rising strictly in both epoch and offset.
+/// The leader epochs that have data in the log, strictly increasing in both epoch and offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
     starts: Vec<EpochStart>,
 }
 
 impl LeaderEpochs {
-    /// The cache from entries that were read from a footer. `None` if they do not rise.
+    /// Builds the cache from a footer's entries. Returns `None` if they are not strictly
+    /// increasing.
     #[must_use]
     pub fn from_starts(starts: Vec<EpochStart>) -> Option<Self> {
         let rising = starts
@@ -27,11 +28,11 @@ impl LeaderEpochs {
         rising.then_some(Self { starts })
     }
 
-    /// Tells that the leader of `epoch` appends at `offset`. Earlier epochs are ignored:
-    /// the caller has refused their frames.
+    /// Records that the leader of `epoch` appends at `offset`. Older epochs are ignored because the
+    /// caller has rejected their frames.
     pub fn assign(&mut self, epoch: LeaderEpoch, offset: Offset) {
         if self.latest().is_none_or(|latest| latest < epoch) {
-            // An epoch without data, left where the log start is, makes room.
+            // Replace an epoch without data that remains at the log start offset.
             while self.starts.pop_if(|e| e.start >= offset).is_some() {}
             self.starts.push(EpochStart {
                 epoch,
@@ -40,13 +41,14 @@ impl LeaderEpochs {
         }
     }
 
-    /// Forgets everything at or behind `end`.
+    /// Removes the entries that start at or after `end`.
     pub fn truncate_end(&mut self, end: Offset) {
         let keep = self.starts.partition_point(|e| e.start < end);
         self.starts.truncate(keep);
     }
 
-    /// Forgets what lies wholly below `start`; an epoch that spans it then begins there.
+    /// Removes the epochs that end at or before `start`. An epoch that spans `start` then begins
+    /// there.
     pub fn truncate_start(&mut self, start: Offset) {
         let below = self.starts.partition_point(|e| e.start <= start);
         let Some(spanning) = below.checked_sub(1) else {
@@ -56,9 +58,9 @@ impl LeaderEpochs {
         self.starts[0].start = start;
     }
 
-    /// The largest epoch that is not above `epoch`, and the end of its data: the start of
-    /// the epoch after it, or `log_end`. For an epoch before all that is known, that epoch
-    /// itself and the start of the first known one.
+    /// Returns the largest epoch not above `epoch` and its end offset, which is the start of the
+    /// next epoch or `log_end`. If `epoch` precedes all known epochs, returns `epoch` itself and
+    /// the start of the first known one.
     #[must_use]
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> (LeaderEpoch, Offset) {
         let after = self.starts.partition_point(|e| e.epoch <= epoch);
@@ -75,7 +77,7 @@ impl LeaderEpochs {
         self.starts.last().map(|e| e.epoch)
     }
 
-    /// All entries, rising.
+    /// All entries, in ascending order.
     #[must_use]
     pub fn starts(&self) -> &[EpochStart] {
         &self.starts

@@ -1,8 +1,8 @@
-//! Kafka's error codes, by Kafka's names and numbers.
+//! Kafka's error codes.
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal, $kafka:literal, $retriable:literal;)*) => {
-        /// What went wrong, as a client sees it: Kafka's name and number.
+        /// An error code as returned to clients, with Kafka's name and number.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -10,7 +10,7 @@ macro_rules! codes {
         }
 
         impl ErrorCode {
-            /// The code of this number. Numbers of later versions read as
+            /// Returns the code with this number. Unknown numbers map to
             /// [`ErrorCode::UnknownServerError`].
             #[must_use]
             pub const fn from_i16(code: i16) -> Self {
@@ -20,7 +20,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Kafka's name, for example `NOT_LEADER_OR_FOLLOWER`.
+            /// Returns Kafka's name for the code, for example `NOT_LEADER_OR_FOLLOWER`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $kafka,)* }
@@ -36,75 +36,75 @@ macro_rules! codes {
 }
 
 codes! {
-    /// A fault of the broker that no other code describes.
+    /// A broker error that no other code describes.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", false;
     /// Success.
     None = 0, "NONE", false;
     /// The offset is below the log start offset or above the end.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", false;
-    /// A checksum, length or count in the data does not hold.
+    /// A checksum, length or count in the data is invalid.
     CorruptMessage = 2, "CORRUPT_MESSAGE", true;
     /// No such topic or partition.
     UnknownTopicOrPartition = 3, "UNKNOWN_TOPIC_OR_PARTITION", true;
-    /// A fetch asks for a size that is not a legal one.
+    /// The requested fetch size is invalid.
     InvalidFetchSize = 4, "INVALID_FETCH_SIZE", false;
-    /// The partition has no leader for the moment.
+    /// The partition currently has no leader.
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", true;
     /// This broker does not lead the partition.
     NotLeaderOrFollower = 6, "NOT_LEADER_OR_FOLLOWER", true;
-    /// The answer did not come in time.
+    /// The request timed out.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", true;
     /// The broker is not available.
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", false;
     /// The replica is not available on this broker.
     ReplicaNotAvailable = 9, "REPLICA_NOT_AVAILABLE", true;
-    /// A batch is over `max.message.bytes`.
+    /// A batch exceeds `max.message.bytes`.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", false;
-    /// The metadata of a committed offset is over `offset.metadata.max.bytes`.
+    /// The metadata of a committed offset exceeds `offset.metadata.max.bytes`.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", false;
-    /// The coordinator replays its log.
+    /// The coordinator is still replaying its log.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", true;
-    /// The coordinator cannot serve for the moment.
+    /// The coordinator is temporarily unavailable.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", true;
     /// Another broker coordinates this group.
     NotCoordinator = 16, "NOT_COORDINATOR", true;
-    /// The topic's name is not a legal one.
+    /// The topic name is invalid.
     InvalidTopicException = 17, "INVALID_TOPIC_EXCEPTION", false;
-    /// A batch is over the segment's size.
+    /// A batch exceeds the segment size.
     RecordListTooLarge = 18, "RECORD_LIST_TOO_LARGE", false;
     /// Fewer in-sync replicas than `min.insync.replicas`.
     NotEnoughReplicas = 19, "NOT_ENOUGH_REPLICAS", true;
-    /// Written, but the in-sync replicas became too few before it was on all of them.
+    /// The batch was appended, but the ISR shrank below the minimum before it was fully replicated.
     NotEnoughReplicasAfterAppend = 20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", true;
-    /// `acks` is none of 0, 1 and all.
+    /// `acks` is not 0, 1 or all.
     InvalidRequiredAcks = 21, "INVALID_REQUIRED_ACKS", false;
-    /// The group has another generation.
+    /// The generation id is not the group's current one.
     IllegalGeneration = 22, "ILLEGAL_GENERATION", false;
-    /// The member's protocols do not fit with those of the group.
+    /// The member's protocols are incompatible with the group's.
     InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", false;
-    /// The group's name is not a legal one.
+    /// The group id is invalid.
     InvalidGroupId = 24, "INVALID_GROUP_ID", false;
     /// The group has no such member.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", false;
-    /// The session timeout is out of the broker's bounds.
+    /// The session timeout is outside the range that the broker allows.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", false;
-    /// The group rebalances: join again.
+    /// The group is rebalancing; the member must rejoin.
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", false;
     /// The committed offsets do not fit in one batch of the log.
     InvalidCommitOffsetSize = 28, "INVALID_COMMIT_OFFSET_SIZE", false;
-    /// Not allowed on this topic.
+    /// The client is not authorized for this topic.
     TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", false;
-    /// Not allowed on this group.
+    /// The client is not authorized for this group.
     GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", false;
-    /// Not allowed on this cluster.
+    /// The client is not authorized for this cluster operation.
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", false;
-    /// A timestamp is out of the topic's bounds.
+    /// A timestamp is outside the range that the topic allows.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", false;
-    /// The mechanism of authentication is not served.
+    /// The SASL mechanism is not supported.
     UnsupportedSaslMechanism = 33, "UNSUPPORTED_SASL_MECHANISM", false;
-    /// The request does not fit in the state of authentication.
+    /// The request is not valid in the current SASL state.
     IllegalSaslState = 34, "ILLEGAL_SASL_STATE", false;
-    /// The request's version is not served.
+    /// The request version is not supported.
     UnsupportedVersion = 35, "UNSUPPORTED_VERSION", false;
     /// A topic of that name exists.
     TopicAlreadyExists = 36, "TOPIC_ALREADY_EXISTS", false;
@@ -112,93 +112,93 @@ codes! {
     InvalidPartitions = 37, "INVALID_PARTITIONS", false;
     /// The replication factor is out of range.
     InvalidReplicationFactor = 38, "INVALID_REPLICATION_FACTOR", false;
-    /// The replicas asked for are not possible.
+    /// The replica assignment is invalid.
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", false;
-    /// A setting is unknown or its value is not a legal one.
+    /// A setting is unknown or its value is invalid.
     InvalidConfig = 40, "INVALID_CONFIG", false;
     /// This broker is not the controller.
     NotController = 41, "NOT_CONTROLLER", true;
-    /// The request contradicts itself or the state.
+    /// The request is inconsistent in itself or with the current state.
     InvalidRequest = 42, "INVALID_REQUEST", false;
-    /// The format of messages does not support the request.
+    /// The message format does not support the request.
     UnsupportedForMessageFormat = 43, "UNSUPPORTED_FOR_MESSAGE_FORMAT", false;
-    /// Against the broker's policy.
+    /// The request violates the broker's policy.
     PolicyViolation = 44, "POLICY_VIOLATION", false;
     /// A gap in an idempotent producer's sequence.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", false;
     /// A batch older than the producer's last five.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", false;
-    /// A producer of an older epoch than the last seen.
+    /// The producer epoch is older than the latest one seen.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", false;
-    /// The transaction is in another state.
+    /// The operation is not valid in the transaction's current state.
     InvalidTxnState = 48, "INVALID_TXN_STATE", false;
     /// The producer id does not belong to the transactional id.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", false;
-    /// The transaction's timeout is over the broker's bound.
+    /// The transaction timeout exceeds the broker's maximum.
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false;
-    /// Another operation on the same transaction is under way.
+    /// Another operation on the same transaction is in progress.
     ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", true;
-    /// A coordinator that was replaced has sent a transaction's marker.
+    /// The transaction marker came from a coordinator that has been replaced.
     TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", false;
     /// The client may not use this transactional id.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false;
-    /// Authorization is not switched on.
+    /// Authorization is not enabled.
     SecurityDisabled = 54, "SECURITY_DISABLED", false;
-    /// Not tried, because another part of the request failed.
+    /// The operation was not attempted because another part of the request failed.
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", false;
     /// The partition's storage failed; it is read-only until the broker restarts.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", true;
-    /// No such directory of logs.
+    /// The log directory does not exist.
     LogDirNotFound = 57, "LOG_DIR_NOT_FOUND", false;
-    /// The credentials are refused.
+    /// The credentials were rejected.
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED", false;
-    /// Nothing is known of this producer id.
+    /// The broker has no state for this producer id.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", false;
-    /// The partition's replicas are being moved.
+    /// A partition reassignment is in progress.
     ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", false;
     /// The group has members.
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", false;
     /// No such group.
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", false;
-    /// No such fetch session: begin a new one.
+    /// The fetch session does not exist; the client must start a new one.
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", true;
-    /// The fetch session is at another epoch: begin a new one.
+    /// The fetch session epoch does not match; the client must start a new session.
     InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", true;
     /// The leader has no listener of this name.
     ListenerNotFound = 72, "LISTENER_NOT_FOUND", true;
-    /// Topics cannot be deleted here.
+    /// Topic deletion is disabled.
     TopicDeletionDisabled = 73, "TOPIC_DELETION_DISABLED", false;
     /// The leader epoch is older than the broker's.
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", true;
     /// The leader epoch is newer than the broker's.
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", true;
-    /// The compression type is not served.
+    /// The compression type is not supported.
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", false;
-    /// The broker's epoch has moved on.
+    /// The broker epoch is stale.
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", false;
     /// A new leader does not know its high watermark yet.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", true;
-    /// Join again with the member id that comes with this.
+    /// The member must rejoin with the member id in this response.
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", false;
     /// The preferred leader is not available.
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", true;
-    /// The group has as many members as it may have.
+    /// The group has reached its maximum size.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", false;
-    /// Another member has taken this static identity.
+    /// Another member has registered with this group instance id.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", false;
     /// No replica may become leader.
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", true;
-    /// The leader is already the one asked for.
+    /// The requested replica is already the leader.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", true;
-    /// The partition's replicas are not being moved.
+    /// No reassignment is in progress for the partition.
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", false;
     /// A member of the group subscribes to the topic.
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", false;
-    /// The batch itself is refused: wrong count, timestamps, flags or key.
+    /// The batch has an invalid record count, timestamp, flag or key.
     InvalidRecord = 87, "INVALID_RECORD", false;
-    /// A transaction that is open may move this offset.
+    /// An open transaction may still change this offset.
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", true;
-    /// A limit of the broker is reached for the moment; slow down and repeat.
+    /// A broker limit has been reached; the client should back off and retry.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", true;
     /// A newer producer has taken the transactional id.
     ProducerFenced = 90, "PRODUCER_FENCED", false;
@@ -206,55 +206,55 @@ codes! {
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", false;
     /// The request names a resource twice.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", false;
-    /// The credential is below what the broker requires.
+    /// The credential does not meet the broker's requirements.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", false;
-    /// The feature's version is not possible.
+    /// The feature version is invalid.
     InvalidUpdateVersion = 95, "INVALID_UPDATE_VERSION", false;
     /// The feature could not be changed.
     FeatureUpdateFailed = 96, "FEATURE_UPDATE_FAILED", false;
     /// No topic has this id.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", true;
-    /// A broker with this number is registered and alive.
+    /// A live broker is already registered with this id.
     DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", false;
-    /// No broker with this number is registered.
+    /// No broker is registered with this id.
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", false;
-    /// The topic's id in the request is not the log's.
+    /// The topic id in the request does not match the log's.
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", true;
     /// The broker belongs to another cluster.
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", false;
     /// No such transactional id.
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", false;
-    /// The fetch session knows topics by names, the request by ids, or the other way round.
+    /// The fetch session uses topic names and the request uses topic ids, or vice versa.
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", true;
-    /// A replica that is fenced, going away or of an earlier life cannot be in sync.
+    /// A replica that is fenced, shutting down or has a stale broker epoch cannot join the ISR.
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", false;
-    /// The change was made and gave the partition another leader.
+    /// The change was applied and elected a new leader for the partition.
     NewLeaderElected = 108, "NEW_LEADER_ELECTED", false;
     /// The offset is in remote storage.
     OffsetMovedToTieredStorage = 109, "OFFSET_MOVED_TO_TIERED_STORAGE", false;
-    /// The member's epoch is not the coordinator's: give all up and join again.
+    /// The member epoch is fenced; the member must give up all partitions and rejoin.
     FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", false;
-    /// The static identity belongs to a member that has not left.
+    /// The group instance id is still used by a member that has not left.
     UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", false;
     /// The broker does not have this assignor.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", false;
-    /// The member's epoch has moved on: take it from the next heartbeat and repeat.
+    /// The member epoch is stale; the member must retry with the epoch from its next heartbeat.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", false;
-    /// The request is for the other kind of endpoint.
+    /// The request was sent to the wrong type of endpoint.
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", false;
-    /// The kind of endpoint is unknown.
+    /// The endpoint type is unknown.
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", false;
-    /// No such subscription of telemetry.
+    /// The telemetry subscription does not exist.
     UnknownSubscriptionId = 117, "UNKNOWN_SUBSCRIPTION_ID", false;
-    /// The telemetry is over the broker's bound.
+    /// The telemetry data exceeds the broker's limit.
     TelemetryTooLarge = 118, "TELEMETRY_TOO_LARGE", false;
     /// The transaction must be aborted.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", false;
-    /// The regular expression is not a legal one.
+    /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
     /// The client's metadata is stale: start from the bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", false;
-    /// The broker has as many share sessions as it may have.
+    /// The broker has reached its limit of share sessions.
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
 }
 

@@ -1,8 +1,8 @@
-//! Bodies of the fuzz targets. Each takes any bytes, must not panic, and asserts what has to
-//! hold for everything that is accepted. A short run of each is a test (`tests/fuzz.rs`).
+//! Bodies of the fuzz targets. Each accepts arbitrary bytes, must not panic, and asserts the
+//! invariants of any accepted input. `tests/fuzz.rs` runs each briefly.
 //!
-//! Checksums would stop nearly every input at the door, so each body tries the bytes as they
-//! are and once more with the checksums made right.
+//! Checksums would reject almost every input early, so each body tries the bytes both unchanged and
+//! with corrected checksums.
 
 use crate::batch::{BATCH_HEADER_LEN, BatchHeader, Records};
 use crate::{
@@ -11,14 +11,14 @@ use crate::{
     TopicName, TopicSettings, TransactionMarker, Transactions, WriteHeader,
 };
 
-/// Enough for any batch that a mutation of a small one can lead to, and small enough that a
-/// bomb meets it.
+/// The decompression limit: large enough for any mutation of a small batch, and small enough for a
+/// decompression bomb to reach.
 const LIMIT: usize = 1 << 20;
 
-/// A clock that is neither 0 nor far from the timestamps of seeds.
+/// A nonzero time close to the timestamps in the seed corpus.
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-/// Frame headers, stored frames and produced frames of the log with the default id.
+/// Fuzzes frame headers, stored frames and produced frames, using the default log id.
 pub fn frame(data: &[u8]) {
     let seed = LogId::default().checksum_seed();
     check_frame(data, seed);
@@ -27,7 +27,7 @@ pub fn frame(data: &[u8]) {
     check_frame(&repaired, seed);
 }
 
-/// Write headers.
+/// Fuzzes write headers.
 pub fn write_header(data: &[u8]) {
     let seed = LogId::default().checksum_seed();
     let mut repaired = data.to_vec();
@@ -40,7 +40,7 @@ pub fn write_header(data: &[u8]) {
     }
 }
 
-/// Record batches: headers, decompression and the record walk.
+/// Fuzzes record batches: headers, decompression and record iteration.
 pub fn record_batch(data: &[u8]) {
     check_batch(data);
     let mut repaired = data.to_vec();
@@ -48,7 +48,7 @@ pub fn record_batch(data: &[u8]) {
     check_batch(&repaired);
 }
 
-/// The decompressors: the first byte chooses which, the rest is for it.
+/// Fuzzes the decompressors. The first byte selects the codec and the rest is its input.
 pub fn decompress(data: &[u8]) {
     let Some((&choice, stored)) = data.split_first() else {
         return;
@@ -62,7 +62,7 @@ pub fn decompress(data: &[u8]) {
     }
 }
 
-/// Settings, as lines of `name=value`, and topic names.
+/// Fuzzes settings, given as `name=value` lines, and topic names.
 pub fn settings(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(name) = TopicName::parse(&text) {
@@ -110,7 +110,7 @@ fn check_frame(bytes: &[u8], seed: u32) {
     check_produced(bytes, seed);
 }
 
-/// A marker that is written again says the same.
+/// Checks that a marker survives re-encoding.
 fn check_marker(frame: &Frame<'_>, seed: u32) {
     let header = frame.header();
     if let Some(marker) = TransactionMarker::of(&frame.batch()) {
@@ -120,7 +120,7 @@ fn check_marker(frame: &Frame<'_>, seed: u32) {
     }
 }
 
-/// What is left of a frame is a frame, with the records that stay.
+/// Checks that a filtered frame is valid and contains the retained records.
 fn check_filtered(frame: &Frame<'_>, seed: u32) {
     let (mut filter, mut out) = (FrameFilter::default(), Vec::new());
     let even = |records: Records<'_>, stays: &mut Vec<bool>| {
@@ -197,7 +197,7 @@ fn check_batch(bytes: &[u8]) {
     }
 }
 
-/// Records that are written again read the same.
+/// Checks that records survive re-encoding.
 fn check_rebuilt(header: &BatchHeader, records: Records<'_>) {
     let mut builder = BatchBuilder::new();
     for record in records.clone() {

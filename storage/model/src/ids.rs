@@ -1,4 +1,4 @@
-//! A type for every number that could be mistaken for another.
+//! Newtypes for numbers that could otherwise be confused.
 
 use std::fmt;
 use std::num::NonZeroU8;
@@ -45,8 +45,8 @@ number!(
     PartitionId(u32)
 );
 number!(
-    /// Term of a partition's leadership (KIP-101). Grows with every leader change, and on
-    /// a single broker with every start, so that frames of an earlier life are told apart.
+    /// A partition's leader epoch (KIP-101). It increases with every leader change, and on a single
+    /// broker with every restart, so that frames from earlier runs can be distinguished.
     LeaderEpoch(u32)
 );
 number!(
@@ -76,7 +76,7 @@ number!(
     Sequence(i32)
 );
 number!(
-    /// Milliseconds since the Unix epoch, as Kafka counts. -1 means none.
+    /// Milliseconds since the Unix epoch, as in Kafka. -1 means no timestamp.
     Timestamp(i64)
 );
 
@@ -84,10 +84,10 @@ impl Offset {
     /// The first offset of every log.
     pub const ZERO: Self = Self(0);
 
-    /// The offset `records` further on.
+    /// Returns this offset advanced by `records`.
     ///
     /// # Panics
-    /// If the sum leaves `u64`, which no log reaches.
+    /// If the sum overflows `u64`, which no log reaches.
     #[must_use]
     pub const fn plus(self, records: u64) -> Self {
         Self(
@@ -99,7 +99,7 @@ impl Offset {
 }
 
 impl Sequence {
-    /// The sequence `records` further on, wrapping at `i32::MAX` as Kafka does.
+    /// Returns this sequence advanced by `records`, wrapping after `i32::MAX` as Kafka does.
     #[must_use]
     pub const fn plus(self, records: u32) -> Self {
         let sum = self.0 as i64 + records as i64;
@@ -108,7 +108,7 @@ impl Sequence {
 }
 
 impl ProducerId {
-    /// Marks a batch of a producer without idempotence.
+    /// The id in batches from non-idempotent producers.
     pub const NONE: Self = Self(-1);
 }
 
@@ -122,8 +122,7 @@ impl Timestamp {
     pub const NONE: Self = Self(-1);
 }
 
-/// Identity of a topic, unique for ever: a topic that is deleted and created again under
-/// the same name has another id.
+/// A topic's unique id. A topic that is deleted and re-created under the same name gets a new id.
 #[derive(
     Clone,
     Copy,
@@ -175,8 +174,8 @@ impl FromStr for TopicId {
 /// one byte.
 pub type ShardCount = NonZeroU8;
 
-/// Identity of a partition's log, the same on every replica. It seeds the checksum of each
-/// frame header, so that a frame of one log is never taken for a frame of another.
+/// Identity of a partition's log, the same on every replica. It seeds each frame header's checksum,
+/// so that a frame from another log is never accepted.
 #[derive(
     Clone,
     Copy,
@@ -207,9 +206,9 @@ impl LogId {
         crc32c::crc32c_append(topic, &self.partition.0.to_le_bytes())
     }
 
-    /// The shard that owns this partition on a broker with `shards` shards:
-    /// `(hash(topic) + partition) mod shards`. Clients compute the same to connect straight
-    /// to the owning core.
+    /// Returns the shard that owns this partition on a broker with `shards` shards:
+    /// `(hash(topic) + partition) mod shards`. Clients use the same formula to connect directly to
+    /// the owning core.
     #[must_use]
     pub fn shard(&self, shards: ShardCount) -> ShardId {
         let topic = u64::from(crc32c::crc32c(&self.topic.0));

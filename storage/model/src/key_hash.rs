@@ -1,6 +1,6 @@
-//! Where producers put the records of a key.
+//! The default partitioner for keyed records.
 
-/// The partition that Kafka's own producers choose, and Millrace's, of so many.
+/// Returns the partition for `key`, as chosen by both Kafka's and Millrace's producers.
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key).cast_unsigned() & 0x7fff_ffff) % partitions.max(1)

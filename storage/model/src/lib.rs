@@ -1,8 +1,8 @@
-//! The vocabulary of Millrace: identifiers, offsets, epochs, error codes, and the frame,
-//! the one unit of data that is the same bytes in a producer's stream, in memory, on disk
-//! and in a consumer's stream.
+//! Millrace's core types: identifiers, offsets, epochs, error codes and the frame. The frame is the
+//! unit of data, and has the same bytes in a producer's stream, in memory, on disk and in a
+//! consumer's stream.
 //!
-//! This crate is pure: it opens nothing, awaits nothing and reads no clock.
+//! This crate is pure: it does no I/O, never awaits and reads no clock.
 
 pub mod batch;
 mod cleanup;

@@ -1,12 +1,12 @@
-//! Faults that tests plant in a crate on purpose, to prove that simulators notice them.
+//! Deliberate defects that tests enable to prove that the simulators detect them.
 
-/// Fills a module with the faults that can be planted in its crate: the enumeration `Planted`, `plant`, and the
-/// question `is_planted`. One fault is planted at a time in a thread. In a release, which is built without debug assertions,
-/// nothing can be planted, and the question is a constant.
+/// Defines a crate's planted faults: the enum `Planted` and the functions `plant` and `is_planted`.
+/// At most one fault is planted per thread. Without debug assertions, as in release builds, no
+/// fault can be planted and `is_planted` is constant.
 #[macro_export]
 macro_rules! planted_faults {
     ($($(#[$doc:meta])* $fault:ident,)+) => {
-        /// A way in which this is broken on purpose.
+        /// A deliberate defect.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Planted {
             $($(#[$doc])* $fault,)+
@@ -23,13 +23,13 @@ macro_rules! planted_faults {
             static PLANTED: std::cell::Cell<Option<Planted>> = const { std::cell::Cell::new(None) };
         }
 
-        /// Plants this fault in this thread, or takes away what is planted.
+        /// Plants `fault` in the current thread, or clears the planted fault if it is `None`.
         #[cfg(debug_assertions)]
         pub fn plant(fault: Option<Planted>) {
             PLANTED.set(fault);
         }
 
-        /// Whether this fault is planted here.
+        /// Whether `fault` is planted in the current thread.
         pub(crate) fn is_planted(fault: Planted) -> bool {
             #[cfg(debug_assertions)]
             let planted = PLANTED.get() == Some(fault);

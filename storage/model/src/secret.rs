@@ -5,26 +5,26 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// Bytes that nobody may read in a log. Their text is `[hidden]`, and their memory is cleared when they are dropped.
-/// Comparing two takes as long whether they are alike or not, unless their lengths differ.
+/// Bytes that must not appear in logs. They are formatted as `[hidden]` and zeroed on drop.
+/// Comparison takes constant time for equal lengths.
 #[derive(Clone, Default)]
 pub struct Secret(Zeroizing<Vec<u8>>);
 
 impl Secret {
-    /// Takes over bytes, without a copy that would be left behind.
+    /// Takes ownership of the bytes without leaving a copy.
     #[must_use]
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// The bytes, for whoever checks or sends them.
+    /// Returns the bytes, for verifying or sending them.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
 
-    /// What stands before the first colon, and what behind it up to the end of the line: `name:password`, as HTTP and files of
-    /// credentials have them. Neither is empty.
+    /// Parses a single `name:password` line, as used by HTTP and credential files, splitting at the
+    /// first colon. Neither part may be empty.
     #[must_use]
     pub fn name_and_password(&self) -> Option<(String, Self)> {
         let mut lines = self.0.split(|byte| *byte == b'\n');

@@ -1,11 +1,10 @@
-//! A topic's settings, by Kafka's names, typed and checked.
+//! Typed and validated topic settings, with Kafka's names.
 //!
-//! Values are text at the edges (configuration files, requests, the metadata log) and
-//! numbers inside. [`TopicSettings::resolve`] is the only way from one to the other.
+//! Values are strings externally (configuration files, requests, the metadata log) and numbers
+//! internally. [`TopicSettings::resolve`] is the only conversion from one to the other.
 
-//!
-//! All settings of Kafka's topics are taken, with its ranges. What is not heeded here, or not to the letter, is
-//! remembered in [`TopicSettings::asked`], so that everybody is told what was set.
+//! All Kafka topic settings are accepted, with Kafka's ranges. Values that Millrace ignores or
+//! adjusts are kept in [`TopicSettings::asked`], so that clients read back what was set.
 
 mod names;
 mod table;
@@ -20,15 +19,15 @@ use crate::{CleanupPolicy, Compression, DirtyRatio, ProduceLimits, TimestampType
 /// `compression.type` of a topic: how its batches are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum CompressionType {
-    /// As the producer has compressed them.
+    /// Keep the producer's compression.
     #[default]
     Producer,
-    /// In this codec: batches that come otherwise are compressed anew.
+    /// Store batches with this codec, recompressing those that use another.
     Codec(Compression),
 }
 
 impl CompressionType {
-    /// Kafka's name of it.
+    /// Returns the name that Kafka uses.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -47,7 +46,7 @@ impl CompressionType {
     }
 }
 
-/// How much time each codec spends on a better ratio, where [`CompressionType`] names it.
+/// The compression level for each codec, used when [`CompressionType`] selects that codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompressionLevels {
     /// `compression.gzip.level`: 1 to 9, or -1 for gzip's own default.
@@ -59,7 +58,7 @@ pub struct CompressionLevels {
 }
 
 impl CompressionLevels {
-    /// The level of a codec, or none for its own default.
+    /// Returns the level for `codec`, or `None` for the codec's default.
     #[must_use]
     pub fn of(self, codec: Compression) -> Option<i32> {
         match codec {
@@ -81,17 +80,17 @@ impl Default for CompressionLevels {
     }
 }
 
-/// The settings of one topic. The default is the default of every setting.
+/// The settings of one topic. `Default` gives every setting its default value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
     /// `compression.type`.
     pub compression_type: CompressionType,
-    /// `compression.gzip.level` and its likes.
+    /// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level`.
     pub compression_levels: CompressionLevels,
-    /// `delete.retention.ms`: for how long the mark of a deletion (a record without a value) is kept in a
-    /// compacted log after it was first compacted, so that whoever reads the log sees it.
+    /// `delete.retention.ms`: how long a tombstone is kept after it is first compacted, so that
+    /// consumers can see it.
     pub delete_retention_ms: u64,
     /// `flush.bytes`: with write caching, unflushed bytes that start a flush.
     pub flush_bytes: u64,
@@ -99,13 +98,16 @@ pub struct TopicSettings {
     pub flush_messages: u64,
     /// `flush.ms`: with write caching, the age of unflushed data that starts a flush.
     pub flush_ms: u64,
-    /// `follower.replication.throttled.replicas`: which replicas `follower.replication.throttled.rate` is for.
+    /// `follower.replication.throttled.replicas`: the replicas to which
+    /// `follower.replication.throttled.rate` applies.
     pub follower_throttled: ThrottledReplicas,
-    /// `leader.replication.throttled.replicas`: which replicas `leader.replication.throttled.rate` is for.
+    /// `leader.replication.throttled.replicas`: the replicas to which
+    /// `leader.replication.throttled.rate` applies.
     pub leader_throttled: ThrottledReplicas,
-    /// `max.compaction.lag.ms`: a record is compacted at the latest when it is so old.
+    /// `max.compaction.lag.ms`: the maximum age of a record before it is compacted.
     pub max_compaction_lag_ms: u64,
-    /// `max.message.bytes`: the longest record batch, as it is sent. What is set above [`crate::MAX_BATCH_LEN`] counts as that.
+    /// `max.message.bytes`: the maximum size of a record batch as sent. Capped at
+    /// [`crate::MAX_BATCH_LEN`].
     pub max_message_bytes: u32,
     /// `message.timestamp.after.max.ms`: how far ahead of the broker a record may be.
     pub message_timestamp_after_max_ms: u64,
@@ -113,39 +115,45 @@ pub struct TopicSettings {
     pub message_timestamp_before_max_ms: u64,
     /// `message.timestamp.type`.
     pub message_timestamp_type: TimestampType,
-    /// `min.cleanable.dirty.ratio`: the part of the log that was not compacted yet from which on it is.
+    /// `min.cleanable.dirty.ratio`: compaction starts when more than this fraction of the log is
+    /// uncompacted.
     pub min_cleanable_dirty_ratio: DirtyRatio,
-    /// `min.compaction.lag.ms`: a record is not compacted before it is so old.
+    /// `min.compaction.lag.ms`: the minimum age of a record before it may be compacted.
     pub min_compaction_lag_ms: u64,
     /// `min.insync.replicas`: how many replicas must be in sync for an append.
     pub min_insync_replicas: u32,
-    /// `retention.bytes`: how much of a partition is kept; `None` (-1) for all.
+    /// `retention.bytes`: the size to which a partition is limited; `None` (-1) means unlimited.
     pub retention_bytes: Option<u64>,
-    /// `retention.ms`: for how long data is kept; `None` (-1) for ever.
+    /// `retention.ms`: how long data is kept; `None` (-1) means unlimited.
     pub retention_ms: Option<u64>,
-    /// `segment.bytes`: the length at which a segment is sealed. What is set below [`MIN_SEGMENT_BYTES`] counts as that.
+    /// `segment.bytes`: the size at which a segment is sealed. Raised to at least
+    /// [`MIN_SEGMENT_BYTES`].
     pub segment_bytes: u64,
-    /// `segment.jitter.ms`: how much earlier a segment may be sealed, so that not all are at once.
+    /// `segment.jitter.ms`: how much earlier a segment may be sealed, so that segments do not all
+    /// roll at once.
     pub segment_jitter_ms: u64,
     /// `segment.ms`: the age at which a segment is sealed.
     pub segment_ms: u64,
-    /// `unclean.leader.election.enable`: whether a replica out of sync may lead where no other is left.
+    /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader when no
+    /// other is available.
     pub unclean_leader_election: bool,
-    /// `write.caching`: acknowledge when in memory, before durable.
+    /// `write.caching`: whether to acknowledge records once they are in memory, before they are
+    /// durable.
     pub write_caching: bool,
-    /// What was set and is not what counts: settings without a meaning here, and values out of what the log can do.
+    /// Configured values that differ from the effective ones: settings that Millrace ignores, and
+    /// values outside the range that the log supports.
     pub asked: BTreeMap<&'static str, String>,
 }
 
-/// A setting that cannot be. The code is [`crate::ErrorCode::InvalidConfig`].
+/// An invalid setting. The error code is [`crate::ErrorCode::InvalidConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}={value}: {why}")]
 pub struct SettingError {
     /// The setting's name, as given.
     pub name: String,
-    /// Its value, as given.
+    /// The value, as given.
     pub value: String,
-    /// What is wrong, and what would be right.
+    /// An explanation that includes the valid values.
     pub why: String,
 }
 
@@ -183,18 +191,18 @@ impl Default for TopicSettings {
     }
 }
 
-/// Kafka's `long` settings end here.
+/// The maximum of Kafka's `long` settings.
 const MAX_LONG: u64 = i64::MAX as u64;
 
-/// Below this a segment is little but its footer.
+/// The minimum segment size. A smaller segment would consist mostly of its footer.
 pub const MIN_SEGMENT_BYTES: u64 = 64 << 10;
 
 impl TopicSettings {
-    /// `defaults` with `overrides` set. No setting may be given twice.
+    /// Returns `defaults` with `overrides` applied.
     ///
     /// # Errors
-    /// [`SettingError`] for the first one that is unknown, given twice, or has a value that
-    /// is not legal; then for what contradicts itself.
+    /// [`SettingError`] for the first override that is unknown, duplicated or invalid, or if the
+    /// resulting settings conflict.
     pub fn resolve(defaults: &Self, overrides: &[(String, String)]) -> Result<Self, SettingError> {
         let mut settings = defaults.clone();
         for (at, (name, value)) in overrides.iter().enumerate() {
@@ -207,7 +215,7 @@ impl TopicSettings {
         Ok(settings)
     }
 
-    /// A record cannot be too young to be compacted when it has to be.
+    /// Checks that `min.compaction.lag.ms` does not exceed `max.compaction.lag.ms`.
     fn check_lags(&self) -> Result<(), SettingError> {
         let (least, most) = (self.min_compaction_lag_ms, self.max_compaction_lag_ms);
         if least <= most {
@@ -221,10 +229,10 @@ impl TopicSettings {
         ))
     }
 
-    /// Sets one setting by its name.
+    /// Sets one setting by name.
     ///
     /// # Errors
-    /// [`SettingError`] when it is unknown or the value is not legal; nothing is changed.
+    /// [`SettingError`] if the name is unknown or the value is invalid. The settings are unchanged.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
         let error = |why| setting_error(name, value, why);
         let setting = table::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
@@ -236,10 +244,10 @@ impl TopicSettings {
         Ok(())
     }
 
-    /// A value as Kafka writes it: `604800000` for `7 days`, `true` for ` True`.
+    /// Returns a value in Kafka's canonical form: `604800000` for `7 days`, `true` for ` True`.
     ///
     /// # Errors
-    /// As [`TopicSettings::set`].
+    /// Same as [`TopicSettings::set`].
     pub fn canonical(name: &str, value: &str) -> Result<String, SettingError> {
         let mut settings = Self::default();
         settings.set(name, value)?;
@@ -252,7 +260,7 @@ impl TopicSettings {
         asked.cloned().unwrap_or_else(|| (setting.show)(self))
     }
 
-    /// Every setting's name and value, by name.
+    /// Returns the name and value of every setting, sorted by name.
     #[must_use]
     pub fn entries(&self) -> Vec<(&'static str, String)> {
         let settings = table::SETTINGS.iter();
@@ -261,7 +269,7 @@ impl TopicSettings {
             .collect()
     }
 
-    /// What these settings allow in a batch.
+    /// Returns the limits that these settings place on a batch.
     #[must_use]
     pub fn produce_limits(&self) -> ProduceLimits {
         let long = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
@@ -274,11 +282,11 @@ impl TopicSettings {
     }
 }
 
-/// Characters of a name or a value that an error repeats.
+/// The maximum number of characters of a name or value that an error quotes.
 const QUOTED_CHARS: usize = 200;
 
 fn setting_error(name: &str, value: &str, why: impl Into<String>) -> SettingError {
-    // The message goes to a client as one Kafka string, and a value alone may fill that.
+    // The message must fit in one Kafka string, which the value alone could fill.
     let quoted = |text: &str| match text.char_indices().nth(QUOTED_CHARS) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),

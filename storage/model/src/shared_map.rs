@@ -59,7 +59,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         removed
     }
 
-    /// The value of a key, to be changed.
+    /// Returns a mutable reference to the value of a key.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -236,7 +236,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Takes the upper half of a node that is too long.
+    /// Splits off the upper half of an overfull node.
     fn split(&mut self) -> Option<Child<K, V>> {
         let (bound, right) = match self {
             Self::Leaf(entries) => {
@@ -273,12 +273,12 @@ fn search<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Resu
     entries.binary_search_by(|(other, _)| other.borrow().cmp(key))
 }
 
-/// The child in which a key belongs.
+/// Returns the index of the child that covers `key`.
 fn route<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
     children[1..].partition_point(|(bound, _)| bound.borrow() <= key)
 }
 
-/// A position in the tree: what is left of each node on the path.
+/// An iterator that holds the remaining entries of each node on the current path.
 struct Entries<'a, K, V> {
     branches: Vec<slice::Iter<'a, Child<K, V>>>,
     leaf: slice::Iter<'a, (K, V)>,

@@ -1,9 +1,9 @@
-//! Numbers, sizes, times and truth values as people type them, in a file, an environment variable, a flag
-//! or a topic's setting: one reading for all of these.
+//! Parses human-readable sizes, durations and booleans. Configuration files, environment variables,
+//! flags and topic settings all use this syntax.
 //!
-//! Blanks around a value, between number and unit, and the case of letters do not matter. A number may have a
-//! decimal fraction where the result is whole: `1.5h`. Units of bytes are powers of 1024 whatever they are called, since that is what
-//! memory, segments and batches are counted in: `1GB`, `1G` and `1GiB` are the same.
+//! Parsing ignores case and any whitespace around a value or between number and unit. A number may
+//! have a decimal fraction if the result is whole: `1.5h`. All byte units are powers of 1024,
+//! because memory, segments and batches are sized that way: `1GB`, `1G` and `1GiB` are equal.
 
 use std::time::Duration;
 
@@ -56,19 +56,19 @@ const MICROSECONDS: [(&str, u64); 26] = [
     ("weeks", 604_800 * SECOND),
 ];
 
-/// A number of bytes: `1048576`, `512k`, `64MiB`, `1 GB`.
+/// Parses a size in bytes: `1048576`, `512k`, `64MiB`, `1 GB`.
 #[must_use]
 pub fn bytes(text: &str) -> Option<u64> {
     in_units(text, &BYTES, 1)
 }
 
-/// A span of time, of milliseconds where no unit is given: `1500`, `100us`, `30s`, `7 days`.
+/// Parses a duration: `1500`, `100us`, `30s`, `7 days`. The default unit is milliseconds.
 #[must_use]
 pub fn period(text: &str) -> Option<Duration> {
     in_units(text, &MICROSECONDS, 1_000).map(Duration::from_micros)
 }
 
-/// True or false; also yes and no, on and off.
+/// Parses `true`/`false`, `yes`/`no` or `on`/`off`.
 #[must_use]
 pub fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
@@ -78,7 +78,7 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// The number in `text` times its unit, `bare` where it has none.
+/// Returns the number in `text` multiplied by its unit, or by `bare` if it has no unit.
 fn in_units(text: &str, units: &[(&str, u64)], bare: u64) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');

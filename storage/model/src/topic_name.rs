@@ -1,31 +1,31 @@
-//! Names of topics.
+//! Topic names and their validation.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A legal name of a topic: 1 to 249 of `a-zA-Z0-9._-`, neither `.` nor `..`.
+/// A valid topic name: 1 to 249 characters from `a-zA-Z0-9._-`, other than `.` and `..`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(String);
 
-/// Kafka's limit: with a partition's number it must make the name of a directory.
+/// Kafka's limit, which leaves room for a partition number in a directory name.
 pub const MAX_TOPIC_NAME_LEN: usize = 249;
 
-/// The topic where consumer groups keep their offsets and members, one of its partitions for
-/// every group. It has Kafka's name and its records have Kafka's format, so that tools can read it.
+/// The topic that stores consumer group offsets and membership. Each group maps to one partition.
+/// The name and record format are Kafka's, so that existing tools can read it.
 pub const GROUP_OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// The topic where the coordinators of transactions keep what they know, one of its partitions for every transactional
-/// id. Its records have Kafka's format.
+/// The topic that stores transaction coordinator state in Kafka's record format. Each transactional
+/// id maps to one partition.
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
-/// Whether a topic belongs to the broker itself: clients may read it, and neither make, change,
-/// write nor remove it.
+/// Whether a topic is internal. Clients may read internal topics but not create, alter, write to or
+/// delete them.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
     name == GROUP_OFFSETS_TOPIC || name == TRANSACTION_STATE_TOPIC
 }
 
-/// Why a text is not the name of a topic. The code is
+/// The reason why a topic name is invalid. The error code is
 /// [`crate::ErrorCode::InvalidTopicException`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
@@ -38,16 +38,16 @@ pub enum TopicNameError {
     /// `.` or `..`.
     #[error("a topic's name is neither . nor ..")]
     Dots,
-    /// A character out of the set.
+    /// A character is not allowed.
     #[error("a topic's name has only letters and digits of ASCII, '.', '_' and '-', not {0:?}")]
     Character(char),
 }
 
 impl TopicName {
-    /// Checks a name.
+    /// Validates a topic name.
     ///
     /// # Errors
-    /// [`TopicNameError`] with the first thing that is wrong.
+    /// [`TopicNameError`] for the first violated rule.
     pub fn parse(name: &str) -> Result<Self, TopicNameError> {
         if name.is_empty() {
             return Err(TopicNameError::Empty);

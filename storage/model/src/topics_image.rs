@@ -5,7 +5,7 @@ use crate::{SharedMap, TopicId};
 /// A topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
     /// Number of partitions.
     pub partitions: u32,
@@ -16,7 +16,7 @@ pub struct TopicImage {
 pub struct TopicsImage {
     /// The topics.
     pub by_name: SharedMap<String, TopicImage>,
-    /// Their names.
+    /// Topic names by id.
     pub by_id: SharedMap<TopicId, String>,
 }
 

@@ -1,5 +1,4 @@
-//! Gathers records into a batch, and writes the batch, or the whole frame that a producer
-//! sends, in one go.
+//! Builds a record batch, or the complete frame that a producer sends, from individual records.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,19 +10,19 @@ use crate::{
     FRAME_HEADER_LEN, LogId, MAX_BATCH_LEN, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
 
-/// What an idempotent producer stamps on a batch (KIP-98).
+/// The producer id, epoch and sequence that an idempotent producer sets on a batch (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerStamp {
-    /// The producer.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
     /// The sequence of the batch's first record.
     pub base_sequence: Sequence,
 }
 
 impl ProducerStamp {
-    /// What a batch of a producer without idempotence carries.
+    /// The values in a batch from a non-idempotent producer.
     pub const NONE: Self = Self {
         id: ProducerId::NONE,
         epoch: ProducerEpoch(-1),
@@ -31,28 +30,28 @@ impl ProducerStamp {
     };
 }
 
-/// How a batch is to be written.
+/// Options for building a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct BatchSpec {
     /// How to compress the records.
     pub compression: Compression,
-    /// The level, for gzip and zstd; `None` for their default. Brought into the range of
-    /// [`Compression::levels`].
+    /// The compression level for gzip and zstd, clamped to [`Compression::levels`]. `None` selects
+    /// the codec's default.
     pub level: Option<i32>,
     /// The idempotent producer's stamp, or `None`.
     pub producer: Option<ProducerStamp>,
 }
 
-/// A batch that cannot be.
+/// An error from building a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
-    /// A batch has at least one record.
+    /// The batch has no records.
     #[error("the batch has no records")]
     Empty,
     /// The batch would not fit a frame.
     #[error("the batch would have {len} bytes, a frame holds {MAX_BATCH_LEN}")]
     TooLarge {
-        /// Bytes that it would have.
+        /// The size that the batch would have, in bytes.
         len: usize,
     },
     /// The compressor failed.
@@ -60,7 +59,7 @@ pub enum BuildError {
     Compression(#[from] CompressionError),
 }
 
-/// Gathers records into one batch after the other, keeping its buffers.
+/// Builds record batches, reusing its buffers between them.
 #[derive(Default)]
 pub struct BatchBuilder {
     records: Vec<u8>,
@@ -82,22 +81,21 @@ impl std::fmt::Debug for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A builder without records.
+    /// Creates an empty builder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether the batches built from now on belong to a transaction of their producer.
+    /// Sets whether subsequent batches are transactional.
     pub fn set_in_transaction(&mut self, in_transaction: bool) {
         self.in_transaction = in_transaction;
     }
 
-    /// Adds a record after those that are there.
+    /// Appends a record.
     ///
     /// # Errors
-    /// [`BuildError::TooLarge`] when the batch would not fit a frame; the builder is as
-    /// before.
+    /// [`BuildError::TooLarge`] if the batch would not fit in a frame. The builder is unchanged.
     pub fn append<'h, H>(
         &mut self,
         key: Option<&[u8]>,
@@ -146,7 +144,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Bytes of the batch when it is not compressed.
+    /// Returns the uncompressed size of the batch in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         BATCH_HEADER_LEN + self.records.len()
@@ -158,19 +156,19 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// Records so far.
+    /// Returns the number of appended records.
     #[must_use]
     pub fn record_count(&self) -> u32 {
         self.count
     }
 
-    /// Forgets the records.
+    /// Removes all records.
     pub fn clear(&mut self) {
         self.records.clear();
         self.count = 0;
     }
 
-    /// The batch of the records so far, which are forgotten.
+    /// Builds a batch from the appended records and clears the builder.
     ///
     /// # Errors
     /// [`BuildError`]; the records are kept.
@@ -180,11 +178,11 @@ impl BatchBuilder {
         Ok(out.into())
     }
 
-    /// Appends to `out` the frame that a producer sends to `log`: header, batch of the
-    /// records so far, and padding. The records are forgotten.
+    /// Appends to `out` the frame that a producer sends to `log` (header, batch and padding), and
+    /// clears the builder.
     ///
     /// # Errors
-    /// [`BuildError`]; the records are kept and `out` is as before.
+    /// [`BuildError`]; the records are kept and `out` is unchanged.
     pub fn build_frame(
         &mut self,
         log: LogId,
@@ -203,7 +201,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Appends the batch to `out` and forgets the records; on error changes neither.
+    /// Appends the batch to `out` and clears the builder. On error, both are unchanged.
     fn write_batch(
         &mut self,
         spec: &BatchSpec,
@@ -254,7 +252,7 @@ impl BatchBuilder {
     }
 }
 
-/// Bytes of a record after its length.
+/// Returns the encoded size of a record, excluding its length prefix.
 fn body_len<'h>(
     timestamp_delta: i64,
     offset_delta: u32,
@@ -295,7 +293,7 @@ fn write_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     }
 }
 
-/// A length in memory is below 2^63; a saturated sum is refused as too large.
+/// Converts a length. Real lengths are below 2^63; a saturated sum is later rejected as too large.
 fn as_long(len: usize) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
 }

@@ -1,11 +1,14 @@
-//! Kafka's five compressions, with what they write and how much they may read out.
+//! Kafka's five compression types, with bounded decompression.
 //!
-//! Decompression writes into one buffer that is kept from batch to batch, and stops with
-//! [`CompressionError::TooLarge`] at the caller's limit. What a decoder allocates besides
-//! does not follow the data: gzip below 200 KiB, lz4 at most three blocks of the 4 MiB (8 in
-//! the legacy format) that the frame's descriptor may ask for, snappy nothing, zstd some
-//! 150 KiB, for it decodes straight into the buffer and needs no window of its own, whatever
-//! window the frame declares.
+//! Decompression writes into one buffer that is reused between batches, and fails with
+//! [`CompressionError::TooLarge`] at the caller's limit. A decoder's other allocations do not
+//! depend on the data size:
+//! - gzip allocates less than 200 KiB.
+//! - lz4 allocates at most three blocks of the size in the frame descriptor, which is up to 4 MiB
+//!   (8 MiB in the legacy format).
+//! - snappy allocates nothing.
+//! - zstd allocates about 150 KiB. It decodes directly into the buffer, so it needs no window,
+//!   whatever window size the frame declares.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -21,7 +24,7 @@ use super::BatchError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 #[repr(u8)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None = 0,
     /// gzip (RFC 1952).
@@ -35,10 +38,10 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// All of them, in the order of their numbers.
+    /// All compression types, ordered by id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// Kafka's name.
+    /// Returns the name that Kafka uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -50,7 +53,7 @@ impl Compression {
         }
     }
 
-    /// The compression levels that it knows, for those that have levels.
+    /// Returns the range of valid compression levels, if the codec has levels.
     #[must_use]
     pub fn levels(self) -> Option<std::ops::RangeInclusive<i32>> {
         match self {
@@ -60,7 +63,7 @@ impl Compression {
         }
     }
 
-    /// The compression that the lowest three bits of a batch's attributes name.
+    /// Decodes the lowest three bits of a batch's attributes.
     ///
     /// # Errors
     /// [`BatchError::UnknownCompression`].
@@ -76,7 +79,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// The text names no compression.
+/// The string is not the name of a compression type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a compression is one of none, gzip, snappy, lz4 and zstd")]
 pub struct UnknownCompressionName;
@@ -91,10 +94,10 @@ impl FromStr for Compression {
     }
 }
 
-/// Compressed records that cannot be had back.
+/// An error from compressing or decompressing records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
-    /// They would be more than the caller accepts.
+    /// The decompressed records exceed the caller's limit.
     #[error("the records decompress to more than {limit} bytes")]
     TooLarge {
         /// The caller's limit.
@@ -103,14 +106,14 @@ pub enum CompressionError {
     /// The compressed bytes are damaged.
     #[error("{compression}: {why}")]
     Malformed {
-        /// By which compression they were read.
+        /// The codec that failed.
         compression: Compression,
-        /// What its decoder says.
+        /// The codec's error message.
         why: String,
     },
 }
 
-/// Decompresses the records of one batch after the other, keeping its buffers.
+/// Decompresses record batches, reusing its buffers between them.
 #[derive(Default)]
 pub struct Decompressor {
     out: Vec<u8>,
@@ -125,32 +128,32 @@ impl fmt::Debug for Decompressor {
     }
 }
 
-/// A buffer that grew beyond this for one batch is given back at the next.
+/// A buffer that has grown beyond this size is freed before the next batch.
 const RETAINED_CAPACITY: usize = 8 << 20;
 
-/// The first guess at how much is in compressed records that do not say.
+/// The initial estimate of the compression ratio when the data does not declare its uncompressed
+/// size.
 const GUESSED_RATIO: usize = 4;
 
-/// Snappy's densest element is a copy of 64 bytes in 3; a declared length beyond that
-/// ratio cannot be reached.
+/// Snappy's densest element encodes a 64-byte copy in 3 bytes, so a declared length above this
+/// ratio is invalid.
 const SNAPPY_MAX_RATIO: usize = 22;
 
-/// What `snappy-java` writes before its blocks: its magic, a version and the oldest version
-/// that can read it.
+/// The `snappy-java` stream header: magic, version and minimum compatible version.
 const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
 const XERIAL_MAGIC_LEN: usize = 8;
 
-/// Uncompressed bytes of one block, as `snappy-java` cuts them.
+/// The uncompressed block size that `snappy-java` uses.
 const XERIAL_BLOCK_LEN: usize = 32 << 10;
 
 impl Decompressor {
-    /// A decompressor that owns nothing yet.
+    /// Creates a decompressor without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Bytes that the buffer holds at present.
+    /// Returns the current capacity of the buffer in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.out.capacity()
@@ -159,7 +162,7 @@ impl Decompressor {
     /// Decompresses `stored` to at most `limit` bytes.
     ///
     /// # Errors
-    /// [`CompressionError`]: too much, or damaged.
+    /// [`CompressionError`] if the output exceeds `limit` or the input is corrupt.
     pub fn decompress(
         &mut self,
         compression: Compression,
@@ -242,14 +245,14 @@ impl Decompressor {
         Ok(())
     }
 
-    /// Decodes the whole frame into the buffer at once, and again into one of twice the
-    /// size while it does not fit: at most twice the work, and no window to allocate.
+    /// Decodes the whole frame in one call, doubling the buffer and retrying until it fits. This
+    /// costs at most twice the work and avoids allocating a window.
     fn zstd(&mut self, stored: &[u8], limit: usize) -> Result<(), CompressionError> {
         let guess = match get_frame_content_size(stored) {
             Ok(Some(len)) if len > limit as u64 => {
                 return Err(CompressionError::TooLarge { limit });
             }
-            // Only reserved, never touched beyond what is decoded.
+            // The memory is only reserved; pages beyond the decoded data are never touched.
             Ok(Some(len)) => usize::try_from(len).unwrap_or(limit),
             Ok(None) | Err(_) => stored.len().saturating_mul(GUESSED_RATIO),
         };
@@ -276,7 +279,7 @@ impl Decompressor {
     }
 }
 
-/// How zstd names `ZSTD_error_dstSize_tooSmall`.
+/// zstd's message for `ZSTD_error_dstSize_tooSmall`.
 const ZSTD_NO_ROOM: &str = "Destination buffer is too small";
 
 fn malformed(compression: Compression, why: impl ToString) -> CompressionError {
@@ -286,7 +289,7 @@ fn malformed(compression: Compression, why: impl ToString) -> CompressionError {
     }
 }
 
-/// Compresses the records of one batch after the other, keeping its state.
+/// Compresses record batches, reusing codec state between them.
 #[derive(Default)]
 pub struct Compressor {
     zstd: Option<CCtx<'static>>,
@@ -300,7 +303,7 @@ impl fmt::Debug for Compressor {
 }
 
 impl Compressor {
-    /// Appends `records`, compressed, to `out`. A level out of range is brought into it.
+    /// Compresses `records` and appends them to `out`. The level is clamped to the codec's range.
     pub(super) fn compress(
         &mut self,
         compression: Compression,
@@ -371,7 +374,7 @@ fn gzip(level: Option<i32>, records: &[u8], out: &mut Vec<u8>) -> Result<(), Com
     written.map_err(|error| malformed(Compression::Gzip, error))
 }
 
-/// Independent blocks of 64 KiB without checksums, as Kafka's Java client writes them.
+/// Writes independent 64 KiB blocks without checksums, as Kafka's Java client does.
 fn lz4(records: &[u8], out: &mut Vec<u8>) -> Result<(), CompressionError> {
     let info = FrameInfo::new()
         .block_mode(BlockMode::Independent)

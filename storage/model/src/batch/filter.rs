@@ -1,32 +1,33 @@
-//! Takes records out of a batch. Those that stay are the same bytes at the same offsets: nothing of them is
-//! encoded again, for they count from the header's base offset and base timestamp, which stay too.
+//! Removes records from a batch. Retained records keep their bytes and offsets. They need no
+//! re-encoding because they are relative to the header's base offset and base timestamp, which do
+//! not change.
 
 use super::compression::Compressor;
 use super::{BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, Decompressor, TimestampType};
 use super::{RecordBatch, Records};
 use crate::{MAX_BATCH_LEN, Timestamp};
 
-/// The most that the records of a batch may be when they are not compressed: what is left of them fits a
-/// batch even if it cannot be compressed again.
+/// The maximum uncompressed size of a batch's records. The limit ensures that the retained records
+/// fit in a batch even if they cannot be compressed again.
 pub const FILTER_LIMIT: usize = MAX_BATCH_LEN - BATCH_HEADER_LEN;
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filtered {
-    /// Records that stay.
+    /// The number of retained records.
     pub kept: u32,
-    /// Records that go.
+    /// The number of removed records.
     pub removed: u32,
 }
 
-/// Takes records out of one batch after the other, keeping its buffers.
+/// Removes records from batches, reusing its buffers between them.
 #[derive(Default)]
 pub struct BatchFilter {
     scratch: Decompressor,
     compressor: Compressor,
     compressed: Vec<u8>,
     stays: Vec<bool>,
-    /// The records that stay of the batch that was filtered last.
+    /// The retained records of the most recently filtered batch.
     kept: Vec<u8>,
     kept_count: u32,
     max_timestamp: Timestamp,
@@ -41,10 +42,10 @@ impl std::fmt::Debug for BatchFilter {
 }
 
 impl BatchFilter {
-    /// Asks `judge` which records of a batch stay: it says so of each, in order.
+    /// Filters a batch. `judge` pushes one flag per record, in order: `true` retains the record.
     ///
     /// # Errors
-    /// [`BatchError`]: the records do not decompress, to no more than [`FILTER_LIMIT`], or cannot be read.
+    /// [`BatchError`] if the records are malformed or do not decompress within [`FILTER_LIMIT`].
     pub fn filter(
         &mut self,
         batch: RecordBatch<'_>,
@@ -80,11 +81,12 @@ impl BatchFilter {
         })
     }
 
-    /// Appends to `out` what is left of `batch`, which was filtered last and lost some of its records: with its compression, unless that
-    /// does not make it shorter. Returns the new header.
+    /// Appends the retained records of `batch` to `out` as a new batch, and returns its header.
+    /// `batch` must be the most recently filtered batch and must have lost some of its records. The
+    /// original codec is used unless compression does not reduce the size.
     ///
     /// # Errors
-    /// [`BatchError`] when the compressor fails; `out` is as before.
+    /// [`BatchError`] if compression fails; `out` is unchanged.
     pub fn write(
         &mut self,
         batch: &BatchHeader,

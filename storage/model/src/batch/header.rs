@@ -19,10 +19,10 @@
 use super::{BatchError, Compression, MIN_RECORD_LEN, ProducerStamp};
 use crate::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// Bytes of a record batch before its records.
+/// The size of a record batch header in bytes.
 pub const BATCH_HEADER_LEN: usize = 61;
 
-/// Bytes of the base offset and the length, which the length does not count.
+/// The size of the base offset and length fields, which the length field excludes.
 pub const BATCH_OVERHEAD: usize = 12;
 
 /// The version that Millrace stores.
@@ -33,10 +33,10 @@ const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 
-/// What a batch's timestamps mean: Kafka's `message.timestamp.type`.
+/// The meaning of a batch's timestamps: Kafka's `message.timestamp.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum TimestampType {
-    /// The producer's clock when it made the record.
+    /// The producer's time when it created the record.
     #[default]
     CreateTime,
     /// The broker's clock when it appended the batch; the same for all of its records.
@@ -44,7 +44,7 @@ pub enum TimestampType {
 }
 
 impl TimestampType {
-    /// Kafka's name.
+    /// Returns the name that Kafka uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -66,13 +66,13 @@ impl Attributes {
     const DELETE_HORIZON: u16 = 1 << 6;
     const RESERVED: u16 = !0b111_1111;
 
-    /// The bits that name the compression.
+    /// Returns the compression type bits.
     #[must_use]
     pub const fn compression_bits(self) -> u8 {
         (self.0 & Self::COMPRESSION) as u8
     }
 
-    /// What the timestamps mean.
+    /// Returns the timestamp type.
     #[must_use]
     pub const fn timestamp_type(self) -> TimestampType {
         match self.0 & Self::LOG_APPEND_TIME {
@@ -99,16 +99,16 @@ impl Attributes {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// Whether a bit is set that has no meaning yet.
+    /// Whether any reserved bit is set.
     #[must_use]
     pub const fn has_reserved_bits(self) -> bool {
         self.0 & Self::RESERVED != 0
     }
 
-    /// Those of a transaction's marker.
+    /// The attributes of a transaction marker.
     pub(super) const MARKER: Self = Self(Self::TRANSACTIONAL | Self::CONTROL);
 
-    /// The same, of a batch in a transaction.
+    /// Returns these attributes with the transactional flag set.
     pub(super) const fn in_transaction(self) -> Self {
         Self(self.0 | Self::TRANSACTIONAL)
     }
@@ -130,7 +130,7 @@ impl Attributes {
 pub struct BatchHeader {
     /// Offset of the first record. A producer sends 0, the broker assigns it.
     pub base_offset: Offset,
-    /// Bytes of the whole batch.
+    /// Size of the whole batch in bytes.
     pub len: usize,
     /// Leader epoch under which the batch was appended; a producer sends -1 or 0.
     pub partition_leader_epoch: i32,
@@ -138,13 +138,13 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Flags.
     pub attributes: Attributes,
-    /// How the records are compressed, as the attributes say.
+    /// The compression type, decoded from the attributes.
     pub compression: Compression,
-    /// Offset of the last record less `base_offset`.
+    /// Offset of the last record minus `base_offset`.
     pub last_offset_delta: u32,
-    /// Timestamp that the records' deltas count from: that of the first record.
+    /// Timestamp of the first record, to which the timestamp deltas are relative.
     pub base_timestamp: Timestamp,
-    /// Largest timestamp by the producer's account, or the time of append.
+    /// Largest timestamp as reported by the producer, or the log append time.
     pub max_timestamp: Timestamp,
     /// The idempotent producer, or [`ProducerId::NONE`].
     pub producer_id: ProducerId,
@@ -152,16 +152,16 @@ pub struct BatchHeader {
     pub producer_epoch: ProducerEpoch,
     /// The sequence of the first record.
     pub base_sequence: Sequence,
-    /// Number of records. Compaction may take some, or all, away.
+    /// Number of records. Compaction may remove some or all of them.
     pub record_count: u32,
 }
 
 impl BatchHeader {
-    /// Reads and checks the header that `bytes` starts with. [`BatchHeader::len`] tells where
-    /// the batch ends; that it is whole and its CRC are for [`super::RecordBatch::check`].
+    /// Parses and validates the header at the start of `bytes`. [`BatchHeader::len`] gives the end
+    /// of the batch; [`super::RecordBatch::check`] verifies completeness and the CRC.
     ///
     /// # Errors
-    /// [`BatchError`] with what does not hold.
+    /// A [`BatchError`] that names the failed check.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(bytes) = bytes.first_chunk::<BATCH_HEADER_LEN>() else {
             return Err(BatchError::TooShort {
@@ -192,7 +192,7 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Whether the checksum holds of bytes that are as long as a header at least.
+    /// Whether `bytes` contains at least a header and its CRC matches.
     pub(super) fn is_whole(bytes: &[u8]) -> bool {
         let header = bytes.first_chunk::<BATCH_HEADER_LEN>();
         header.is_some_and(|header| {
@@ -210,8 +210,8 @@ impl BatchHeader {
         })
     }
 
-    /// The largest timestamp that the header vouches for. Some clients leave the max
-    /// timestamp empty; the first record's is known even then.
+    /// Returns the largest timestamp known from the header. Some clients leave the max timestamp
+    /// unset, so the first record's timestamp is also considered.
     #[must_use]
     pub fn largest_timestamp(&self) -> Timestamp {
         match self.attributes.timestamp_type() {
@@ -220,7 +220,7 @@ impl BatchHeader {
         }
     }
 
-    /// The CRC of a whole batch's bytes.
+    /// Computes the CRC of a complete batch.
     pub(crate) fn compute_crc(batch: &[u8]) -> u32 {
         crc32c::crc32c(&batch[ATTRIBUTES_AT..])
     }
@@ -289,7 +289,7 @@ fn unsigned_long(
     u64::try_from(i64::from_be_bytes(take(bytes, at))).map_err(|_| BatchError::Header(negative))
 }
 
-/// Bytes of the whole batch by its header.
+/// Returns the total batch size that the header declares.
 fn batch_len(bytes: &[u8; BATCH_HEADER_LEN]) -> Result<usize, BatchError> {
     let stated = unsigned(bytes, 8, "the length is negative")? as usize;
     let len = stated + BATCH_OVERHEAD;

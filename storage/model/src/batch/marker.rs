@@ -1,12 +1,12 @@
-//! The marker with which a coordinator ends a transaction in each of its partitions (KIP-98): a control batch of one
-//! record, never compressed.
+//! Transaction markers (KIP-98). A coordinator ends a transaction by writing a marker to each of
+//! its partitions. A marker is an uncompressed control batch with one record.
 //!
-//! | of the record | content |
+//! | record field | content, with sizes in bytes |
 //! | --- | --- |
-//! | key | version 2, 0; type 2, 0 for an abort and 1 for a commit |
-//! | value | version 2, 0; coordinator epoch 4 |
+//! | key | version (2): 0; type (2): 0 for abort, 1 for commit |
+//! | value | version (2): 0; coordinator epoch (4) |
 //!
-//! All big-endian. Higher versions begin with the same fields.
+//! All fields are big-endian. Later versions begin with the same fields.
 
 use super::record::StoredRecord;
 use super::{Attributes, BATCH_HEADER_LEN, BatchHeader, Compression, RecordBatch};
@@ -14,17 +14,17 @@ use crate::{
     CoordinatorEpoch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
 
-/// Bytes of a marker's batch.
+/// The size of a marker batch in bytes.
 pub const MARKER_BATCH_LEN: usize = BATCH_HEADER_LEN + RECORD_LEN;
 
-/// Bytes of its record.
+/// The size of the marker's record in bytes.
 const RECORD_LEN: usize = 17;
 
-/// Where the type stands in the record, and the coordinator epoch.
+/// Positions of the type and the coordinator epoch in the record.
 const TYPE_AT: usize = 7;
 const COORDINATOR_EPOCH_AT: usize = 12;
 
-/// The record of a commit by a coordinator of epoch 0.
+/// Record template: a commit marker with coordinator epoch 0.
 const RECORD: [u8; RECORD_LEN] = [
     32, 0, 0, 0, // length 16, attributes, deltas
     8, 0, 0, 0, 1, // key
@@ -32,30 +32,30 @@ const RECORD: [u8; RECORD_LEN] = [
     0, // headers
 ];
 
-/// How a transaction ends.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionResult {
-    /// Nothing of it counts.
+    /// The transaction's records are discarded.
     Abort,
-    /// All of it counts.
+    /// The transaction's records take effect.
     Commit,
 }
 
 /// The end of a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionMarker {
-    /// Whose transaction.
+    /// The producer that owns the transaction.
     pub producer: ProducerId,
-    /// The producer's epoch from here on.
+    /// The producer's epoch from this marker on.
     pub epoch: ProducerEpoch,
-    /// How it ends.
+    /// Commit or abort.
     pub result: TransactionResult,
-    /// The coordinator that says so.
+    /// The epoch of the coordinator that wrote the marker.
     pub coordinator_epoch: CoordinatorEpoch,
 }
 
 impl TransactionMarker {
-    /// The marker that a batch is. `None` of data, and of control records that end no transaction.
+    /// Parses a batch as a marker. Returns `None` for data batches and other control records.
     #[must_use]
     pub fn of(batch: &RecordBatch<'_>) -> Option<Self> {
         let header = batch.header();
@@ -77,7 +77,8 @@ impl TransactionMarker {
         })
     }
 
-    /// Writes the marker's batch at its place in the log into `batch`, and returns its header.
+    /// Writes the marker batch with the given offset and leader epoch into `batch`, and returns its
+    /// header.
     pub(crate) fn write(
         &self,
         base: Offset,

@@ -1,12 +1,12 @@
-//! Kafka's record batch, version 2: the only one that Millrace stores.
+//! Kafka's record batch format, version 2, which is the only version that Millrace stores.
 //!
-//! A [`RecordBatch`] borrows its bytes and was checked: length, version and CRC. Records
-//! are read by [`RecordBatch::records`], which decompresses when it must, never beyond a
-//! limit that the caller names. [`BatchBuilder`] writes batches. Every count and length is
-//! held against the bytes that remain before anything is allocated or read.
+//! A [`RecordBatch`] borrows its bytes and has a validated length, version and CRC.
+//! [`RecordBatch::records`] reads the records, decompressing them if necessary up to a limit set by
+//! the caller. [`BatchBuilder`] writes batches. Every count and length is checked against the
+//! remaining bytes before anything is allocated or read.
 //!
-//! Absent on purpose: versions 0 and 1, which no living client sends, and control records other than
-//! [`TransactionMarker`]s, which are read as plain records.
+//! Versions 0 and 1 are not supported because no current client sends them. Control records other
+//! than [`TransactionMarker`]s are read as plain records.
 
 mod builder;
 mod compression;
@@ -28,42 +28,42 @@ pub use survey::{RecordFault, RecordRules, Survey, Unpacked};
 
 use crate::ErrorCode;
 
-/// Bytes that are not the record batch that they should be.
+/// An error from parsing or validating a record batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end before the batch does.
+    /// The batch is truncated.
     #[error("needs {needed} bytes, has fewer")]
     TooShort {
-        /// Bytes that the header, or the batch, takes.
+        /// The size of the header or the batch in bytes.
         needed: usize,
     },
-    /// The stated length cannot be that of this batch.
+    /// The declared length is invalid for this batch.
     #[error("a length of {stated} bytes is not that of the batch")]
     Length {
-        /// The batch's length by its header.
+        /// The length that the header declares.
         stated: usize,
     },
-    /// Not version 2.
+    /// The magic byte is not 2.
     #[error("magic {0} is not served, only 2 is")]
     Magic(i8),
-    /// The CRC does not hold.
+    /// The CRC does not match.
     #[error("the CRC does not hold")]
     Crc,
-    /// A field of the header cannot be what it is.
+    /// A header field is invalid.
     #[error("{0}")]
     Header(&'static str),
-    /// None of Kafka's five compression types.
+    /// The compression type is not one of Kafka's five.
     #[error("compression type {0} is unknown")]
     UnknownCompression(u8),
-    /// The records do not decompress, or to more than the limit.
+    /// The records fail to decompress or exceed the size limit.
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// A record cannot be read.
     #[error("record {index}: {what}")]
     Record {
-        /// Which record of the batch, counted from 0.
+        /// Zero-based index of the record in the batch.
         index: u32,
-        /// What does not hold.
+        /// A description of the defect.
         what: &'static str,
     },
     /// Bytes remain after the last record.
@@ -72,7 +72,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// The code that tells a client.
+    /// Returns the error code for the client.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -88,7 +88,7 @@ impl BatchError {
     }
 }
 
-/// A whole record batch whose length, version and CRC hold.
+/// A complete record batch with a valid length, version and CRC.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordBatch<'a> {
     header: BatchHeader,
@@ -96,13 +96,14 @@ pub struct RecordBatch<'a> {
 }
 
 impl<'a> RecordBatch<'a> {
-    /// Checks that `bytes` is exactly one record batch, with one pass over it for its CRC.
+    /// Checks that `bytes` is exactly one record batch. Reads the bytes once, for the CRC.
     ///
     /// # Errors
-    /// [`BatchError`] with what does not hold.
+    /// A [`BatchError`] that names the failed check.
     pub fn check(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes).map_err(|error| match error {
-            // Fields that contradict each other were sent so only if the checksum over them holds.
+            // Inconsistent fields are the sender's fault only if the CRC matches; otherwise the
+            // batch is corrupt.
             BatchError::Header(_) | BatchError::UnknownCompression(_)
                 if !BatchHeader::is_whole(bytes) =>
             {
@@ -122,7 +123,7 @@ impl<'a> RecordBatch<'a> {
         Ok(Self { header, bytes })
     }
 
-    /// The batch of bytes whose checks are done.
+    /// Wraps bytes that have already been validated.
     pub(crate) fn trusted(header: BatchHeader, bytes: &'a [u8]) -> Self {
         debug_assert!(Self::check(bytes).is_ok_and(|batch| batch.header == header));
         Self { header, bytes }
@@ -152,12 +153,12 @@ impl<'a> RecordBatch<'a> {
         self.header.producer()
     }
 
-    /// The records. Those of a compressed batch are decompressed into `scratch` first, up
-    /// to `limit` bytes; those of an uncompressed one are read in place without allocating.
+    /// Returns an iterator over the records. A compressed batch is first decompressed into
+    /// `scratch`, up to `limit` bytes. An uncompressed batch is read in place without allocating.
     ///
     /// # Errors
-    /// [`BatchError::Compression`] when they do not decompress or to more than `limit`. What
-    /// is wrong with a record itself shows when the iterator comes to it.
+    /// [`BatchError::Compression`] if the records fail to decompress or exceed `limit`. The
+    /// iterator reports a malformed record when it reaches it.
     pub fn records<'s>(
         &self,
         scratch: &'s mut Decompressor,

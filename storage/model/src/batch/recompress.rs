@@ -1,5 +1,5 @@
-//! A producer's batch under another header: in another codec, as a topic's `compression.type` asks, or with the timestamp that
-//! its records say. Records, numbers and producer stay.
+//! Rewrites a produced batch with another codec, as required by the topic's `compression.type`, or
+//! with a corrected max timestamp. Records, offsets and producer fields are unchanged.
 
 use super::compression::Compressor;
 use super::{
@@ -8,11 +8,12 @@ use super::{
 use crate::{MAX_BATCH_LEN, Timestamp};
 
 impl Unpacked<'_> {
-    /// The batch in `codec`, at a `level` that is brought into the range of [`Compression::levels`], or at the codec's
-    /// default. `latest` is the largest timestamp of its records.
+    /// Returns the batch compressed with `codec`. `level` is clamped to [`Compression::levels`];
+    /// `None` selects the codec's default. `latest` is the largest timestamp of the records.
     ///
     /// # Errors
-    /// [`BatchError::Length`] when it would not fit a frame; [`BatchError::Compression`] when the compressor fails.
+    /// [`BatchError::Length`] if the result would not fit in a frame; [`BatchError::Compression`]
+    /// if compression fails.
     pub fn recompress(
         &self,
         codec: Compression,
@@ -37,7 +38,8 @@ impl Unpacked<'_> {
 }
 
 impl RecordBatch<'_> {
-    /// The same batch with `latest` as its largest timestamp, if its header says another.
+    /// Returns a copy of the batch with `latest` as its max timestamp, or `None` if the header
+    /// needs no change.
     #[must_use]
     pub fn redated(&self, latest: Timestamp) -> Option<Vec<u8>> {
         let mut header = self.header.dated(latest);
@@ -50,7 +52,7 @@ impl RecordBatch<'_> {
 }
 
 impl BatchHeader {
-    /// The header with the largest timestamp of its records, where it tells their producer's time.
+    /// Returns the header with `latest` as its max timestamp if the timestamp type is `CreateTime`.
     fn dated(self, latest: Timestamp) -> Self {
         match self.attributes.timestamp_type() {
             TimestampType::CreateTime => Self {

@@ -1,7 +1,7 @@
-//! Reads records off the uncompressed bytes of a batch, one after the other, in place.
+//! Reads records in place from the uncompressed bytes of a batch.
 //!
-//! A record is its length and then: attributes, timestamp delta, offset delta, key, value,
-//! and headers, where lengths and counts are varints and a length of -1 is a null.
+//! A record consists of its length, attributes, timestamp delta, offset delta, key, value and
+//! headers. Lengths and counts are varints, and a length of -1 means null.
 
 use std::fmt;
 use std::iter::FusedIterator;
@@ -10,25 +10,25 @@ use super::varint::{read_int, read_long};
 use super::{BatchError, BatchHeader, TimestampType};
 use crate::{Offset, Timestamp};
 
-/// Bytes of the smallest record: null key, null value, no headers, one byte a field.
+/// The size of the smallest record: null key, null value, no headers, one byte per field.
 pub const MIN_RECORD_LEN: usize = 7;
 
 /// One record, borrowed from its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// When it was made or appended, see [`TimestampType`].
+    /// The create time or log append time; see [`TimestampType`].
     pub timestamp: Timestamp,
-    /// Its key, or null.
+    /// The key, or null.
     pub key: Option<&'a [u8]>,
-    /// Its value, or null.
+    /// The value, or null.
     pub value: Option<&'a [u8]>,
     headers: Headers<'a>,
 }
 
 impl<'a> Record<'a> {
-    /// Its headers in the producer's order. A key may occur more than once (KIP-82).
+    /// Returns the headers in the producer's order. A key may occur more than once (KIP-82).
     #[must_use]
     pub fn headers(&self) -> Headers<'a> {
         self.headers
@@ -56,9 +56,9 @@ impl fmt::Debug for Record<'_> {
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Its name: UTF-8 by convention, which nobody enforces.
+    /// The header name. It is UTF-8 by convention, which is not enforced.
     pub key: &'a [u8],
-    /// Its value, or null.
+    /// The value, or null.
     pub value: Option<&'a [u8]>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Iterator for Headers<'a> {
 impl ExactSizeIterator for Headers<'_> {}
 impl FusedIterator for Headers<'_> {}
 
-/// A record as it stands in its batch, whose header gives its numbers their meaning.
+/// A record as stored in a batch, with offset and timestamp relative to the batch header.
 pub(super) struct StoredRecord<'a> {
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
@@ -95,8 +95,8 @@ pub(super) struct StoredRecord<'a> {
 }
 
 impl<'a> StoredRecord<'a> {
-    /// Takes the next record off the front of `bytes`, or says what is wrong with it. Inlined, so that who asks for a few of
-    /// its fields does not pay for the rest.
+    /// Parses the next record from the front of `bytes`, or returns a description of the defect.
+    /// Inlined so that callers that use few fields do not pay for the rest.
     #[inline(always)]
     pub(super) fn read(bytes: &mut &'a [u8]) -> Result<Self, &'static str> {
         let len = read_int(bytes).ok_or("its length is cut off")?;
@@ -118,7 +118,7 @@ impl<'a> StoredRecord<'a> {
         }
     }
 
-    /// When it was made, by its producer's clock.
+    /// Returns the record's create time.
     pub(super) const fn timestamp(&self, base: Timestamp) -> Timestamp {
         Timestamp(base.0.wrapping_add(self.timestamp_delta))
     }
@@ -130,7 +130,7 @@ pub struct Records<'a> {
     bytes: &'a [u8],
     index: u32,
     count: u32,
-    /// The smallest delta that the next record may have.
+    /// The smallest offset delta that the next record may have.
     next_delta: u32,
     last_delta: u32,
     base_offset: Offset,
@@ -156,7 +156,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// The bytes of the records that are still to come.
+    /// Returns the bytes of the remaining records.
     pub(super) const fn ahead(&self) -> &'a [u8] {
         self.bytes
     }
@@ -173,7 +173,8 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// Offsets grow from record to record, inside of what the batch's header states.
+    /// Converts a delta to an offset. Deltas must increase and stay within the range that the batch
+    /// header declares.
     fn offset(&mut self, delta: i32) -> Result<Offset, &'static str> {
         let delta = u32::try_from(delta).map_err(|_| "its offset delta is negative")?;
         if delta < self.next_delta || delta > self.last_delta {
@@ -205,7 +206,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl FusedIterator for Records<'_> {}
 
-/// Bytes with a length before them, where -1 stands for null.
+/// Reads length-prefixed bytes. A length of -1 means null.
 #[inline(always)]
 fn read_nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     match read_int(bytes)? {

@@ -1,24 +1,25 @@
-//! What a producer's records say, held against what their batch's header says of them.
+//! Validates a produced batch's records against its header.
 //!
-//! A CRC vouches for the way, not for the client. So a broker passes over the records once before it keeps them: each
-//! must be one, they must be numbered 0, 1, 2 and so on, as many as the header counts, and nothing may follow. Otherwise
-//! every consumer would stand still before them. On the way it learns between which timestamps they lie, which some clients
-//! leave out of the header or get wrong; retention and searches by time go by that.
+//! A CRC detects corruption in transit, but not a faulty client. The broker therefore scans the
+//! records once before storing them: each must be well formed, their offset deltas must be 0, 1, 2
+//! and so on, their number must match the header, and no bytes may follow. A batch that violates
+//! this would block every consumer. The scan also finds the timestamp range, which some clients
+//! omit from the header or set incorrectly. Retention and lookups by timestamp depend on that
+//! range.
 //!
-//! Of a record only its lengths and numbers are read, so the pass costs by the record and hardly by its bytes, and it
-//! allocates nothing.
+//! Only lengths and deltas are read, so the cost depends on the number of records and hardly on
+//! their size. The scan does not allocate.
 
 use super::record::StoredRecord;
 use super::{BatchError, BatchHeader, Decompressor, RecordBatch, TimestampType};
 use crate::Timestamp;
 
-/// What the records of a batch have in common.
+/// A summary of the records in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Survey {
-    /// The smallest timestamp by the producer's clock, leaving out records that have none; [`Timestamp::NONE`] if no record
-    /// has one.
+    /// The smallest create time among records that have one, or [`Timestamp::NONE`] if none has.
     pub earliest: Timestamp,
-    /// The largest; [`Timestamp::NONE`] if no record has one.
+    /// The largest create time, or [`Timestamp::NONE`] if no record has one.
     pub latest: Timestamp,
     /// Whether a record has no timestamp.
     pub any_timeless: bool,
@@ -26,25 +27,25 @@ pub struct Survey {
     pub any_keyless: bool,
 }
 
-/// Why a record is refused, for its producer.
+/// The reason why a record is rejected, as reported to the producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordFault {
-    /// Its place in the batch, from 0 on.
+    /// Zero-based index of the record in the batch.
     pub index: u32,
-    /// What is wrong with it.
+    /// A description of the defect.
     pub what: String,
 }
 
-/// What a topic asks of each record.
+/// A topic's requirements for each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRules {
-    /// It has a key, as in a topic that is compacted.
+    /// Whether a key is required, as in a compacted topic.
     pub needs_key: bool,
-    /// The smallest and the largest timestamp, where those of the producer are kept.
+    /// The smallest and largest allowed timestamps, if the topic keeps the producer's timestamps.
     pub timestamps: Option<(Timestamp, Timestamp)>,
 }
 
-/// The records of a batch as they are without compression.
+/// The uncompressed records of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Unpacked<'a> {
     pub(super) header: BatchHeader,
@@ -52,7 +53,8 @@ pub struct Unpacked<'a> {
 }
 
 impl<'a> RecordBatch<'a> {
-    /// The records, decompressed into `scratch` where they have to be, up to `limit` bytes.
+    /// Returns the uncompressed records, decompressing up to `limit` bytes into `scratch` if
+    /// necessary.
     ///
     /// # Errors
     /// [`BatchError::Compression`].
@@ -72,7 +74,7 @@ impl<'a> RecordBatch<'a> {
 }
 
 impl Unpacked<'_> {
-    /// Passes over the records. See the module's documentation.
+    /// Validates the records against the header and returns their summary.
     ///
     /// # Errors
     /// [`BatchError::Record`] or [`BatchError::Trailing`].
@@ -80,8 +82,8 @@ impl Unpacked<'_> {
         Survey::of(&self.header, self.records)
     }
 
-    /// Names the records that a topic does not take: at most `most`, and how many there are in all. Those behind one that
-    /// cannot be read are not looked at.
+    /// Returns the number of records that violate `rules`, and details for at most `most` of them.
+    /// The scan stops at the first unreadable record.
     #[must_use]
     pub fn faults(&self, rules: &RecordRules, most: usize) -> (usize, Vec<RecordFault>) {
         let (mut records, mut count, mut faults) = (self.records, 0, Vec::new());
@@ -107,7 +109,7 @@ impl Unpacked<'_> {
 }
 
 impl Survey {
-    /// Passes over uncompressed records.
+    /// Validates and summarizes uncompressed records.
     pub(crate) fn of(header: &BatchHeader, mut records: &[u8]) -> Result<Self, BatchError> {
         let none = Timestamp::NONE;
         let (mut earliest, mut latest) = (Timestamp(i64::MAX), none);
@@ -139,7 +141,7 @@ impl Survey {
         })
     }
 
-    /// As far as a header tells: the time of the first record and the largest.
+    /// Estimates the summary from the header alone, using the base timestamp and the max timestamp.
     pub(crate) fn by_header(header: &BatchHeader) -> Self {
         let latest = header.largest_timestamp();
         Self {

@@ -1,12 +1,13 @@
-//! Variable-length integers as Kafka (and Protocol Buffers) write them: zigzag, seven bits
-//! a byte, the least significant first. A 32-bit one takes at most 5 bytes, a 64-bit one 10.
+//! Variable-length integers as in Kafka and Protocol Buffers: zigzag encoded, seven bits per byte,
+//! least significant first. A 32-bit integer takes at most 5 bytes, a 64-bit integer at most 10.
 
-/// Reads a 64-bit integer off the front of `bytes`, or `None` when it does not end there.
+/// Reads a 64-bit integer from the front of `bytes`. Returns `None` if it is truncated or
+/// overflows.
 ///
-/// Inlined with [`read_int`], for the pass over the records of each produced batch consists of little else.
+/// This and [`read_int`] are inlined because they dominate the validation of produced batches.
 #[inline(always)]
 pub(super) fn read_long(bytes: &mut &[u8]) -> Option<i64> {
-    // One byte is the rule: a batch's records are made within milliseconds of each other.
+    // Usually one byte, because a batch's records are created within milliseconds of each other.
     if let [byte @ 0..=0x7f, rest @ ..] = *bytes {
         *bytes = rest;
         return Some(i64::from(byte >> 1) ^ -i64::from(byte & 1));
@@ -31,11 +32,11 @@ fn read_longer_long(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Reads a 32-bit integer off the front of `bytes`, or `None` when it does not end there or
-/// takes more bits.
+/// Reads a 32-bit integer from the front of `bytes`. Returns `None` if it is truncated or
+/// overflows.
 #[inline(always)]
 pub(super) fn read_int(bytes: &mut &[u8]) -> Option<i32> {
-    // One byte is the rule for deltas and short lengths, two for lengths up to 8 KiB.
+    // Deltas and short lengths usually take one byte; lengths up to 8 KiB take two.
     if let [byte @ 0..=0x7f, rest @ ..] = *bytes {
         *bytes = rest;
         return Some(i32::from(byte >> 1) ^ -i32::from(byte & 1));
@@ -65,7 +66,7 @@ fn read_longer_int(bytes: &mut &[u8]) -> Option<i32> {
     None
 }
 
-/// Appends a 64-bit integer, or a 32-bit one: they are written alike.
+/// Appends a 64-bit or 32-bit integer; both have the same encoding.
 pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
     let mut bits = zigzag(value);
     while bits > 0x7f {
@@ -75,7 +76,7 @@ pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
     out.push(bits as u8);
 }
 
-/// Bytes that [`write_long`] takes for `value`.
+/// Returns the number of bytes that [`write_long`] writes for `value`.
 pub(super) const fn long_len(value: i64) -> usize {
     let bits = 64 - (zigzag(value) | 1).leading_zeros() as usize;
     bits.div_ceil(7)

@@ -1,18 +1,18 @@
-//! Kafka's primitives, as far as records of coordinators and the blobs of classic consumers use them: big-endian
-//! numbers, and strings and arrays in the classic and in the compact form.
+//! The Kafka primitive types used in coordinator records and in the embedded data of the classic
+//! consumer protocol: big-endian integers, and strings and arrays in classic and compact encoding.
 //!
-//! **Invariant:** no count that is read reserves more memory than the bytes that are left.
+//! **Invariant:** a decoded count never reserves more memory than the remaining input.
 
 use super::RecordError;
 use crate::TopicId;
 use ::bytes::Bytes;
 
-/// Which form lengths have.
+/// The encoding of lengths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// Two or four bytes.
     Classic,
-    /// Variable length, plus one; tagged fields follow each structure.
+    /// A varint of the length plus one. Tagged fields follow each structure.
     Compact,
 }
 
@@ -23,7 +23,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts with the version, as every key and value does.
+    /// Creates a writer and writes the version that begins every key and value.
     #[must_use]
     pub fn new(version: i16, form: Form) -> Self {
         let mut writer = Self::bare(form);
@@ -31,7 +31,7 @@ impl Writer {
         writer
     }
 
-    /// Starts with nothing.
+    /// Creates a writer without a version prefix.
     #[must_use]
     pub const fn bare(form: Form) -> Self {
         Self {
@@ -40,38 +40,38 @@ impl Writer {
         }
     }
 
-    /// What was written.
+    /// Returns the written bytes.
     #[must_use]
     pub fn finish(self) -> Bytes {
         Bytes::from(self.buffer)
     }
 
-    /// One byte.
+    /// Writes an `INT8`.
     pub fn i8(&mut self, value: i8) {
         self.buffer.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Two bytes.
+    /// Writes an `INT16`.
     pub fn i16(&mut self, value: i16) {
         self.buffer.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Four bytes.
+    /// Writes an `INT32`.
     pub fn i32(&mut self, value: i32) {
         self.buffer.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Eight bytes.
+    /// Writes an `INT64`.
     pub fn i64(&mut self, value: i64) {
         self.buffer.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes a 16-byte UUID.
     pub fn uuid(&mut self, value: TopicId) {
         self.buffer.extend_from_slice(&value.0);
     }
 
-    /// An unsigned number of variable length.
+    /// Writes an unsigned varint.
     pub fn varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.buffer.push((value & 0x7f) as u8 | 0x80);
@@ -80,14 +80,17 @@ impl Writer {
         self.buffer.push(value as u8);
     }
 
+    /// Writes a string.
+    ///
     /// # Panics
-    /// Over 32,767 bytes in the classic form, which no request can bring: its strings have the same limit.
+    /// If the string exceeds 32,767 bytes in the classic encoding. Strings in requests have the
+    /// same limit.
     pub fn string(&mut self, value: &str) {
         self.string_len(Some(value.len()));
         self.buffer.extend_from_slice(value.as_bytes());
     }
 
-    /// As [`Writer::string`].
+    /// Writes a string as [`Writer::string`] does, or null.
     pub fn nullable_string(&mut self, value: Option<&str>) {
         match value {
             Some(value) => self.string(value),
@@ -95,16 +98,16 @@ impl Writer {
         }
     }
 
-    /// Bytes with their length.
+    /// Writes length-prefixed bytes.
     pub fn blob(&mut self, value: &[u8]) {
         self.count(value.len());
         self.buffer.extend_from_slice(value);
     }
 
-    /// The length of an array, whose elements the caller writes next.
+    /// Writes the length of an array. The caller writes the elements next.
     ///
     /// # Panics
-    /// Over what a request can bring.
+    /// If `count` is larger than any request can contain.
     pub fn count(&mut self, count: usize) {
         let count = u32::try_from(count).expect("a request holds less than 4 GiB");
         match self.form {
@@ -113,7 +116,7 @@ impl Writer {
         }
     }
 
-    /// A null array.
+    /// Writes a null array.
     pub fn null(&mut self) {
         match self.form {
             Form::Classic => self.i32(-1),
@@ -121,17 +124,17 @@ impl Writer {
         }
     }
 
-    /// The end of a structure without tagged fields.
+    /// Ends a structure that has no tagged fields.
     pub fn end(&mut self) {
         if self.form == Form::Compact {
             self.varint(0);
         }
     }
 
-    /// The end of a structure with these tagged fields, in the order of their tags.
+    /// Ends a structure with the given tagged fields, which must be sorted by tag.
     ///
     /// # Panics
-    /// Over what a request can bring.
+    /// If a field is larger than any request can contain.
     pub fn tagged(&mut self, fields: &[(u32, Bytes)]) {
         self.varint(u32::try_from(fields.len()).expect("a handful"));
         for (tag, content) in fields {
@@ -163,7 +166,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads what follows the version, which is given too.
+    /// Reads the version and returns it with a reader for the remaining bytes.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -173,20 +176,20 @@ impl<'a> Reader<'a> {
         Ok((version, reader))
     }
 
-    /// Reads what has no version.
+    /// Creates a reader for data without a version prefix.
     #[must_use]
     pub const fn bare(bytes: &'a [u8], form: Form) -> Self {
         Self { form, rest: bytes }
     }
 
-    /// The same bytes, read in this form.
+    /// Switches the reader to the given encoding.
     #[must_use]
     pub const fn with_form(mut self, form: Form) -> Self {
         self.form = form;
         self
     }
 
-    /// One byte.
+    /// Reads an `INT8`.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -194,7 +197,7 @@ impl<'a> Reader<'a> {
         Ok(i8::from_be_bytes(self.array()?))
     }
 
-    /// Two bytes.
+    /// Reads an `INT16`.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -202,7 +205,7 @@ impl<'a> Reader<'a> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
-    /// Four bytes.
+    /// Reads an `INT32`.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -210,7 +213,7 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// Eight bytes.
+    /// Reads an `INT64`.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -218,7 +221,7 @@ impl<'a> Reader<'a> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    /// A number that may not be negative.
+    /// Reads a non-negative `INT32`.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -226,7 +229,7 @@ impl<'a> Reader<'a> {
         u32::try_from(self.i32()?).map_err(|_| RecordError::Malformed)
     }
 
-    /// Sixteen bytes.
+    /// Reads a 16-byte UUID.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -234,7 +237,7 @@ impl<'a> Reader<'a> {
         Ok(TopicId(self.array()?))
     }
 
-    /// An unsigned number of variable length.
+    /// Reads an unsigned varint.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -254,7 +257,7 @@ impl<'a> Reader<'a> {
         Err(RecordError::Malformed)
     }
 
-    /// A string that is not null.
+    /// Reads a non-null string.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -262,7 +265,7 @@ impl<'a> Reader<'a> {
         self.nullable_string()?.ok_or(RecordError::Malformed)
     }
 
-    /// A string or null.
+    /// Reads a nullable string.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -279,7 +282,7 @@ impl<'a> Reader<'a> {
         Ok(Some(text.to_owned()))
     }
 
-    /// A null one is empty.
+    /// Reads length-prefixed bytes. Null is returned as empty.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -288,7 +291,7 @@ impl<'a> Reader<'a> {
         Ok(Bytes::copy_from_slice(self.take(len)?))
     }
 
-    /// An array; each element must take a byte or more.
+    /// Reads an array. Each element must occupy at least one byte.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -303,7 +306,8 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| element(self)).collect()
     }
 
-    /// The end of a structure: hands out tagged fields, and skips them where the form has none.
+    /// Reads the tagged fields at the end of a structure and calls `field` for each. Does nothing
+    /// in the classic encoding.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -323,7 +327,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The end of a structure whose tagged fields do not matter.
+    /// Skips the tagged fields at the end of a structure.
     ///
     /// # Errors
     /// [`RecordError::Malformed`].
@@ -331,7 +335,7 @@ impl<'a> Reader<'a> {
         self.tagged(|_, _| Ok(()))
     }
 
-    /// The length of an array or a blob; a null one is empty.
+    /// Reads the length of an array or byte string. Null has length 0.
     fn len(&mut self) -> Result<usize, RecordError> {
         let len = match self.form {
             Form::Classic => i64::from(self.i32()?),

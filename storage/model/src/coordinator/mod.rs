@@ -1,5 +1,5 @@
-//! What coordinators have in common, those of groups and those of transactions: which one is asked, the records of
-//! their logs, and the numbers by which they and their shell speak of requests and writes.
+//! Types shared by the group and transaction coordinators: partition assignment, log records, and
+//! the ids that a coordinator and its I/O shell use for requests and writes.
 
 mod bytes;
 mod placement;
@@ -11,37 +11,37 @@ use ::bytes::Bytes;
 
 use crate::{ErrorCode, ProducerEpoch, ProducerId, TransactionFlow, TransactionMarker};
 
-/// A request that waits for its answer, by the shell's number for it. Answered exactly once, unless the shell has
-/// said that nobody waits any more.
+/// The shell's id for a pending request. Each request gets exactly one response, unless the shell
+/// has cancelled it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// An append that the machine has asked for. Rises by one with each.
+/// The id of an append that the state machine requested. Ids are consecutive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// A record of a coordinator's log, in Kafka's format. A later one with the same key replaces an
-/// earlier one; without a value it removes it.
+/// A record in a coordinator's log, in Kafka's format. A later record with the same key replaces an
+/// earlier one, or deletes it if it has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The key, which starts with the version that tells what it is.
+    /// The key. Its leading version identifies the record type.
     pub key: Bytes,
     /// The value, or `None`: a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// What a machine wants its log to have, as one batch.
+/// A batch that a coordinator's state machine appends to its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogBatch {
-    /// Records that hold from now on. Never empty.
+    /// Records that take effect immediately. Never empty.
     Records(Vec<Record>),
-    /// Records that hold once the transaction of a producer is committed. Never empty.
+    /// Records that take effect when the producer's transaction commits. Never empty.
     InTransaction {
-        /// The producer.
+        /// The producer id.
         producer: ProducerId,
-        /// Its epoch.
+        /// The producer epoch.
         epoch: ProducerEpoch,
-        /// What it says.
+        /// The records.
         records: Vec<Record>,
     },
     /// The end of a producer's transaction.
@@ -51,23 +51,24 @@ pub enum LogBatch {
 /// Why a record cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The key's kind is none of ours. Kafka skips such records, and so does a replay.
+    /// The record type is unknown. Replay skips such records, as Kafka does.
     #[error("records of kind {0} are not known")]
     UnknownKind(i16),
-    /// The value has a version of a later time.
+    /// The value's version is newer than this release supports.
     #[error("version {version} of the value of a record of kind {kind} is not known")]
     UnknownVersion {
-        /// The key's kind.
+        /// The record type.
         kind: i16,
         /// The value's version.
         version: i16,
     },
-    /// A length, a number or a text is wrong.
+    /// A length, number or string is invalid.
     #[error("a record is damaged: its lengths or numbers do not hold")]
     Malformed,
 }
 
-/// What clients of the coordinator are told of a failed append, as Kafka's coordinator does.
+/// Maps the error of a failed append to the code returned to the coordinator's clients, as Kafka
+/// does.
 #[must_use]
 pub const fn code_of_failed_write(code: ErrorCode) -> ErrorCode {
     match code {

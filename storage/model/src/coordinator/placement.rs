@@ -1,18 +1,18 @@
-//! Which partition of `__consumer_offsets` a group belongs to, and which one of `__transaction_state` a transactional
-//! id. Brokers and clients must agree on it.
+//! Maps a group to its `__consumer_offsets` partition and a transactional id to its
+//! `__transaction_state` partition. Brokers and clients must use the same mapping.
 
 use crate::PartitionId;
 
-/// Kafka's placement of a group or a transactional id: the absolute value of Java's hash of the name, modulo the
-/// partitions, which are at least 1.
+/// Returns the partition for a group or transactional id, as Kafka does: the absolute value of the
+/// name's Java hash code, modulo the partition count (at least 1).
 #[must_use]
 pub fn coordinator_partition(name: &str, partitions: u32) -> PartitionId {
     let hash = java_hash(name);
-    // Java's `abs` of the smallest number is itself; Kafka takes 0 for it.
+    // Java's `abs` overflows for the minimum value; Kafka uses 0 in that case.
     PartitionId(hash.checked_abs().unwrap_or(0).unsigned_abs() % partitions.max(1))
 }
 
-/// Java's `String.hashCode`, which counts UTF-16 units.
+/// Computes Java's `String.hashCode`, which hashes UTF-16 code units.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
@@ -25,7 +25,7 @@ mod tests {
 
     #[test]
     fn groups_are_placed_as_kafka_places_them() {
-        // As `"...".hashCode()` of a Java runtime prints them.
+        // Expected values are from `"...".hashCode()` on a Java runtime.
         assert_eq!(java_hash(""), 0);
         assert_eq!(java_hash("a"), 97);
         assert_eq!(java_hash("hello"), 99_162_322);

@@ -1,4 +1,5 @@
-//! Frames that lost records. Their range of offsets stays as it was, so a log has no gaps.
+//! Frames from which compaction has removed records. They keep their offset range, so a log has no
+//! gaps.
 
 use super::header::{FRAME_HEADER_LEN, FrameHeader, MAX_OFFSET_DELTA, frame_len_for};
 use super::{Frame, FrameError};
@@ -8,17 +9,17 @@ use crate::batch::{
 };
 use crate::{LeaderEpoch, Offset, ProducerStamp, Timestamp};
 
-/// Takes records out of one frame after the other, keeping its buffers.
+/// Removes records from frames, reusing its buffers between them.
 #[derive(Debug, Default)]
 pub struct FrameFilter {
     batches: BatchFilter,
 }
 
 impl FrameFilter {
-    /// Asks `judge` which records of a frame stay: it says so of each, in order.
+    /// Filters a frame. `judge` pushes one flag per record, in order: `true` retains the record.
     ///
     /// # Errors
-    /// As [`BatchFilter::filter`].
+    /// Same as [`BatchFilter::filter`].
     pub fn filter(
         &mut self,
         frame: &Frame<'_>,
@@ -27,10 +28,11 @@ impl FrameFilter {
         self.batches.filter(frame.batch(), judge)
     }
 
-    /// Appends to `out` what is left of `frame`, which was filtered last and lost some of its records.
+    /// Appends the retained records of `frame` to `out` as a new frame. `frame` must be the most
+    /// recently filtered frame and must have lost some of its records.
     ///
     /// # Errors
-    /// As [`BatchFilter::write`].
+    /// Same as [`BatchFilter::write`].
     pub fn write(
         &mut self,
         frame: &Frame<'_>,
@@ -49,7 +51,7 @@ impl FrameFilter {
     }
 }
 
-/// The header of a frame with the batch that is left of another one's.
+/// Returns the frame header for a filtered batch, based on the original header `of`.
 fn header_around(batch: &BatchHeader, of: &FrameHeader, delete_horizon: Timestamp) -> FrameHeader {
     let fits = "what is left of a frame fits a frame";
     let frame_len = frame_len_for(batch.len).expect(fits);
@@ -63,29 +65,29 @@ fn header_around(batch: &BatchHeader, of: &FrameHeader, delete_horizon: Timestam
     }
 }
 
-/// Bytes of a frame without records.
+/// The size of a frame without records, in bytes.
 pub const EMPTY_FRAME_LEN: usize = match frame_len_for(BATCH_HEADER_LEN) {
     Some(len) => len,
     None => panic!("a batch's header fits a frame"),
 };
 
-/// A frame that lost all of its records, or several such frames that have become one.
+/// A frame whose records were all removed, or several such frames merged into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EmptyFrame {
-    /// Its first offset.
+    /// The first offset.
     pub base: Offset,
-    /// Behind its last offset.
+    /// The offset after the last one.
     pub next: Offset,
-    /// Epoch of the leader that appended what was there.
+    /// The leader epoch of the removed records.
     pub epoch: LeaderEpoch,
-    /// The broker's clock at the latest of these appends.
+    /// The latest append time of the removed records.
     pub append_timestamp: Timestamp,
-    /// What the idempotent producer stamped on the batch, as long as somebody needs it.
+    /// The idempotent producer's stamp, kept while the producer state depends on it.
     pub producer: Option<ProducerStamp>,
 }
 
 impl EmptyFrame {
-    /// What is left of `frame` without its records.
+    /// Returns `frame` without its records.
     #[must_use]
     pub fn of(frame: &Frame<'_>) -> Self {
         let header = frame.header();
@@ -98,8 +100,8 @@ impl EmptyFrame {
         }
     }
 
-    /// Takes in the frame that follows. `None` if they cannot be one: they are of different epochs, a producer
-    /// is needed, or there would be more offsets than a batch can express.
+    /// Merges this frame with the following one. Returns `None` if their epochs differ, either has
+    /// a producer stamp, or the offset range would be too large for a batch.
     #[must_use]
     pub fn joined(self, following: &Self) -> Option<Self> {
         assert!(self.next == following.base, "a log has no gaps");
@@ -112,7 +114,7 @@ impl EmptyFrame {
         })
     }
 
-    /// The part from `offset` on, which lies inside.
+    /// Returns the part from `offset` on. `offset` must be within the frame.
     #[must_use]
     pub fn cut(self, offset: Offset) -> Self {
         assert!(
@@ -131,7 +133,7 @@ impl EmptyFrame {
         }
     }
 
-    /// The frame's bytes.
+    /// Encodes the frame.
     #[must_use]
     pub fn encode(&self, seed: u32) -> [u8; EMPTY_FRAME_LEN] {
         let producer = self.producer.unwrap_or(ProducerStamp::NONE);
@@ -172,11 +174,11 @@ impl EmptyFrame {
         bytes
     }
 
-    /// The part from `offset` on of the frame that `bytes` starts with, if that has no records and `offset`
-    /// lies inside of it.
+    /// If the frame at the start of `bytes` has no records and `offset` lies strictly inside it,
+    /// returns the part from `offset` on.
     ///
     /// # Errors
-    /// [`FrameError`]: it is no frame of this log.
+    /// [`FrameError`] if the bytes are not a valid frame of this log.
     pub fn cut_stored(bytes: &[u8], offset: Offset, seed: u32) -> Result<Option<Self>, FrameError> {
         let frame = Frame::check_stored(bytes, seed)?;
         let is_inside = frame.header().base_offset < offset && offset < frame.next_offset();

@@ -9,7 +9,7 @@ use crate::{LeaderEpoch, LogId, Offset, Timestamp};
 /// Appends to `out` the frame that a producer sends for `batch`.
 ///
 /// # Errors
-/// [`BatchError::Length`] when the frame would be over [`super::MAX_FRAME_LEN`].
+/// [`BatchError::Length`] if the frame would exceed [`super::MAX_FRAME_LEN`].
 pub fn encode_frame(
     log: LogId,
     batch: RecordBatch<'_>,
@@ -23,10 +23,10 @@ pub fn encode_frame(
     Ok(())
 }
 
-/// The frame that a producer sends for the record batch `batch`, which is checked first.
+/// Validates `batch` and returns the frame that a producer sends for it.
 ///
 /// # Errors
-/// [`BatchError`] when `batch` is not one whole record batch, or does not fit a frame.
+/// [`BatchError`] if `batch` is not exactly one valid record batch, or does not fit in a frame.
 pub fn frame_for_batch(log: LogId, batch: &[u8]) -> Result<Vec<u8>, BatchError> {
     let batch = RecordBatch::check(batch)?;
     let mut out = BytesMut::new();
@@ -34,7 +34,7 @@ pub fn frame_for_batch(log: LogId, batch: &[u8]) -> Result<Vec<u8>, BatchError> 
     Ok(out.into())
 }
 
-/// The header of the frame that a producer sends for this batch.
+/// Returns the frame header that a producer sends for this batch.
 pub(crate) fn produced_header(batch: &BatchHeader) -> Result<FrameHeader, BatchError> {
     let too_long = BatchError::Length { stated: batch.len };
     let frame_len = frame_len_for(batch.len).ok_or(too_long)?;

@@ -1,5 +1,5 @@
-//! The two headers of 64 bytes, as numbers and as bytes. Their archived layout is the byte
-//! map of `storage/FORMAT.md`, pinned by golden bytes in `tests/golden.rs`.
+//! The 64-byte frame header and write header, and their encoding. Their archived layout is
+//! specified in `storage/FORMAT.md` and pinned by golden bytes in `tests/golden.rs`.
 
 use rkyv::api::low::access;
 use rkyv::api::serialize_using;
@@ -17,17 +17,19 @@ pub const FRAME_HEADER_LEN: usize = 64;
 /// an archived header can be read in place.
 pub const FRAME_ALIGN: usize = 16;
 
-/// The longest frame that is ever stored or sent: it holds whatever fits the longest request of a Kafka client (100 MiB), if a
-/// topic's `max.message.bytes` allows that. A length above it is damage, not data.
+/// The maximum size of a stored or transmitted frame. It fits any batch in a Kafka client's largest
+/// request (100 MiB), if the topic's `max.message.bytes` allows that size. A larger length
+/// indicates corruption.
 pub const MAX_FRAME_LEN: usize = 101 << 20;
 
-/// The same for versions that know feature level 2 at most.
+/// The maximum frame size in releases that support at most feature level 2.
 const SHORT_FRAME_LEN: usize = 64 << 20;
 
-/// What the broker must read quickly, and what the batch's own checksum does not protect.
+/// A frame's header: the fields that the broker needs quickly, and those that the batch CRC does
+/// not cover.
 ///
-/// In a producer's stream `base_offset` and `leader_epoch` are 0; the broker assigns them
-/// at append and seals the header again.
+/// A producer sends `base_offset` and `leader_epoch` as 0. The broker assigns them on append and
+/// recomputes the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FrameHeader {
     /// [`FrameHeader::MAGIC`].
@@ -35,15 +37,16 @@ pub struct FrameHeader {
     /// CRC-32C of the 56 bytes that follow this field, seeded with
     /// [`crate::LogId::checksum_seed`].
     pub checksum: u32,
-    /// Bytes of the whole frame: header, batch and padding. A multiple of [`FRAME_ALIGN`].
+    /// Size of the whole frame in bytes: header, batch and padding. A multiple of [`FRAME_ALIGN`].
     pub frame_len: u32,
-    /// Bytes of the record batch, from its base offset to its last record.
+    /// Size of the record batch in bytes, including its header.
     pub batch_len: u32,
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// Offset of the last record less `base_offset`.
+    /// Offset of the last record minus `base_offset`.
     pub last_offset_delta: u32,
-    /// Records in the batch. `last_offset_delta + 1` until compaction takes some, or all, away.
+    /// Number of records. Equals `last_offset_delta + 1` until compaction removes some or all of
+    /// them.
     pub record_count: u32,
     /// Epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
@@ -53,8 +56,8 @@ pub struct FrameHeader {
     pub max_timestamp: Timestamp,
     /// The broker's clock when it appended the batch.
     pub append_timestamp: Timestamp,
-    /// When records without a value may go (KIP-534): `delete.retention.ms` after the first compaction that
-    /// knew them for the newest of their keys. 0 until then.
+    /// The time after which tombstones may be removed (KIP-534): `delete.retention.ms` after the
+    /// first compaction that found them to be the latest records for their keys. 0 until then.
     pub delete_horizon: Timestamp,
 }
 
@@ -62,12 +65,12 @@ impl FrameHeader {
     /// The first four bytes of a frame: `MRF1`.
     pub const MAGIC: u32 = u32::from_le_bytes(*b"MRF1");
 
-    /// Reads and checks the header that `bytes` starts with: magic, checksum, and that its
-    /// lengths and counts can be those of a frame. What follows the header is not looked at.
+    /// Parses the header at the start of `bytes` and validates its magic, checksum, lengths and
+    /// counts. The bytes after the header are not read.
     ///
     /// # Errors
-    /// [`FrameError`]: the bytes are too few, are no frame of this log, or contradict
-    /// themselves.
+    /// [`FrameError`] if the header is truncated, belongs to no frame of this log, or is
+    /// inconsistent.
     pub fn parse(bytes: &[u8], seed: u32) -> Result<Self, FrameError> {
         let aligned = AlignedHeader::read(bytes, Self::MAGIC, seed)?;
         let archived = access::<ArchivedFrameHeader, Failure>(&aligned.0)
@@ -78,7 +81,7 @@ impl FrameHeader {
         Ok(header)
     }
 
-    /// The header as bytes, with the magic and a fresh checksum.
+    /// Encodes the header with the magic and a new checksum.
     #[must_use]
     pub fn seal(self, seed: u32) -> [u8; FRAME_HEADER_LEN] {
         let header = Self {
@@ -104,13 +107,13 @@ impl FrameHeader {
         self.base_offset.plus(self.last_offset_delta as u64)
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.frame_len as usize
     }
 
-    /// Never: a frame has at least a header.
+    /// Always `false`, because a frame has at least a header.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         false
@@ -183,8 +186,8 @@ pub(super) const MAX_OFFSET_DELTA: u64 = i32::MAX as u64 - 1;
 /// The largest leader epoch that fits the signed field of a record batch.
 const MAX_LEADER_EPOCH: u32 = i32::MAX as u32;
 
-/// Bytes of the frame that holds a batch of `batch_len` bytes, or `None` when it would be
-/// over [`MAX_FRAME_LEN`].
+/// Returns the size of the frame for a batch of `batch_len` bytes, or `None` if it would exceed
+/// [`MAX_FRAME_LEN`].
 #[must_use]
 pub const fn frame_len_for(batch_len: usize) -> Option<usize> {
     if batch_len > MAX_BATCH_LEN {
@@ -196,25 +199,26 @@ pub const fn frame_len_for(batch_len: usize) -> Option<usize> {
 /// The longest record batch that fits a frame.
 pub const MAX_BATCH_LEN: usize = MAX_FRAME_LEN - FRAME_HEADER_LEN;
 
-/// The longest that every version takes: those that know feature level 2 at most have shorter frames, and hold a longer one
-/// for damage.
+/// The longest batch that every release accepts. Releases that support at most feature level 2
+/// treat a longer frame as corruption.
 pub const SHORT_BATCH_LEN: usize = SHORT_FRAME_LEN - FRAME_HEADER_LEN;
 
-/// Precedes the frames of each device write in a segment, and never leaves the broker.
+/// The header that precedes the frames of each device write in a segment. It is never sent over the
+/// network.
 ///
-/// It is filled in when the write is submitted, so `durable_end` covers every earlier
-/// write. Recovery uses it to tell a torn last write (cut it) from damage to data that was
-/// acknowledged (refuse): a valid header further on that says "everything below X was
-/// durable" proves that damage below X is not a torn tail.
+/// It is filled in when the write is submitted, so `durable_end` covers every earlier write.
+/// Recovery uses it to distinguish a torn final write, which it truncates, from corruption of
+/// acknowledged data, which it refuses to truncate: a later valid header with `durable_end` X
+/// proves that corruption below X is not a torn write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct WriteHeader {
     /// [`WriteHeader::MAGIC`].
     pub magic: u32,
     /// CRC-32C of the 56 bytes that follow, seeded as in [`FrameHeader::checksum`].
     pub checksum: u32,
-    /// Bytes of the frames that this write carries after this header.
+    /// Total size of the frames that follow this header in the same write.
     pub frames_len: u32,
-    /// Epoch of the leader that wrote.
+    /// Leader epoch at the time of the write.
     pub leader_epoch: LeaderEpoch,
     /// Offset of the first record after this header.
     pub next_offset: Offset,
@@ -232,12 +236,12 @@ impl WriteHeader {
     /// The first four bytes of a write: `MRW1`.
     pub const MAGIC: u32 = u32::from_le_bytes(*b"MRW1");
 
-    /// Reads and checks the header that `bytes` starts with: magic, checksum, order of the
-    /// offsets, reserved fields.
+    /// Parses the header at the start of `bytes` and validates its magic, checksum, offset order
+    /// and reserved fields.
     ///
     /// # Errors
-    /// [`FrameError`]: the bytes are too few, are no write of this log, or contradict
-    /// themselves.
+    /// [`FrameError`] if the header is truncated, belongs to no write of this log, or is
+    /// inconsistent.
     pub fn parse(bytes: &[u8], seed: u32) -> Result<Self, FrameError> {
         let aligned = AlignedHeader::read(bytes, Self::MAGIC, seed)?;
         let archived = access::<ArchivedWriteHeader, Failure>(&aligned.0)
@@ -247,7 +251,7 @@ impl WriteHeader {
         Ok(header)
     }
 
-    /// The header as bytes, with the magic and a fresh checksum.
+    /// Encodes the header with the magic and a new checksum.
     #[must_use]
     pub fn seal(self, seed: u32) -> [u8; FRAME_HEADER_LEN] {
         let header = Self {
@@ -293,7 +297,7 @@ impl WriteHeader {
     }
 }
 
-/// A header's bytes where its archived integers may be read in place.
+/// A header's bytes, aligned so that the archived integers can be read in place.
 #[repr(C, align(16))]
 struct AlignedHeader([u8; FRAME_HEADER_LEN]);
 
@@ -316,7 +320,7 @@ impl AlignedHeader {
     }
 }
 
-/// Magic and checksum come before what the checksum covers.
+/// The checksum covers the bytes after the magic and the checksum itself.
 const CHECKSUMMED_FROM: usize = 8;
 
 fn seal_checksum(bytes: &mut [u8; FRAME_HEADER_LEN], seed: u32) {

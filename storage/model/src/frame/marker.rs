@@ -1,17 +1,17 @@
-//! A transaction's marker as a frame, which a broker makes itself.
+//! Encodes a transaction marker as a frame. Only brokers create these frames.
 
 use super::header::{FRAME_HEADER_LEN, FrameHeader, frame_len_for};
 use crate::batch::MARKER_BATCH_LEN;
 use crate::{LeaderEpoch, Offset, Timestamp, TransactionMarker};
 
-/// Bytes of a marker's frame.
+/// The size of a marker frame in bytes.
 pub const MARKER_FRAME_LEN: usize = match frame_len_for(MARKER_BATCH_LEN) {
     Some(len) => len,
     None => panic!("a marker fits a frame"),
 };
 
 impl TransactionMarker {
-    /// The marker's frame at its place in the log of this `seed`.
+    /// Encodes the marker as a frame at offset `base`, for the log with checksum seed `seed`.
     #[must_use]
     pub fn frame(
         &self,

@@ -1,11 +1,10 @@
-//! The frame: a fixed 64-byte header, a Kafka v2 record batch byte for byte, and zero
-//! padding to 16 bytes. See `storage/FORMAT.md` for the byte maps.
+//! The frame: a fixed 64-byte header, an unmodified Kafka v2 record batch, and zero padding to a
+//! multiple of 16 bytes. See `storage/FORMAT.md` for the layout.
 //!
-//! Bytes become a frame through one of two checked constructors, and are not checked again:
-//! [`Frame::check_stored`] for what a broker wrote (from disk, or on its way to a
-//! consumer), [`ProducedFrame::check`] for what a producer sent. Both pass over the batch
-//! once, for its CRC, and allocate nothing. The second passes over its records, too, unless they are
-//! compressed: see [`crate::batch::Unpacked::survey`].
+//! Frames are validated once, by one of two constructors: [`Frame::check_stored`] for data that a
+//! broker wrote (read from disk or sent to a consumer), and [`ProducedFrame::check`] for data from
+//! a producer. Both read the batch once for its CRC and do not allocate. The second also validates
+//! the records unless they are compressed; see [`crate::batch::Unpacked::survey`].
 
 mod compacted;
 mod encode;
@@ -26,36 +25,36 @@ pub use produced::{ProduceError, ProduceLimits, ProducedFrame, Transactions};
 use crate::batch::{BatchError, RecordBatch};
 use crate::{ErrorCode, Offset};
 
-/// Bytes that are not the frame, or the header, that they should be.
+/// An error from parsing or validating a frame or header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes end before the header or the frame does.
+    /// The header or the frame is truncated.
     #[error("needs {needed} bytes, has fewer")]
     TooShort {
-        /// Bytes that the whole thing takes.
+        /// The size of the complete header or frame in bytes.
         needed: usize,
     },
     /// The first four bytes are not the magic.
     #[error("not a frame: it starts with {magic:#010x}")]
     NotAFrame {
-        /// What they are, read in little-endian order.
+        /// The four bytes found, read as little-endian.
         magic: u32,
     },
-    /// The header's checksum does not hold: damage, or a frame of another log.
+    /// The header checksum does not match: the frame is corrupt or belongs to another log.
     #[error("the header's checksum does not hold")]
     Checksum,
-    /// The two lengths are not those of any frame.
+    /// The frame length or batch length is invalid.
     #[error("a frame of {frame_len} bytes cannot hold a batch of {batch_len}")]
     Length {
-        /// The frame's length as stated.
+        /// The declared frame length.
         frame_len: u32,
-        /// The batch's length as stated.
+        /// The declared batch length.
         batch_len: u32,
     },
-    /// A field of the header cannot be what it is.
+    /// A header field is invalid.
     #[error("header: {0}")]
     Header(&'static str),
-    /// Header and batch state different values.
+    /// The frame header and the batch header disagree.
     #[error("header and batch differ in the {0}")]
     Mismatch(&'static str),
     /// The batch is damaged.
@@ -67,7 +66,7 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// The code that tells a client.
+    /// Returns the error code for the client.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -77,7 +76,7 @@ impl FrameError {
     }
 }
 
-/// A whole frame that has been checked.
+/// A complete, validated frame.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
     bytes: &'a [u8],
@@ -86,12 +85,12 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Checks the frame that `bytes` starts with, as a broker stores and serves it: header,
-    /// batch, that the two agree, the batch's CRC and the padding. More bytes may follow.
+    /// Validates the stored frame at the start of `bytes`: both headers, their agreement, the batch
+    /// CRC and the padding. More bytes may follow the frame.
     ///
     /// # Errors
-    /// [`FrameError`] with what does not hold. [`FrameError::TooShort`] says how many bytes
-    /// to gather.
+    /// A [`FrameError`] that names the failed check. [`FrameError::TooShort`] reports how many
+    /// bytes are needed.
     pub fn check_stored(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
         let frame = Self::check_agreeing(bytes, seed)?;
         let (header, batch) = (&frame.header, frame.batch.header());
@@ -104,7 +103,7 @@ impl<'a> Frame<'a> {
         Ok(frame)
     }
 
-    /// Everything but the fields that a broker assigns.
+    /// Validates everything except the fields that the broker assigns.
     fn check_agreeing(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
         let header = FrameHeader::parse(bytes, seed)?;
         let Some(bytes) = bytes.get(..header.len()) else {
@@ -140,7 +139,7 @@ impl<'a> Frame<'a> {
         &self.header
     }
 
-    /// The record batch inside, as a Kafka client knows it.
+    /// Returns the Kafka record batch in the frame.
     #[must_use]
     pub fn batch(&self) -> RecordBatch<'a> {
         self.batch
@@ -152,13 +151,13 @@ impl<'a> Frame<'a> {
         self.bytes
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Never: a frame has at least a header.
+    /// Always `false`, because a frame has at least a header.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         false

@@ -1,10 +1,10 @@
-//! What a producer sent: every check that a broker owes its log, then the assignment of
-//! offset and epoch in place.
+//! Validates a produced frame before it is appended, and assigns its offset and leader epoch in
+//! place.
 //!
-//! The check reads the two headers, passes over the batch once for its CRC, and over its records once for what they are
-//! and when they were made. The batch is in the processor's cache by then, so the second pass costs some nanoseconds a
-//! record. Compressed records are left alone here, where nobody may wait for a decompressor: who appends looks at
-//! those before, with [`crate::batch::Unpacked::survey`].
+//! Validation reads both headers, then scans the batch once for the CRC and once for the records'
+//! structure and timestamps. The batch is in the CPU cache by then, so the second scan costs a few
+//! nanoseconds per record. Compressed records are not scanned here, because this path must not wait
+//! for decompression. The caller validates them beforehand with [`crate::batch::Unpacked::survey`].
 
 use super::{FRAME_HEADER_LEN, Frame, FrameError, FrameHeader, frame_len_for, produced_header};
 use crate::batch::{
@@ -12,7 +12,7 @@ use crate::batch::{
 };
 use crate::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// What a topic's settings allow in a batch.
+/// The limits that a topic's settings place on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceLimits {
     /// `max.message.bytes`: the longest record batch.
@@ -25,37 +25,38 @@ pub struct ProduceLimits {
     pub timestamp_after_max_ms: i64,
 }
 
-/// Whether a caller takes batches that belong to a transaction. Who does sees to it that somebody ends the transaction.
+/// Whether the caller accepts transactional batches. A caller that does must ensure that each
+/// transaction is eventually ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Transactions {
-    /// They are refused.
+    /// Transactional batches are rejected.
     #[default]
     Refused,
-    /// They are taken, as are others.
+    /// Transactional and other batches are accepted.
     Served,
 }
 
-/// Why a broker refuses a producer's frame.
+/// The reason why a broker rejects a produced frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
-    /// It is no frame of this log, or damaged.
+    /// The frame is corrupt or belongs to another log.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// More or fewer bytes than one frame.
+    /// The input is longer or shorter than one frame.
     #[error("expected one frame of {frame_len} bytes, got {given}")]
     NotOneFrame {
-        /// The frame's length by its header.
+        /// The length that the frame header declares.
         frame_len: usize,
-        /// Bytes given.
+        /// The length of the input.
         given: usize,
     },
     /// The frame carries an offset, an epoch or a delete horizon, which only a broker assigns.
     #[error("the offset, leader epoch and delete horizon of a producer's frame are 0")]
     Assigned,
-    /// The batch is over `max.message.bytes`.
+    /// The batch exceeds `max.message.bytes`.
     #[error("the batch has {len} bytes, max.message.bytes allows {limit}")]
     TooLarge {
-        /// Bytes of the batch.
+        /// The size of the batch in bytes.
         len: usize,
         /// `max.message.bytes`.
         limit: usize,
@@ -63,12 +64,12 @@ pub enum ProduceError {
     /// The offsets of the records are not 0, 1, 2 and so on.
     #[error("{record_count} records cannot have {last_offset_delta} as their last offset delta")]
     Gaps {
-        /// Records by the batch's header.
+        /// The record count in the batch header.
         record_count: u32,
-        /// Its last offset delta.
+        /// The last offset delta in the batch header.
         last_offset_delta: u32,
     },
-    /// An attribute that clients may not set, or that is not served.
+    /// An attribute is unsupported or reserved for brokers.
     #[error("a producer may not set the attribute: {0}")]
     Attribute(&'static str),
     /// Producer id, epoch and sequence contradict each other.
@@ -76,12 +77,12 @@ pub enum ProduceError {
     Producer {
         /// The producer's id.
         id: ProducerId,
-        /// Its epoch.
+        /// The producer epoch.
         epoch: ProducerEpoch,
         /// The sequence of the first record.
         sequence: Sequence,
     },
-    /// The batch claims to tell the time of its append, which only a broker knows.
+    /// The batch has the timestamp type `LogAppendTime`, which only a broker may set.
     #[error("a producer does not set the timestamp type to LogAppendTime")]
     AppendTime,
     /// A timestamp outside of `message.timestamp.before.max.ms` and
@@ -92,15 +93,15 @@ pub enum ProduceError {
         timestamp: Timestamp,
         /// The broker's clock.
         now: Timestamp,
-        /// The setting that refuses it.
+        /// The name of the violated setting.
         bound: &'static str,
-        /// Its value.
+        /// The value of that setting.
         limit_ms: i64,
     },
 }
 
 impl ProduceError {
-    /// The code that tells the producer.
+    /// Returns the error code for the producer.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -115,7 +116,7 @@ impl ProduceError {
     }
 }
 
-/// A producer's frame that has passed every check, in the buffer where it will stay.
+/// A validated produced frame, already in its final buffer.
 #[derive(Debug)]
 pub struct ProducedFrame<'a> {
     bytes: &'a mut [u8],
@@ -128,11 +129,11 @@ pub struct ProducedFrame<'a> {
 }
 
 impl<'a> ProducedFrame<'a> {
-    /// Checks that `bytes` is exactly one frame that a producer may append to the log of
-    /// this `seed` at the time `now`.
+    /// Checks that `bytes` is exactly one frame that a producer may append at time `now` to the log
+    /// with checksum seed `seed`.
     ///
     /// # Errors
-    /// [`ProduceError`], whose [`ProduceError::code`] tells the producer.
+    /// [`ProduceError`]; [`ProduceError::code`] gives the code for the producer.
     pub fn check(
         bytes: &'a mut [u8],
         seed: u32,
@@ -142,10 +143,10 @@ impl<'a> ProducedFrame<'a> {
         Self::check_with(bytes, seed, limits, now, Transactions::Refused)
     }
 
-    /// As [`ProducedFrame::check`], for a caller that may take transactional batches.
+    /// Like [`ProducedFrame::check`], but can accept transactional batches.
     ///
     /// # Errors
-    /// [`ProduceError`], as there.
+    /// Same as [`ProducedFrame::check`].
     pub fn check_with(
         bytes: &'a mut [u8],
         seed: u32,
@@ -173,14 +174,13 @@ impl<'a> ProducedFrame<'a> {
         })
     }
 
-    /// Checks a record batch that came without a frame, as Kafka's clients send it, and makes the
-    /// frame around it. `bytes` is the room for the whole frame, as long as
-    /// [`frame_len_for`] says, with the batch where it will stay: behind the room for the header.
-    /// Header and padding may hold anything; the padding is zeroed here, the header is written
-    /// by [`ProducedFrame::assign`].
+    /// Validates a bare record batch, as Kafka clients send it, and builds a frame around it.
+    /// `bytes` must have the length given by [`frame_len_for`] and contain the batch directly after
+    /// the space for the header. The header and padding may be uninitialized: this function zeroes
+    /// the padding, and [`ProducedFrame::assign`] writes the header.
     ///
     /// # Errors
-    /// [`ProduceError`], as [`ProducedFrame::check`].
+    /// Same as [`ProducedFrame::check`].
     pub fn check_batch(
         bytes: &'a mut [u8],
         batch_len: usize,
@@ -191,10 +191,10 @@ impl<'a> ProducedFrame<'a> {
         Self::check_batch_with(bytes, batch_len, seed, limits, now, Transactions::Refused)
     }
 
-    /// As [`ProducedFrame::check_batch`], for a caller that may take transactional batches.
+    /// Like [`ProducedFrame::check_batch`], but can accept transactional batches.
     ///
     /// # Errors
-    /// [`ProduceError`], as there.
+    /// [`ProduceError`], as for `check_batch`.
     pub fn check_batch_with(
         bytes: &'a mut [u8],
         batch_len: usize,
@@ -236,12 +236,12 @@ impl<'a> ProducedFrame<'a> {
         &self.batch
     }
 
-    /// Gives the frame its place in the log: writes offset and epoch into batch and header,
-    /// `now` as append time, and seals the header. Where the batch's header does not say the largest
-    /// timestamp of its records, or with `LogAppendTime` `now`, that is written, too, and the CRC anew.
+    /// Writes the offset and leader epoch into the batch and frame headers, sets the append time to
+    /// `now`, and seals the frame header. If the batch's max timestamp is not that of its records
+    /// (or `now`, with `LogAppendTime`), it is corrected and the CRC is recomputed.
     ///
     /// # Panics
-    /// If the offset or the epoch is above what a batch can express, which no log reaches.
+    /// If the offset or epoch is too large for a batch, which no log reaches.
     pub fn assign(mut self, base: Offset, epoch: LeaderEpoch, now: Timestamp) -> Frame<'a> {
         assert!(base.0 <= MAX_BASE_OFFSET, "no log reaches 2^63 records");
         self.batch.base_offset = base;
@@ -279,11 +279,12 @@ impl<'a> ProducedFrame<'a> {
 const MAX_BASE_OFFSET: u64 = i64::MAX as u64 - u32::MAX as u64;
 
 impl ProduceLimits {
-    /// Refuses by its header alone what [`ProducedFrame::check`] would refuse in any case,
-    /// before the batch has arrived and taken memory.
+    /// Runs the checks of [`ProducedFrame::check`] that need only the header, so that a frame can
+    /// be rejected before its batch arrives and uses memory.
     ///
     /// # Errors
-    /// [`ProduceError`]: too large, gaps between the offsets, or fields that a broker assigns.
+    /// [`ProduceError`] if the batch is too large, has offset gaps, or sets fields that the broker
+    /// assigns.
     pub fn check_header(&self, header: &FrameHeader) -> Result<(), ProduceError> {
         let is_assigned = header.base_offset != Offset::ZERO
             || header.leader_epoch != LeaderEpoch(0)
@@ -305,8 +306,8 @@ impl ProduceLimits {
         Ok(())
     }
 
-    /// Refuses timestamps that the topic does not take, where it keeps those of the producer. A record may have none, unless
-    /// its batch claims to tell the time of its append.
+    /// Checks the timestamps against the topic's limits, if the topic keeps the producer's
+    /// timestamps. A record may have no timestamp unless its batch is marked `LogAppendTime`.
     ///
     /// # Errors
     /// [`ProduceError::Timestamp`], [`ProduceError::AppendTime`].
@@ -343,7 +344,8 @@ impl ProduceLimits {
         Ok(())
     }
 
-    /// The smallest and the largest timestamp that a record may have, where the topic keeps those of the producer.
+    /// Returns the smallest and largest allowed timestamps, or `None` if the topic uses
+    /// `LogAppendTime`.
     #[must_use]
     pub const fn timestamps(&self, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
         match self.timestamp_type {
@@ -356,8 +358,8 @@ impl ProduceLimits {
     }
 }
 
-/// Checks what a batch's header says, and its records if they can be read in place. Returns the largest timestamp of
-/// the records; of compressed ones what the header says.
+/// Validates the batch header, and the records if they are uncompressed. Returns the largest record
+/// timestamp, which for a compressed batch is taken from the header.
 fn check_records(
     batch: &RecordBatch<'_>,
     limits: &ProduceLimits,
@@ -394,8 +396,8 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
     }
 }
 
-/// A batch without a producer id may carry any epoch and sequence: clients differ, and
-/// nobody reads them. It cannot belong to a transaction, for nobody could end that.
+/// A batch without a producer id may have any epoch and sequence, because clients differ and the
+/// fields are unused. It must not be transactional, because that transaction could never be ended.
 fn check_producer(batch: &BatchHeader) -> Result<(), ProduceError> {
     let (id, epoch, sequence) = (batch.producer_id, batch.producer_epoch, batch.base_sequence);
     let is_anonymous = id == ProducerId::NONE && !batch.attributes.is_transactional();

@@ -1,10 +1,10 @@
-//! What is said of a name that no setting of a topic has.
+//! Error messages and suggestions for unknown topic setting names.
 
 use super::table::{SETTINGS, find};
 use crate::TopicSettings;
 
-/// Other names of settings: those of Kafka's brokers, and what people take for a topic's. With what one of its units is
-/// of the topic's.
+/// Kafka's broker-level names and commonly mistaken names, each with the topic setting and the
+/// factor that converts to its unit.
 const OTHER_NAMES: [(&str, &str, u64); 41] = [
     ("compression.codec", "compression.type", 1),
     ("log.cleaner.delete.retention.ms", "delete.retention.ms", 1),
@@ -77,14 +77,14 @@ const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// The last words of names, which say what is counted. A name that ends in another of them means something else.
+/// Name suffixes that denote a unit. Names with different units are different settings, not typos.
 const UNITS: [&str; 22] = [
     "bytes", "kb", "mb", "gb", "kib", "mib", "gib", "messages", "ns", "us", "ms", "s", "sec",
     "seconds", "min", "minutes", "h", "hours", "d", "days", "ratio", "percent",
 ];
 
-/// What to write instead, if it is known: the same setting by its right name, or one that only a typing error is
-/// between.
+/// Returns the error message for an unknown name. It suggests the topic-level equivalent or a
+/// similarly spelled setting, if there is one.
 pub(super) fn unknown(name: &str, value: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     if let Some(setting) = find(&name) {
@@ -99,7 +99,7 @@ pub(super) fn unknown(name: &str, value: &str) -> String {
     }
 }
 
-/// The setting with the value that means the same, where it is legal.
+/// Returns `name=value` with the converted value, or only the name if the value is invalid.
 fn translated(known: &str, value: &str, factor: u64) -> String {
     let value = value.trim();
     let scaled = match value.parse::<u64>() {
@@ -113,7 +113,8 @@ fn translated(known: &str, value: &str, factor: u64) -> String {
     }
 }
 
-/// The setting whose name differs by a typing error: a letter or two in a long name, and the same unit.
+/// Returns the setting for which `name` is a likely typo: it has the same unit and a small edit
+/// distance relative to its length.
 fn closest(name: &str) -> Option<&'static str> {
     let unit = |name: &str| {
         let last = name.rsplit('.').next().unwrap_or_default();
@@ -126,10 +127,10 @@ fn closest(name: &str) -> Option<&'static str> {
     near.min().map(|(_, known)| known)
 }
 
-/// The longest name that is compared: all known ones are shorter.
+/// The maximum name length that is compared. All known names are shorter.
 const COMPARED_NAME_LEN: usize = 64;
 
-/// Levenshtein's distance of the first bytes of two names.
+/// Returns the Levenshtein distance between `b` and the first `COMPARED_NAME_LEN` bytes of `a`.
 fn edit_distance(a: &str, b: &str) -> usize {
     let a = &a.as_bytes()[..a.len().min(COMPARED_NAME_LEN)];
     let mut row: Vec<usize> = (0..=b.len()).collect();

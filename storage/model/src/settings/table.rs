@@ -1,4 +1,4 @@
-//! Every setting of a topic: how its value is read, and how it is told.
+//! The table of topic settings, with a parser and a formatter for each.
 
 use super::{CompressionType, MAX_LONG, MIN_SEGMENT_BYTES, ThrottledReplicas, TopicSettings};
 use crate::{CleanupPolicy, MAX_BATCH_LEN, TimestampType, spelling};
@@ -6,9 +6,9 @@ use crate::{CleanupPolicy, MAX_BATCH_LEN, TimestampType, spelling};
 /// One setting.
 pub(super) struct Setting {
     pub(super) name: &'static str,
-    /// What counts, as Kafka writes it.
+    /// Formats the effective value as Kafka does.
     pub(super) show: fn(&TopicSettings) -> String,
-    /// Takes a value without blanks around it, and says how Kafka writes it.
+    /// Parses and applies a trimmed value, and returns it in Kafka's canonical form.
     pub(super) read: Read,
 }
 
@@ -18,7 +18,7 @@ pub(super) fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }
 
-/// A number that counts as it is.
+/// Defines a numeric setting that takes effect unchanged.
 macro_rules! number {
     ($name:literal, $($field:ident).+: $type:ty, $least:expr, $most:expr, $what:expr) => {
         Setting {
@@ -46,7 +46,7 @@ macro_rules! truth {
     };
 }
 
-/// Kept, told and without effect.
+/// Defines a setting that is stored and reported but has no effect.
 macro_rules! kept {
     ($name:literal, $default:literal, $read:expr) => {
         Setting {
@@ -61,7 +61,7 @@ const LONG: i64 = i64::MAX;
 const INT: i64 = i32::MAX as i64;
 const _: () = assert!(MAX_LONG == LONG as u64);
 
-/// Every setting, by name.
+/// All settings, sorted by name.
 pub(super) const SETTINGS: [Setting; 35] = [
     Setting {
         name: "cleanup.policy",
@@ -209,18 +209,18 @@ pub(super) const SETTINGS: [Setting; 35] = [
     truth!("write.caching", write_caching),
 ];
 
-/// Kafka's limit until 4.0. Later ones begin at 1 MiB.
+/// Kafka's minimum until 4.0. Later versions require 1 MiB.
 const LEAST_SEGMENT: i64 = 14;
 
-/// What a number counts.
+/// The kind of quantity that a number represents.
 #[derive(Clone, Copy)]
 enum What {
     Number,
     Records,
     Replicas,
-    /// Bytes, also in units.
+    /// Bytes, optionally with a unit suffix.
     Size,
-    /// Milliseconds, also in units.
+    /// Milliseconds, optionally with a unit suffix.
     Time,
 }
 
@@ -268,7 +268,8 @@ fn int(value: &str, least: i64) -> Result<String, String> {
     number(value, least, INT, What::Size).map(|number| number.to_string())
 }
 
-/// -1 for no limit, -2 for the limit of all data.
+/// Parses a `local.retention.*` value: -1 means unlimited, and -2 means the topic's overall
+/// retention limit.
 fn local(value: &str, what: What) -> Result<String, String> {
     number(value, -2, LONG, what).map(|number| number.to_string())
 }

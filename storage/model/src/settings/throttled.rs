@@ -1,20 +1,21 @@
-//! Which replicas of a topic catch up no faster than their broker is told to.
+//! The replicas of a topic that are subject to the broker's replication throttle.
 
 use std::sync::Arc;
 
 use crate::{BrokerId, PartitionId};
 
-/// A value of `leader.replication.throttled.replicas` and of its twin for followers.
+/// A value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// None: the default.
+    /// No replicas. This is the default.
     #[default]
     None,
-    /// All: `*`.
+    /// All replicas: `*`.
     All,
-    /// Those of these partitions on these brokers.
+    /// The listed replicas, each given as a partition and a broker.
     Named {
-        /// Sorted: a list may have thousands of entries, and is searched for each batch that a replica catches up with.
+        /// Sorted, because the list may have thousands of entries and is searched for each batch
+        /// during catch-up.
         replicas: Arc<[(PartitionId, BrokerId)]>,
         /// The list in the order in which it was given.
         text: Arc<str>,
@@ -22,7 +23,7 @@ pub enum ThrottledReplicas {
 }
 
 impl ThrottledReplicas {
-    /// Whether the replica of `partition` on `broker` is one of them.
+    /// Whether the replica of `partition` on `broker` is throttled.
     #[must_use]
     pub fn contains(&self, partition: PartitionId, broker: BrokerId) -> bool {
         match self {
