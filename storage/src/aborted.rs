@@ -1,8 +1,9 @@
-//! Which transactions were aborted: what a segment tells of them, beside its index. Pure.
+//! A segment's index of aborted transactions. Does no I/O.
 //!
-//! A consumer that reads committed records only is given the list for what it reads, and drops what belongs to these
-//! transactions. Each stands in the segment that has its marker, so a transaction over several segments is found by
-//! going on to the next one while an earlier transaction is open at a segment's end.
+//! A `read_committed` consumer receives the aborted transactions for the range it fetches and
+//! discards their records. Each transaction is listed in the segment that contains its marker. A
+//! lookup therefore continues into the next segment as long as an earlier transaction is open at a
+//! segment's end.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::planted::{Planted, is_planted};
@@ -12,31 +13,31 @@ use std::ops::Range;
 /// A transaction that was aborted in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The producer id.
     pub producer: ProducerId,
-    /// Its first offset. It may be below the log start.
+    /// The transaction's first offset, which may be below the log start offset.
     pub first: Offset,
-    /// The offset of its marker, which is there.
+    /// The offset of the abort marker, which is still in the log.
     pub marker: Offset,
 }
 
-/// Bytes of an entry.
+/// The size of an encoded entry in bytes.
 const ENTRY_LEN: usize = 24;
 
-/// Stands for "none" where an offset is optional.
+/// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
 
-/// What a segment tells of transactions. See the module's documentation.
+/// A segment's aborted transactions, and the oldest transaction that is open at its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentTransactions {
-    /// Those whose marker is in the segment, by rising marker.
+    /// The transactions whose abort marker is in this segment, ordered by marker offset.
     aborted: Vec<AbortedTransaction>,
-    /// Where the oldest transaction begins that is open at the segment's end.
+    /// The first offset of the oldest transaction that is open at the segment's end.
     open_from: Option<Offset>,
 }
 
 impl SegmentTransactions {
-    /// A marker was appended.
+    /// Records an appended abort marker.
     pub(crate) fn push(&mut self, aborted: AbortedTransaction) {
         let last = self.aborted.last();
         assert!(
@@ -46,23 +47,24 @@ impl SegmentTransactions {
         self.aborted.push(aborted);
     }
 
-    /// The segment ends, while a transaction is open that begins at `open_from`.
+    /// Records the first offset of the oldest open transaction when the segment ends.
     pub(crate) fn close(&mut self, open_from: Option<Offset>) {
         self.open_from = open_from;
     }
 
-    /// Takes back all from `end` on. The segment goes on there.
+    /// Removes the entries with markers at or after `end`, where the segment is reopened for
+    /// appends.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.aborted.retain(|aborted| aborted.marker < end);
         self.open_from = None;
     }
 
-    /// Whether there is nothing to tell.
+    /// Whether there are no aborted or open transactions.
     pub(crate) fn is_empty(&self) -> bool {
         self.aborted.is_empty() && self.open_from.is_none()
     }
 
-    /// Those that concern who reads `range`: they have an offset in it, or begin before it and end behind its start.
+    /// Returns the aborted transactions that overlap `range`.
     pub(crate) fn within(
         &self,
         range: &Range<Offset>,
@@ -109,10 +111,10 @@ impl SegmentTransactions {
         }
     }
 
-    /// Reads what [`SegmentTransactions::encode`] wrote, with so many entries.
+    /// Decodes the output of [`SegmentTransactions::encode`], which has `count` entries.
     ///
     /// # Errors
-    /// [`DecodeError`]: too few bytes, or markers that do not follow each other.
+    /// [`DecodeError`] if the input is truncated or the markers are out of order.
     pub(crate) fn decode(from: &mut Decoder<'_>, count: usize) -> Result<Self, DecodeError> {
         let open_from = Some(from.u64()?).filter(|first| *first != NO_OFFSET);
         if count.saturating_mul(ENTRY_LEN) > from.remaining() {

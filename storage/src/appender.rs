@@ -1,15 +1,16 @@
-//! Append buffers: what was accepted and is not written yet, and the cursors.
+//! Append buffers for frames that are accepted but not yet written, and the log's write cursors.
 //!
-//! **Invariant:** `in_log <= written <= submitted <= accepted`, and `in_log <= durable <= accepted`. What is *in the log* is
-//! durable in the log's own files, and only that is told by write headers. What is *durable* will be there after a crash,
-//! wherever it stands, and may be acknowledged.
+//! **Invariant:** `in_log <= written <= submitted <= accepted`, and
+//! `in_log <= durable <= accepted`. Data below `in_log` is durable in the log's own files; write
+//! headers report only this offset. Data below `durable` survives a crash, in either the log or the
+//! journal, and may be acknowledged.
 //!
-//! Frames gather in the open buffer. It is closed when it is full or when the writer takes
-//! it, and written from the start of a device block: first a copy of the last, partial block
-//! of what was submitted before, then a [`WriteHeader`], then the frames, then zeros to the
-//! end of the block. One write is in flight at a time.
+//! Frames accumulate in the open buffer, which is closed when it is full or when the writer takes
+//! it. A write starts at a device block boundary and consists of a copy of the previous write's
+//! last partial block, a [`WriteHeader`], the frames, and zeros to the end of the block. One write
+//! is in flight at a time.
 //!
-//! Pure but for memory: buffers come from the disk, nothing is read or written.
+//! This module does no I/O; it uses the disk only to allocate buffers.
 
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::frames::Run;
@@ -19,17 +20,17 @@ use millrace_model::{FRAME_HEADER_LEN, LeaderEpoch, Offset, Timestamp, WriteHead
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// An open buffer up to this length is copied into a larger one when a frame does not fit,
-/// so that a burst after silence becomes one write. Larger ones are closed.
+/// When a frame does not fit, an open buffer grows up to this size, so that a burst after an idle
+/// period becomes one write. Beyond this size, the buffer is closed instead.
 const GROW_BELOW: usize = 128 << 10;
 
-/// A buffer that is being filled, or that waits for its turn.
+/// A buffer that is being filled or is waiting to be written.
 struct Buffer<B> {
     bytes: B,
     segment: Offset,
-    /// Where its first byte goes in the segment: the start of a device block.
+    /// The segment position of the first byte, which is block-aligned.
     start: Position,
-    /// Where the write header goes in `bytes`; before it the copy of the last block.
+    /// The position of the write header in `bytes`. The copy of the last partial block precedes it.
     header_at: usize,
     len: usize,
     base: Offset,
@@ -46,20 +47,20 @@ impl<B> Buffer<B> {
     }
 }
 
-/// A write that is submitted.
+/// A submitted write.
 pub(crate) struct Write<D: Disk> {
-    /// Base offset of the segment that it goes to.
+    /// Base offset of the target segment.
     pub(crate) segment: Offset,
-    /// Where in the segment.
+    /// Position in the segment.
     pub(crate) at: Position,
     pub(crate) page: D::Page,
     /// The frames in the page.
     pub(crate) frames: Range<usize>,
     pub(crate) base: Offset,
     pub(crate) next: Offset,
-    /// Behind its last frame.
+    /// The position after the last frame.
     pub(crate) end: Position,
-    /// What its header says was in the log when it was made.
+    /// The value of `in_log` when the write header was built.
     durable_end: Offset,
 }
 
@@ -73,7 +74,7 @@ impl<D: Disk> Clone for Write<D> {
     }
 }
 
-/// What a [`WriteHeader`] states besides the write itself.
+/// The log state that a [`WriteHeader`] records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stated {
     pub(crate) epoch: LeaderEpoch,
@@ -81,15 +82,15 @@ pub(crate) struct Stated {
     pub(crate) now: Timestamp,
 }
 
-/// Where a frame was put.
+/// The position assigned to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Placed {
-    /// The write header before it, if it is the first of its write.
+    /// The position of the preceding write header, if the frame is the first of its write.
     pub(crate) write_at: Option<Position>,
     pub(crate) frame_at: Position,
 }
 
-/// A place in a log: an offset, and where it stands.
+/// An offset and its physical location in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) segment: Offset,
@@ -97,7 +98,7 @@ pub(crate) struct Place {
     pub(crate) offset: Offset,
 }
 
-/// See the module's documentation.
+/// Buffers accepted frames, turns them into device writes, and tracks the write cursors.
 pub(crate) struct Appender<D: Disk> {
     disk: D,
     seed: u32,
@@ -108,26 +109,26 @@ pub(crate) struct Appender<D: Disk> {
     in_log: Offset,
     /// Everything below is durable.
     durable: Offset,
-    /// Everything below was given to a journal, which may bring it back: it is not taken back.
+    /// Everything below was handed to the journal, which may replay it, so it is never rolled back.
     given: Offset,
-    /// Bytes of frames that are not written to the log and were given to a journal.
+    /// Bytes of frames that were handed to the journal but are not yet written to the log.
     given_bytes: usize,
     open: Option<Buffer<D::Buf>>,
     closed: VecDeque<Buffer<D::Buf>>,
     in_flight: Option<Write<D>>,
-    /// The last, partial block of what was submitted.
+    /// The last partial block of the submitted data.
     tail: Vec<u8>,
-    /// The same of what was written: what `tail` was before the write in flight.
+    /// The last partial block of the written data: the value of `tail` before the write in flight.
     written_tail: Vec<u8>,
     recent_len: usize,
     pending_bytes: usize,
-    /// Up to here, a later write header vouches for what was written, or recovery has looked.
+    /// Data up to here is confirmed by a later write header or was verified by recovery.
     vouched: Place,
 }
 
 impl<D: Disk> Appender<D> {
-    /// Goes on at `end`, everything before which is durable. `tail` is the content of the
-    /// device block that holds `end`, up to it.
+    /// Creates an appender that continues at `end`. All earlier data must be durable. `tail` is the
+    /// content of the last device block up to `end`.
     pub(crate) fn new(disk: D, seed: u32, max_buffer: usize, end: Place, tail: Vec<u8>) -> Self {
         assert_eq!(
             tail.len(),
@@ -155,8 +156,8 @@ impl<D: Disk> Appender<D> {
         }
     }
 
-    /// Room for a frame of `len` bytes behind what is accepted. It counts only when it is
-    /// committed; until then it may be staged over.
+    /// Returns space for a frame of `len` bytes after the accepted data. Until the frame is
+    /// committed, the next call may overwrite it.
     pub(crate) fn stage(&mut self, len: usize) -> &mut [u8] {
         let open = match self.open.take() {
             Some(open) => self.with_room(open, len),
@@ -166,7 +167,7 @@ impl<D: Disk> Appender<D> {
         &mut open.bytes.as_mut()[open.len..open.len + len]
     }
 
-    /// Gives a buffer back that was made for a frame that is not committed.
+    /// Releases a buffer that was allocated only for an uncommitted frame.
     pub(crate) fn unstage(&mut self) {
         if self.open.as_ref().is_some_and(Buffer::is_empty) {
             self.open = None;
@@ -193,7 +194,7 @@ impl<D: Disk> Appender<D> {
         Placed { write_at, frame_at }
     }
 
-    /// The next frame goes to a new segment.
+    /// Starts a new segment for the next frame.
     pub(crate) fn begin_segment(&mut self) {
         if let Some(open) = self.open.take().filter(|open| !open.is_empty()) {
             self.closed.push_back(open);
@@ -202,15 +203,15 @@ impl<D: Disk> Appender<D> {
         self.accepted.position = Position::ZERO;
     }
 
-    /// All segments before `segment` are sealed; nothing is written to them any more.
+    /// Records that all segments before `segment` are sealed and receive no more writes.
     pub(crate) fn sealed_before(&mut self, segment: Offset) {
         self.written.segment = segment;
         self.written.position = Position::ZERO;
         self.written_tail = Vec::new();
     }
 
-    /// The write to carry out now: the one in flight if it must be tried again, else the
-    /// next one. Its write header states what is in the log by now.
+    /// Returns the write to execute: the one in flight if it must be retried, otherwise the next
+    /// one, whose header records the current `in_log`.
     pub(crate) fn next_write(&mut self, stated: &Stated) -> Option<Write<D>> {
         if self.in_flight.is_none() {
             let open = &mut self.open;
@@ -224,8 +225,9 @@ impl<D: Disk> Appender<D> {
         self.in_flight.clone()
     }
 
-    /// A write without frames, whose header vouches for the write before it. `None` when that
-    /// is vouched for, when there is none in this segment, or while there is other work.
+    /// Returns a write without frames whose header confirms that the previous write is durable.
+    /// Returns `None` if that write is already confirmed, the segment has no writes, or other work
+    /// is pending.
     pub(crate) fn vouch(&mut self, stated: &Stated) -> Option<Write<D>> {
         let is_idle = self.open.is_none() && self.closed.is_empty() && self.in_flight.is_none();
         let is_in_log = self.in_log == self.written.offset;
@@ -239,8 +241,8 @@ impl<D: Disk> Appender<D> {
         self.in_flight.clone()
     }
 
-    /// The write in flight, which is about to be carried out. Its header is made again if more
-    /// has come to be in the log since it was submitted: what comes before it must be vouched for.
+    /// Returns the write in flight just before it is executed. If `in_log` has advanced since
+    /// submission, its header is rebuilt so that it confirms the preceding data.
     pub(crate) fn restated(&mut self, stated: &Stated) -> Write<D> {
         let write = self
             .in_flight
@@ -265,7 +267,7 @@ impl<D: Disk> Appender<D> {
         write
     }
 
-    /// The write in flight is done.
+    /// Completes the write in flight.
     pub(crate) fn complete(&mut self) -> Write<D> {
         let write = self
             .in_flight
@@ -285,7 +287,7 @@ impl<D: Disk> Appender<D> {
         write
     }
 
-    /// Everything below `end` is durable in the log's files.
+    /// Records that everything below `end` is durable in the log's files.
     pub(crate) fn advance_in_log(&mut self, end: Offset) {
         assert!(
             self.in_log <= end && end <= self.written.offset,
@@ -295,7 +297,7 @@ impl<D: Disk> Appender<D> {
         self.durable = self.durable.max(end);
     }
 
-    /// Everything below `end` is durable in a journal.
+    /// Records that everything below `end` is durable in the journal.
     pub(crate) fn advance_durable(&mut self, end: Offset) {
         assert!(
             end <= self.accepted.offset,
@@ -304,15 +306,15 @@ impl<D: Disk> Appender<D> {
         self.durable = self.durable.max(end);
     }
 
-    /// Whether there are frames that are not durable, and nobody is making them so.
+    /// Whether there are non-durable frames that no log write or journal write is already handling.
     pub(crate) fn may_give(&self) -> bool {
         let is_idle = self.given <= self.durable && self.in_log == self.written.offset;
         let flying = self.in_flight.as_ref().map_or(Offset::ZERO, |w| w.next);
         is_idle && flying <= self.durable && self.durable < self.accepted.offset
     }
 
-    /// Copies whole frames from the durable end on behind `out`, up to `room` bytes. They are never taken back from
-    /// now on. Returns the offset behind them.
+    /// Appends up to `room` bytes of whole frames to `out` for the journal, starting at the durable
+    /// end. These frames can no longer be rolled back. Returns the offset after them.
     pub(crate) fn give(&mut self, room: usize, out: &mut Vec<u8>) -> Offset {
         let (mut next, limit) = (self.durable, out.len() + room);
         let waiting = self.closed.iter().chain(&self.open);
@@ -337,18 +339,18 @@ impl<D: Disk> Appender<D> {
         next
     }
 
-    /// Everything below `end` was given to a journal.
+    /// Records that everything below `end` was handed to the journal.
     fn was_given(&mut self, end: Offset) {
         self.given = self.given.max(end);
     }
 
-    /// All that is accepted came from a journal.
+    /// Records that all accepted frames were replayed from the journal.
     pub(crate) fn replayed(&mut self) {
         self.was_given(self.accepted.offset);
         self.given_bytes = self.pending_bytes;
     }
 
-    /// Forgets all that is not written.
+    /// Discards all unwritten frames.
     pub(crate) fn drop_pending(&mut self) {
         self.open = None;
         self.closed = VecDeque::new();
@@ -376,7 +378,7 @@ impl<D: Disk> Appender<D> {
         self.durable
     }
 
-    /// Everything below was given to a journal.
+    /// Everything below was handed to the journal.
     pub(crate) const fn given(&self) -> Offset {
         self.given
     }
@@ -388,12 +390,12 @@ impl<D: Disk> Appender<D> {
         flying.max(self.given)
     }
 
-    /// The last, partial device block of what was written.
+    /// Returns the last partial device block of the written data.
     pub(crate) fn written_tail(&self) -> &[u8] {
         &self.written_tail
     }
 
-    /// Whether anything waits to be written, or to be tried again.
+    /// Whether any frames are waiting to be written or retried.
     pub(crate) fn has_pending(&self) -> bool {
         self.accepted.offset > self.written.offset
     }
@@ -403,7 +405,7 @@ impl<D: Disk> Appender<D> {
         self.pending_bytes
     }
 
-    /// Bytes of those that no journal was given.
+    /// Returns the pending bytes that have not been handed to the journal.
     pub(crate) const fn volatile_bytes(&self) -> usize {
         self.pending_bytes - self.given_bytes
     }
@@ -416,7 +418,7 @@ impl<D: Disk> Appender<D> {
         buffers + in_flight + self.tail.capacity() + self.written_tail.capacity()
     }
 
-    /// An open buffer in which `len` more bytes fit.
+    /// Returns an open buffer with room for `len` more bytes.
     fn with_room(&mut self, open: Buffer<D::Buf>, len: usize) -> Buffer<D::Buf> {
         let needed = open.len + len;
         if needed <= open.bytes.as_ref().len() {
@@ -435,8 +437,8 @@ impl<D: Disk> Appender<D> {
         Buffer { bytes, ..open }
     }
 
-    /// A new buffer behind what is accepted, for a frame of `len` bytes: just large enough
-    /// when nothing is under way, else large enough for what is likely to come.
+    /// Allocates a buffer after the accepted data for a frame of `len` bytes. It is just large
+    /// enough when the log is idle; otherwise it is sized from the most recent write.
     fn fresh(&self, len: usize) -> Buffer<D::Buf> {
         let Place {
             segment,
@@ -512,7 +514,7 @@ impl<D: Disk> Appender<D> {
     }
 }
 
-/// What stands in the last, partial device block of `bytes`.
+/// Returns the contents of the last partial device block of `bytes`.
 fn last_block(bytes: &[u8]) -> Vec<u8> {
     bytes[Position(bytes.len() as u64).block_floor().0 as usize..].to_vec()
 }

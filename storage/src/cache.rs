@@ -1,13 +1,13 @@
-//! The read cache of a shard: stretches of blocks that were read from files and checked, by
-//! bytes the ones used lately. One load at a time of each block, shared by all who want it.
+//! A shard's read cache: an LRU cache of validated blocks, limited by size in bytes. Concurrent
+//! readers of a block share one load.
 //!
-//! A *stretch* is what one read brought: one block, or several that follow each other. It is
-//! kept and dropped as a whole, so that the bytes which are counted are those which are held.
+//! A *stretch* is the result of one read: one or more consecutive blocks. It is cached and evicted
+//! as a whole, so the accounted bytes match the memory held.
 //!
-//! What was read ahead of a reader and not asked for yet is counted apart: see
-//! [`Cache::reserve_ahead`]. So is what one reader has read to its end: only a little of it is kept,
-//! for another one close behind. A reader of history then does not push out what others share, nor
-//! does it walk through as much memory as there is cache, all of it new to the processor.
+//! Read-ahead data that has not been requested yet has a separate limit; see
+//! [`Cache::reserve_ahead`]. So does data that only one reader has read to the end: a small amount
+//! is kept for a second reader close behind. A consumer of old data therefore does not evict shared
+//! data, and does not cycle through the whole cache's memory, which would miss the CPU caches.
 
 use crate::disk::Disk;
 use crate::files::SegmentKey;
@@ -23,11 +23,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-/// The part of the cache that may hold what was read ahead and not asked for yet, as a divisor:
-/// the rest is for what readers share, and for the reads of those who wait.
+/// Unrequested read-ahead data may use the cache size divided by this. The rest is for shared data
+/// and for reads that a client is waiting on.
 const AHEAD_PART: usize = 2;
 
-/// Stretches that go at a time, where the limit has become much lower.
+/// The number of stretches evicted per call after the limit has been lowered.
 const AT_ONCE: usize = 32;
 
 /// A block of a segment.
@@ -37,20 +37,21 @@ pub(crate) struct BlockKey {
     pub(crate) number: usize,
 }
 
-/// Checked blocks that follow each other.
+/// Consecutive validated blocks.
 pub(crate) struct Stretch<D: Disk> {
-    /// The first of them.
+    /// The first block.
     pub(crate) key: BlockKey,
     pub(crate) page: D::Page,
     /// Contiguous frames, with write headers between the runs.
     pub(crate) runs: Vec<Run>,
-    /// How many blocks there are.
+    /// The number of blocks.
     pub(crate) blocks: usize,
-    /// Behind its last frame. The last block of a segment that is being written grows.
+    /// The position after the last frame. Needed because the last block of the active segment
+    /// grows.
     pub(crate) end: Position,
-    /// Until somebody has asked for it.
+    /// The read-ahead reservation, held until the stretch is first requested.
     pub(crate) ahead: Cell<Option<Ahead>>,
-    /// How often its end was read.
+    /// The number of times the stretch was read to its end.
     pub(crate) passes: Cell<u64>,
 }
 
@@ -61,13 +62,13 @@ impl<D: Disk> Stretch<D> {
         self.runs.get(at).filter(|run| run.base <= offset)
     }
 
-    /// Whether `offset` is behind its last record.
+    /// Whether `offset` is after the last record.
     pub(crate) fn ends_at(&self, offset: Offset) -> bool {
         self.runs.last().is_none_or(|run| run.next <= offset)
     }
 }
 
-/// Bytes that are read ahead and that nobody has asked for yet.
+/// A reservation for read-ahead bytes that have not been requested yet.
 #[derive(Debug)]
 pub(crate) struct Ahead {
     all: Rc<Cell<usize>>,
@@ -80,7 +81,7 @@ impl Drop for Ahead {
     }
 }
 
-/// See the module's documentation.
+/// A shard's cache of validated blocks.
 pub(crate) struct Cache<D: Disk> {
     stretches: RefCell<Lru<BlockKey, Rc<Stretch<D>>>>,
     loading: RefCell<BTreeMap<BlockKey, Rc<Watch>>>,
@@ -88,20 +89,21 @@ pub(crate) struct Cache<D: Disk> {
     scanned: RefCell<Scanned<D>>,
     lack: Rc<Lack>,
     limit: Cell<usize>,
-    /// The limit that it was made with.
+    /// The initial limit.
     usual: usize,
-    /// Bytes beyond that.
+    /// Bytes held beyond the initial limit.
     above: Rc<Cell<usize>>,
 }
 
-/// Stretches whose end was read once, in that order, perhaps gone meanwhile or read again.
+/// Stretches in the order in which they were first read to the end. Some may since have been
+/// evicted or read again.
 struct Scanned<D: Disk> {
     stretches: VecDeque<(Weak<Stretch<D>>, usize)>,
     bytes: usize,
     part: ScannedPart,
 }
 
-/// Whether the caller loads, or waits for whoever does.
+/// Whether the caller must load the blocks or wait for another task's load.
 pub(crate) enum LoadOrWait<D: Disk> {
     Load(Loading<D>),
     Wait(crate::watch::Changed),
@@ -125,12 +127,13 @@ impl<D: Disk> Cache<D> {
         }
     }
 
-    /// Bytes that it holds beyond the limit it was made with: they are lacking elsewhere.
+    /// Returns the counter of bytes held beyond the initial limit. That memory is unavailable for
+    /// other uses.
     pub(crate) fn above_usual(&self) -> Rc<Cell<usize>> {
         Rc::clone(&self.above)
     }
 
-    /// Changes what is there.
+    /// Modifies the cached stretches and updates `above`.
     fn change<T>(&self, change: impl FnOnce(&mut Lru<BlockKey, Rc<Stretch<D>>>) -> T) -> T {
         let mut stretches = self.stretches.borrow_mut();
         let changed = change(&mut stretches);
@@ -139,19 +142,20 @@ impl<D: Disk> Cache<D> {
         changed
     }
 
-    /// From now on so many bytes are kept. What is above goes with the next stretches, and by [`Cache::trim`].
+    /// Sets the size limit in bytes. Any excess is evicted by later insertions and by
+    /// [`Cache::trim`].
     pub(crate) fn set_limit(&self, limit: usize) {
         self.limit.set(limit);
         self.stretches.borrow_mut().set_limit(limit as u64);
         self.scanned.borrow_mut().part.set_limit(limit);
     }
 
-    /// Lets some stretches go that are above the limit. Returns whether there are more of them.
+    /// Evicts some stretches that exceed the limit. Returns whether more may need to be evicted.
     pub(crate) fn trim(&self) -> bool {
         self.change(|stretches| (0..AT_ONCE).all(|_| stretches.trim()))
     }
 
-    /// A stretch that holds the block as far as `end`.
+    /// Returns a stretch that holds the block up to `end`.
     pub(crate) fn find(&self, key: BlockKey, end: Position) -> Option<Rc<Stretch<D>>> {
         let first = self.key_of(key, end)?;
         let found = self.stretches.borrow_mut().find(&first)?;
@@ -159,12 +163,12 @@ impl<D: Disk> Cache<D> {
         Some(found)
     }
 
-    /// Whether the block is there as far as `end`, or comes. No use of it.
+    /// Whether the block is cached up to `end` or is being loaded. Does not affect the LRU order.
     pub(crate) fn is_at_hand(&self, key: BlockKey, end: Position) -> bool {
         self.loading.borrow().contains_key(&key) || self.key_of(key, end).is_some()
     }
 
-    /// The key of the stretch with a block.
+    /// Returns the key of the stretch that holds the block up to `end`.
     fn key_of(&self, key: BlockKey, end: Position) -> Option<BlockKey> {
         let stretches = self.stretches.borrow();
         let (first, stretch) = stretches.floor(&key)?;
@@ -172,8 +176,8 @@ impl<D: Disk> Cache<D> {
         (has_block && stretch.end >= end).then_some(first)
     }
 
-    /// Decides who loads the block `first`, and with it those behind it up to `end`, none of
-    /// which is there or comes.
+    /// Claims the load of the blocks from `first` to `end`, or waits if `first` is already being
+    /// loaded. None of the following blocks may be cached or loading.
     pub(crate) fn turn(self: &Rc<Self>, first: BlockKey, end: usize) -> LoadOrWait<D> {
         let mut loading = self.loading.borrow_mut();
         if let Some(watch) = loading.get(&first) {
@@ -192,8 +196,8 @@ impl<D: Disk> Cache<D> {
         })
     }
 
-    /// Takes leave to read `bytes` ahead. `None` when too much was read ahead already that
-    /// nobody has asked for yet: more would only push that out before its time.
+    /// Reserves `bytes` for read-ahead. Returns `None` if too much read-ahead data is still
+    /// unrequested, because more would evict that data before it is used.
     pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<Ahead> {
         let all = self.ahead.get() + bytes;
         (all <= self.limit.get() / AHEAD_PART).then(|| {
@@ -203,7 +207,7 @@ impl<D: Disk> Cache<D> {
         })
     }
 
-    /// Tells that somebody has read the end of a stretch.
+    /// Records that a reader has reached the end of a stretch.
     pub(crate) fn passed(&self, stretch: &Rc<Stretch<D>>) {
         stretch.passes.set(stretch.passes.get() + 1);
         if stretch.passes.get() > 1 {
@@ -224,12 +228,12 @@ impl<D: Disk> Cache<D> {
         }
     }
 
-    /// Forgets the blocks of one segment.
+    /// Evicts the blocks of one segment.
     pub(crate) fn forget_segment(&self, segment: SegmentKey) {
         self.forget(segment, segment);
     }
 
-    /// Forgets the blocks of a log.
+    /// Evicts the blocks of a log.
     pub(crate) fn forget_log(&self, log: u64) {
         let (first, last) = SegmentKey::all_of(log).into_inner();
         self.forget(first, last);
@@ -252,7 +256,8 @@ impl<D: Disk> Cache<D> {
     }
 }
 
-/// The right and duty to load some blocks. Dropped without them, the next who waits loads.
+/// An exclusive claim to load some blocks. If it is dropped before completion, the next waiter
+/// loads them.
 pub(crate) struct Loading<D: Disk> {
     cache: Rc<Cache<D>>,
     first: BlockKey,
@@ -310,7 +315,7 @@ mod tests {
         BlockKey { segment, number }
     }
 
-    /// Loads blocks of one device block each.
+    /// Loads cache blocks that are each one device block long.
     fn load(cache: &Rc<Cache<MemoryDisk>>, numbers: Range<usize>) -> Rc<Stretch<MemoryDisk>> {
         let LoadOrWait::Load(loading) = cache.turn(key(numbers.start), numbers.end) else {
             panic!("nobody else loads")

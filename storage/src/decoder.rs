@@ -1,23 +1,23 @@
-//! Little-endian numbers out of bytes that may be damaged.
+//! Decodes little-endian integers from bytes that may be corrupt.
 
-/// The bytes end too early, or what they say cannot be.
+/// The input is truncated or invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The first bytes are not those of this structure.
+    /// The magic number does not match.
     #[error("the magic number does not match")]
     Magic,
     /// The checksum does not match.
     #[error("the checksum does not match")]
     Checksum,
-    /// The bytes end too early.
+    /// The input is truncated.
     #[error("the bytes end too early")]
     Short,
-    /// The checksum matches, and yet the content contradicts itself.
+    /// The checksum matches, but the content is inconsistent.
     #[error("the content contradicts itself: {0}")]
     Content(&'static str),
 }
 
-/// Takes numbers off the front of a slice.
+/// Reads integers from the front of a slice.
 pub(crate) struct Decoder<'a> {
     rest: &'a [u8],
 }
@@ -60,8 +60,8 @@ impl<'a> Decoder<'a> {
         self.array().map(i64::from_le_bytes)
     }
 
-    /// A count of items of `item_len` bytes each, no more than the bytes that are left, so
-    /// that memory for them can be reserved.
+    /// Reads a count of items of `item_len` bytes each, and checks that they fit in the remaining
+    /// input so that reserving memory for them is safe.
     pub(crate) fn count(&mut self, item_len: usize) -> Result<usize, DecodeError> {
         let count = self.u32()? as usize;
         let bytes = count.checked_mul(item_len).ok_or(DecodeError::Short)?;

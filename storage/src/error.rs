@@ -1,4 +1,4 @@
-//! What can go wrong with a log, per operation.
+//! The error types of log operations.
 
 use crate::disk::DiskError;
 use crate::lost_file::Lost;
@@ -8,37 +8,36 @@ use millrace_model::{ErrorCode, LeaderEpoch, Offset, ProduceError};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Why a log takes no appends.
+/// The reason why a log rejects appends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Latch {
-    /// A write failed. The log is read-only until it is opened again, that is, until the
-    /// broker restarts.
+    /// A write failed. The log is read-only until the broker restarts and reopens it.
     #[error("a write failed, the log is read-only until the broker restarts: {0}")]
     Failed(Rc<str>),
-    /// Data that was acknowledged is damaged. What lies below the damage is served; the
-    /// files are left as they are.
+    /// Acknowledged data is corrupt. Data below the corruption is still served, and the files are
+    /// left unchanged.
     #[error("the log is damaged at offset {offset} ({file} at {position}), read-only")]
     Damaged {
-        /// Everything below it is sound.
+        /// Everything below this offset is intact.
         offset: Offset,
         /// File name of the damaged segment.
         file: Rc<str>,
-        /// Where the damage begins in it.
+        /// The position in the segment where the damage begins.
         position: Position,
     },
-    /// The disk is full, or the process has too many open files. Appends are refused until
-    /// there is room again; no restart is needed.
+    /// The disk is full, or the process has too many open files. Appends are rejected until
+    /// resources are available again; no restart is needed.
     #[error("the disk is full, appends are refused until space returns")]
     Full,
 }
 
-/// What is wrong with a log, for a person.
+/// A problem with a log, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
-    /// It takes no appends.
+    /// The log rejects appends.
     #[error(transparent)]
     Latched(Latch),
-    /// A reader found damage in this file, and nothing was done about it yet.
+    /// A reader found damage in this file, which has not been repaired yet.
     #[error("records in {0} are damaged")]
     Damaged(Rc<str>),
     /// Records were damaged and are skipped.
@@ -46,34 +45,34 @@ pub enum Trouble {
     Lost(Lost),
 }
 
-/// Why an append is refused. The log is as if it had not been tried.
+/// The reason why an append was rejected. The log is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The frame is not one that the topic accepts.
+    /// The topic does not accept the frame.
     #[error(transparent)]
     Frame(#[from] ProduceError),
-    /// An idempotent producer's batch is out of order, forgotten or fenced.
+    /// An idempotent producer's batch is out of order, too old to be recognized, or fenced.
     #[error(transparent)]
     Sequence(#[from] SequenceError),
     /// A transaction's marker is fenced.
     #[error(transparent)]
     Marker(#[from] MarkerError),
-    /// The log takes no appends.
+    /// The log rejects appends.
     #[error(transparent)]
     Latched(#[from] Latch),
-    /// The bytes of a frame are not between a header and the longest frame.
+    /// The frame is shorter than a header or longer than the maximum frame size.
     #[error("a frame of {0} bytes is too short or too long")]
     Length(usize),
-    /// The end of the log is being taken away.
+    /// The log is being truncated.
     #[error("the log is being truncated")]
     Truncating,
-    /// More bytes wait to be written than [`crate::StorageLimits::pending_bytes`] allows.
+    /// The bytes waiting to be written exceed [`crate::StorageLimits::pending_bytes`].
     #[error("{0} bytes wait to be written, which is as many as may")]
     Overloaded(usize),
 }
 
 impl AppendError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -87,17 +86,17 @@ impl AppendError {
     }
 }
 
-/// Why a read fails.
+/// An error from reading a log.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is below the log start or above the end.
     #[error("offset {offset} is out of range: the log holds {start} to {end}")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// Log start offset.
         start: Offset,
-        /// End of what is acknowledged.
+        /// The end of the acknowledged data.
         end: Offset,
     },
     /// The stored bytes are damaged.
@@ -105,9 +104,9 @@ pub enum ReadError {
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Where in it.
+        /// The position in the segment.
         position: Position,
-        /// What does not hold.
+        /// The check that failed.
         reason: String,
     },
     /// The disk failed.
@@ -116,7 +115,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -126,8 +125,7 @@ impl ReadError {
     }
 }
 
-/// Why a log is not opened. Damage to a log's content is no such reason, see
-/// [`Latch::Damaged`].
+/// An error from opening a log. Corrupt content does not prevent opening; see [`Latch::Damaged`].
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
@@ -135,25 +133,25 @@ pub enum OpenError {
     Disk(#[from] DiskError),
 }
 
-/// Why the log's start or end is not changed, or data not flushed.
+/// An error from changing the log's start or end offset, or from flushing it.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// The offset is below the log start or above the end.
     #[error("offset {offset} is out of range: the log holds {start} to {end}")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// Log start offset.
         start: Offset,
-        /// The end.
+        /// Log end offset.
         end: Offset,
     },
     /// The log has records of a later epoch.
     #[error("epoch {epoch} cannot begin, the log has records of epoch {latest}")]
     Epoch {
-        /// The epoch that was to begin.
+        /// The requested epoch.
         epoch: LeaderEpoch,
-        /// The latest in the log.
+        /// The latest epoch in the log.
         latest: LeaderEpoch,
     },
     /// The log is read-only.
@@ -165,7 +163,7 @@ pub enum ChangeError {
 }
 
 impl ChangeError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -1,5 +1,5 @@
-//! The open files of a shard: a bounded number, the one used longest ago is closed. No log
-//! holds a file beyond one operation.
+//! A shard's bounded LRU cache of open files. A log holds a file only for the duration of one
+//! operation.
 
 use crate::disk::{Disk, DiskError, Durability, OpenMode};
 use crate::lru::Lru;
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::rc::Rc;
 
-/// How a file of a log is used. Each use has its own handle.
+/// How a log file is accessed. Each mode has its own handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Use {
     Read,
@@ -30,15 +30,15 @@ impl Use {
 /// A segment of a log that is open in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentKey {
-    /// Number of the opened log, never used twice.
+    /// The instance number of the opened log, which is never reused.
     pub(crate) log: u64,
     pub(crate) base: Offset,
-    /// That of the segment: its file may be replaced.
+    /// The segment's version, which changes when its file is replaced.
     pub(crate) version: u32,
 }
 
 impl SegmentKey {
-    /// The least and the greatest key of a log.
+    /// Returns the range that covers all keys of a log.
     pub(crate) const fn all_of(log: u64) -> RangeInclusive<Self> {
         let least = Self {
             log,
@@ -56,7 +56,7 @@ impl SegmentKey {
 
 type Handles<D> = Lru<(SegmentKey, Use), Rc<<D as Disk>::File>>;
 
-/// See the module's documentation.
+/// An LRU cache of open segment files.
 pub(crate) struct Files<D: Disk> {
     open: RefCell<Handles<D>>,
 }
@@ -68,7 +68,7 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Whether more than half of the files are open that may be.
+    /// Whether more than half of the allowed number of files are open.
     pub(crate) fn are_many(&self) -> bool {
         let open = self.open.borrow();
         open.weight() > open.limit() / 2
@@ -79,7 +79,7 @@ impl<D: Disk> Files<D> {
         self.open.borrow_mut().find(&(key, how))
     }
 
-    /// The segment's file at `path`, opened if it is not open.
+    /// Returns the segment's file, opening `path` if necessary.
     pub(crate) async fn open(
         &self,
         disk: &D,
@@ -97,7 +97,8 @@ impl<D: Disk> Files<D> {
         Ok(file)
     }
 
-    /// Closes the segment's file when nobody uses it any more. Tells whether somebody does.
+    /// Drops the cached handles of a segment; each closes when its last user is done. Returns
+    /// whether any is still in use.
     pub(crate) fn close(&self, key: SegmentKey) -> bool {
         let mut open = self.open.borrow_mut();
         [Use::Read, Use::WriteEach, Use::WriteOnSync]
@@ -106,7 +107,7 @@ impl<D: Disk> Files<D> {
             .any(|file| Rc::strong_count(&file) > 1)
     }
 
-    /// Closes the segment's file as far as it is open for this use.
+    /// Drops the segment's cached handle for one access mode.
     pub(crate) fn close_use(&self, key: SegmentKey, how: Use) {
         self.open.borrow_mut().remove(&(key, how));
     }

@@ -1,8 +1,8 @@
-//! What is written over damaged bytes, so that a scan passes them: a frame without records over the offsets that are
-//! lost, and write headers in the rest of the place. Pure.
+//! Builds the filler that overwrites damaged bytes so that scans can pass them: an empty frame for
+//! the lost offsets, and write headers in the remaining space. Does no I/O.
 //!
-//! Whatever was damaged began and ended at items of a segment, so there is always room: a frame has at least
-//! [`EMPTY_FRAME_LEN`] bytes, and a write header that is lost with it leaves room for another.
+//! A damaged range starts and ends at item boundaries, so the filler always fits: a frame has at
+//! least [`EMPTY_FRAME_LEN`] bytes, and a write header lost with it leaves room for a new one.
 
 use crate::position::Position;
 use millrace_model::{
@@ -14,60 +14,62 @@ use std::ops::Range;
 /// Offset deltas of one frame fit 31 bits.
 const OFFSETS_A_FRAME: u64 = 1 << 30;
 
-/// Where in a batch its length, its CRC and what the CRC covers stand, as Kafka has it.
+/// Positions of the length, the CRC and the start of the CRC's coverage in a Kafka record batch.
 const BATCH_LENGTH_AT: usize = 8;
 const BATCH_CRC_AT: usize = 17;
 const BATCH_CRC_FROM: usize = 21;
 
-/// A damaged part of a segment, between two items that hold.
+/// A damaged range of a segment, between two valid items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
-    /// Its bytes.
+    /// The damaged bytes.
     pub(crate) bytes: Range<Position>,
-    /// The offsets that were there. None if only write headers are damaged.
+    /// The lost offsets. Empty if only write headers are damaged.
     pub(crate) offsets: Range<Offset>,
-    /// The epoch of the log before it.
+    /// The leader epoch before the damage.
     pub(crate) epoch: LeaderEpoch,
-    /// Whether a write header has to come first: no write reaches to here.
+    /// Whether the filler must start with a write header because no earlier write covers this
+    /// position.
     pub(crate) begins_write: bool,
 }
 
 impl Damage {
-    /// Whether what is needed to skip `offsets` fits `len` bytes.
+    /// Whether the filler for `offsets` fits in `len` bytes.
     pub(crate) fn fits(len: usize, offsets: &Range<Offset>, begins_write: bool) -> bool {
         let head = if begins_write { FRAME_HEADER_LEN } else { 0 };
         let frames = frames_for(offsets);
         match len.checked_sub(head + frames * EMPTY_FRAME_LEN) {
-            // Write headers alone fill multiples of their length only.
+            // Without a frame, only a multiple of the header length can be filled.
             Some(rest) => frames > 0 || rest.is_multiple_of(FRAME_HEADER_LEN),
             None => false,
         }
     }
 
-    /// The shortest room for what skips `offsets` with a write header before it.
+    /// Returns the minimum size of a filler for `offsets`, including a leading write header.
     pub(crate) fn least_len(offsets: &Range<Offset>) -> usize {
         FRAME_HEADER_LEN + frames_for(offsets) * EMPTY_FRAME_LEN
     }
 }
 
-/// Frames that so many offsets need.
+/// Returns the number of empty frames needed to cover `offsets`.
 fn frames_for(offsets: &Range<Offset>) -> usize {
     (offsets.end.0 - offsets.start.0).div_ceil(OFFSETS_A_FRAME) as usize
 }
 
-/// The bytes for a [`Damage`].
+/// The bytes that overwrite a [`Damage`].
 pub(crate) struct Filler {
     head: Vec<u8>,
-    /// Repeated behind the head.
+    /// The write header that is repeated after `head`.
     rest: [u8; FRAME_HEADER_LEN],
 }
 
 impl Filler {
-    /// For a damage that [fits](Damage::fits), in a file of `file_len` bytes.
+    /// Creates the filler for damage that [fits](Damage::fits), in a file of `file_len` bytes.
     pub(crate) fn new(damage: &Damage, seed: u32, file_len: u64, now: Timestamp) -> Self {
         let Damage { bytes, offsets, .. } = damage;
         let len = bytes.end.since(bytes.start);
-        // An upper bound, as after a cut: valid frames end before it, at the next header or at the end.
+        // This is an upper bound, as after a truncation: valid frames end earlier, at the next
+        // header or the end of the data.
         let frames_len = file_len.max(bytes.end.0) - bytes.start.0;
         let frames_len = u32::try_from(frames_len).unwrap_or(u32::MAX) / FRAME_ALIGN as u32;
         let write = |next_offset| {
@@ -89,7 +91,7 @@ impl Filler {
             head.extend(write(offsets.start));
         }
         let frames = frames_for(offsets);
-        // What write headers cannot fill belongs to the last frame.
+        // The last frame absorbs the remainder that write headers cannot fill.
         let odd = (len - head.len() - frames * EMPTY_FRAME_LEN) % FRAME_HEADER_LEN;
         let mut from = offsets.start;
         for left in (0..frames).rev() {
@@ -111,7 +113,7 @@ impl Filler {
         }
     }
 
-    /// Fills `room`, which stands `at` bytes behind the start of the damage.
+    /// Fills `room` with the filler bytes that start `at` bytes into the damaged range.
     pub(crate) fn copy(&self, at: usize, room: &mut [u8]) {
         for (at, byte) in (at..).zip(room) {
             *byte = match self.head.get(at) {
@@ -122,7 +124,7 @@ impl Filler {
     }
 }
 
-/// Frames without records over the offsets that are lost between a log's end and what follows.
+/// Returns empty frames that cover the lost offsets between a log's end and the data that follows.
 pub(crate) fn over(
     offsets: Range<Offset>,
     epoch: LeaderEpoch,
@@ -145,7 +147,8 @@ pub(crate) fn over(
     frames
 }
 
-/// A frame without records whose batch has so many zeros more: no reader looks behind the last record.
+/// Extends an empty frame's batch with `more` zero bytes. This is safe because readers stop after
+/// the last record.
 fn longer(mut frame: Vec<u8>, more: usize, seed: u32) -> Vec<u8> {
     if more == 0 {
         return frame;

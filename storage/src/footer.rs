@@ -1,8 +1,8 @@
-//! The end of a sealed segment: a footer with everything that a reader and a recovery need to
-//! know of it, and one trailer block that says where the footer is. Codec only.
+//! Encodes and decodes the end of a sealed segment: a footer with the metadata that reads and
+//! recovery need, and a trailer block that locates the footer.
 //!
-//! Both carry a checksum seeded with the log's identity, so that rot, or the remains of another
-//! log in a recycled file, are never believed. The byte maps are in `storage/FORMAT.md`.
+//! Both have a checksum seeded with the log's id, which detects bit rot and leftovers from another
+//! log in a recycled file. See `storage/FORMAT.md` for the layout.
 
 use crate::aborted::SegmentTransactions;
 use crate::decoder::{DecodeError, Decoder};
@@ -16,29 +16,29 @@ use millrace_model::{LeaderEpoch, Offset, Timestamp};
 /// First bytes of a footer: `MRX1`.
 pub(crate) const FOOTER_MAGIC: u32 = u32::from_le_bytes(*b"MRX1");
 
-/// The same of a footer that tells of transactions: `MRX2`. A segment without any has the other.
+/// First bytes of a footer with transaction data: `MRX2`. Segments without transactions use `MRX1`.
 pub(crate) const TRANSACTIONS_MAGIC: u32 = u32::from_le_bytes(*b"MRX2");
 
 /// First bytes of a trailer block: `MRT1`.
 pub(crate) const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"MRT1");
 
-/// Bytes before the checksummed part of both.
+/// The position where the checksummed part of a footer or trailer begins.
 const SEALED_FROM: usize = 8;
 
 /// The longest footer that is read: 256 MiB, above what any legal segment needs.
 pub(crate) const MAX_FOOTER_LEN: u32 = 256 << 20;
 
-/// Bytes of a footer before its lists.
+/// The size of a footer's fixed part in bytes.
 const FIXED_LEN: usize = 48;
 
 const INDEX_ENTRY_LEN: usize = 24;
 const EPOCH_LEN: usize = 16;
 
-/// What a sealed segment's footer holds.
+/// The contents of a sealed segment's footer.
 #[derive(Debug)]
 pub(crate) struct Footer {
-    /// Offset of the segment's first record: tells the footer from that of an older segment
-    /// in a recycled file.
+    /// Offset of the segment's first record. It distinguishes this footer from an older segment's
+    /// footer in a recycled file.
     pub(crate) base: Offset,
     /// Offset after its last record.
     pub(crate) next: Offset,
@@ -50,7 +50,7 @@ pub(crate) struct Footer {
 }
 
 impl Footer {
-    /// The footer as bytes, padded with zeros to whole device blocks.
+    /// Encodes the footer, padded with zeros to whole device blocks.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
         let (mut out, transactions) = (vec![0; 16], &self.index.transactions);
         put_count(&mut out, self.index.entries().len());
@@ -79,10 +79,10 @@ impl Footer {
         out
     }
 
-    /// Reads what [`Footer::encode`] wrote for the segment `base..next`.
+    /// Decodes the output of [`Footer::encode`] for the segment `base..next`.
     ///
     /// # Errors
-    /// [`DecodeError`] when it is damaged, another log's or another segment's.
+    /// [`DecodeError`] if the footer is corrupt or belongs to another log or segment.
     pub(crate) fn decode(
         bytes: &[u8],
         seed: u32,
@@ -158,11 +158,11 @@ pub(crate) struct Trailer {
     pub(crate) base: Offset,
     /// Offset after its last record.
     pub(crate) next: Offset,
-    /// Behind the last frame.
+    /// The position after the last frame.
     pub(crate) data_end: Position,
     /// Where the footer begins.
     pub(crate) footer_at: Position,
-    /// Bytes of the footer with its padding.
+    /// The size of the footer in bytes, including padding.
     pub(crate) footer_len: u32,
     /// The latest leader epoch in the log at the segment's end.
     pub(crate) last_epoch: LeaderEpoch,
@@ -170,14 +170,14 @@ pub(crate) struct Trailer {
     pub(crate) max_timestamp: Timestamp,
     /// The broker's clock when the segment was sealed.
     pub(crate) sealed_at: Timestamp,
-    /// All below was compacted; zero if nothing was.
+    /// Everything below this offset has been compacted. Zero if nothing has.
     pub(crate) compacted_to: Offset,
     /// The broker's clock when the segment's first record was appended.
     pub(crate) created: Timestamp,
 }
 
 impl Trailer {
-    /// The trailer as one device block.
+    /// Encodes the trailer as one device block.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
         let mut out = vec![0; SEALED_FROM];
         out.extend(self.base.0.to_le_bytes());
@@ -195,10 +195,10 @@ impl Trailer {
         out
     }
 
-    /// Reads the last block of a file of `file_len` bytes that is named `base`.
+    /// Decodes the last block of the segment file for `base`, which has `file_len` bytes.
     ///
     /// # Errors
-    /// [`DecodeError`] when the file does not end with the trailer of this segment.
+    /// [`DecodeError`] if the file does not end with this segment's trailer.
     pub(crate) fn decode(
         block: &[u8],
         seed: u32,
@@ -276,7 +276,7 @@ fn index_entry(from: &mut Decoder<'_>) -> Result<IndexEntry, DecodeError> {
     })
 }
 
-/// Writes the epochs as a footer and the log-start file hold them.
+/// Encodes leader epochs in the format shared by the footer and the log-start file.
 pub(crate) fn put_epochs(out: &mut Vec<u8>, epochs: &LeaderEpochs) {
     for start in epochs.starts() {
         out.extend(start.epoch.0.to_le_bytes());
@@ -302,7 +302,7 @@ pub(crate) fn seal(bytes: &mut [u8], magic: u32, seed: u32) {
     bytes[4..SEALED_FROM].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Checks what [`seal`] wrote.
+/// Verifies the magic and checksum written by [`seal`].
 pub(crate) fn check_seal(bytes: &[u8], magic: u32, seed: u32) -> Result<(), DecodeError> {
     let mut from = Decoder::new(bytes);
     if from.u32()? != magic {

@@ -1,10 +1,10 @@
-//! Finds whole frames among frames that were checked before.
+//! Navigates sequences of frames that have already been validated.
 
 use millrace_model::{ArchivedFrameHeader, FRAME_HEADER_LEN, Offset, Timestamp};
 use std::mem::offset_of;
 use std::ops::Range;
 
-/// Contiguous frames in some bytes.
+/// A range of contiguous frames in a buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) range: Range<usize>,
@@ -13,8 +13,9 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The whole frames of this run from the one that holds `from`, none that reaches above
-    /// `below`, up to `max_bytes` but at least one if `at_least_one`.
+    /// Returns the whole frames of this run, starting with the one that contains `from` and ending
+    /// at or before `below`. The result is limited to `max_bytes`, except that `at_least_one`
+    /// always allows the first frame.
     pub(crate) fn part(
         &self,
         bytes: &[u8],
@@ -58,7 +59,7 @@ impl Run {
 }
 
 impl Run {
-    /// The whole frames of this run behind `end`, if there are any.
+    /// Returns the frames of this run that extend past `end`, if any.
     pub(crate) fn behind(self, bytes: &[u8], end: Option<Offset>) -> Option<Self> {
         match end {
             Some(end) if end > self.base => {
@@ -69,7 +70,7 @@ impl Run {
     }
 }
 
-/// What is needed to walk over a frame.
+/// The header fields needed to skip a frame.
 struct Peek {
     len: usize,
     batch_len: usize,
@@ -81,7 +82,7 @@ const BATCH_LEN_AT: usize = offset_of!(ArchivedFrameHeader, batch_len);
 const BASE_AT: usize = offset_of!(ArchivedFrameHeader, base_offset);
 const DELTA_AT: usize = offset_of!(ArchivedFrameHeader, last_offset_delta);
 
-/// Reads the header of a frame that was checked when it came into memory.
+/// Reads the header of a frame that was validated when it was loaded.
 fn peek(bytes: &[u8]) -> Peek {
     let header: &[u8; FRAME_HEADER_LEN] =
         bytes.first_chunk().expect("a checked frame has a header");
@@ -100,7 +101,7 @@ fn peek(bytes: &[u8]) -> Peek {
     }
 }
 
-/// Bytes of the frame that has this checked header.
+/// Returns the frame size from a validated header.
 pub(crate) fn len_of(header: &[u8; FRAME_HEADER_LEN]) -> usize {
     peek(header).len
 }
@@ -120,12 +121,12 @@ pub(crate) fn first_has_records(bytes: &[u8]) -> bool {
     bytes[at..FRAME_HEADER_LEN].first_chunk() != Some(&0_u32.to_le_bytes())
 }
 
-/// Bytes of the first frame of a checked run.
+/// Returns the size of the first frame in a validated run.
 pub(crate) fn first_len(bytes: &[u8]) -> usize {
     peek(bytes).len
 }
 
-/// The frames of a checked run, one by one.
+/// Iterates over the frames of a validated run.
 pub(crate) fn each(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -137,7 +138,7 @@ pub(crate) fn each(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Where the record batches of a checked run lie.
+/// Iterates over the byte ranges of the record batches in a validated run.
 pub(crate) fn batches(bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     std::iter::from_fn(move || {

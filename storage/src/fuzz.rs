@@ -1,5 +1,5 @@
-//! Bodies of fuzz targets: any bytes may come in, none may panic, and what is accepted must
-//! come out the same when it is written again.
+//! Bodies of the fuzz targets. No input may cause a panic, and accepted input must survive
+//! re-encoding.
 
 use crate::footer::{Footer, Trailer};
 use crate::position::Position;
@@ -8,11 +8,12 @@ use crate::scan::{Scanner, Step};
 use crate::start_file::StartFile;
 use millrace_model::Offset;
 
-/// The seed and the segment that the bodies assume; a target that wants to get past the
-/// checksum seals its input with [`seal`].
+/// The checksum seed that the bodies use. To pass the checksum, a target wraps its input with
+/// [`seal`].
 const SEED: u32 = 0;
 
-/// Puts a right magic and checksum before `bytes`, for footer, trailer and log-start alike.
+/// Prepends a magic number and a valid checksum to `bytes`, for a footer, trailer or log-start
+/// file.
 #[must_use]
 pub fn seal(magic: [u8; 4], bytes: &[u8]) -> Vec<u8> {
     let mut sealed = vec![0; 8];
@@ -21,7 +22,7 @@ pub fn seal(magic: [u8; 4], bytes: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// A footer.
+/// Fuzzes the footer decoder.
 pub fn footer(bytes: &[u8]) {
     let (base, next) = (Offset(0), Offset(0));
     if let Ok(footer) = Footer::decode(bytes, SEED, base, next) {
@@ -31,21 +32,21 @@ pub fn footer(bytes: &[u8]) {
     }
 }
 
-/// A trailer block.
+/// Fuzzes the trailer decoder.
 pub fn trailer(bytes: &[u8]) {
     if let Ok(trailer) = Trailer::decode(bytes, SEED, Offset(0), 3 * bytes.len() as u64) {
         assert_eq!(trailer.encode(SEED), bytes, "one meaning has one form");
     }
 }
 
-/// A log-start file.
+/// Fuzzes the log-start file decoder.
 pub fn start_file(bytes: &[u8]) {
     if let Ok(file) = StartFile::decode(bytes, SEED) {
         assert_eq!(StartFile::decode(&file.encode(SEED), SEED), Ok(file));
     }
 }
 
-/// A snapshot of producer state.
+/// Fuzzes the producer snapshot decoder.
 pub fn producer_snapshot(bytes: &[u8]) {
     if let Ok(known) = producers::decode(bytes) {
         let mut again = Vec::new();
@@ -54,7 +55,7 @@ pub fn producer_snapshot(bytes: &[u8]) {
     }
 }
 
-/// A segment, as recovery scans it.
+/// Fuzzes the segment scanner that recovery uses.
 pub fn segment(bytes: &[u8]) {
     let mut scanner = Scanner::new(SEED, Offset(0));
     loop {
@@ -70,7 +71,7 @@ pub fn segment(bytes: &[u8]) {
     }
 }
 
-/// A journal that many logs share, as the start after a crash reads it.
+/// Fuzzes the journal reader that runs at startup after a crash.
 pub fn journal(bytes: &[u8]) {
     crate::journal::fuzz(bytes);
 }
@@ -79,7 +80,7 @@ pub fn journal(bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// A snapshot with transactions, and a footer that tells of some.
+    /// Returns a producer snapshot and a footer that both contain transactions.
     fn with_transactions() -> [Vec<u8>; 2] {
         let words = |numbers: &[u32]| {
             let bytes = numbers.iter().flat_map(|number| number.to_le_bytes());
@@ -129,7 +130,7 @@ mod tests {
         }
     }
 
-    /// A short run of every body, on noise and on sealed noise.
+    /// Runs every body briefly on random bytes, with and without a valid checksum.
     #[test]
     fn noise() {
         let mut rng = fastrand::Rng::with_seed(1);

@@ -1,22 +1,21 @@
-//! The sparse index of one segment: where blocks of frames begin, and the largest timestamp
-//! in each.
+//! The sparse index of one segment: the start and the largest timestamp of each block of frames.
 //!
-//! A *block* is the run between two entries: whole write headers and frames, at least
-//! [`BLOCK_SPACING`] bytes except the last. Cold reads bring
-//! whole blocks, one or several at a time.
+//! A *block* is the range between two entries. It consists of whole write headers and frames and,
+//! except for the last block, has at least [`BLOCK_SPACING`] bytes. Cold reads load one or more
+//! whole blocks.
 
 use crate::aborted::SegmentTransactions;
 use crate::position::Position;
 use millrace_model::{Offset, Timestamp};
 
-/// The least number of bytes between two entries: large enough that 1 GiB of log needs no
-/// more than 8,192 entries, small enough that a random read does not fetch much in vain.
+/// The minimum distance between two entries, in bytes. It limits 1 GiB of log to 8,192 entries
+/// while keeping random reads small.
 pub(crate) const BLOCK_SPACING: usize = 128 << 10;
 
-/// Where a block begins.
+/// The start of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
-    /// Offset of the first record at or behind `position`.
+    /// Offset of the first record at or after `position`.
     pub offset: Offset,
     /// Start of a write header or of a frame.
     pub position: Position,
@@ -24,20 +23,20 @@ pub struct IndexEntry {
     pub max_timestamp: Timestamp,
 }
 
-/// A block: its place among the blocks of its segment and in the file.
+/// A block's index in its segment and its byte range in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockSpan {
     /// Number of the block in its segment, counted from 0.
     pub(crate) number: usize,
     /// Offset of its first record.
     pub(crate) base: Offset,
-    /// Its first byte.
+    /// The position of its first byte.
     pub(crate) start: Position,
-    /// Behind its last byte.
+    /// The position after its last byte.
     pub(crate) end: Position,
 }
 
-/// The entries of one segment, in order of offset and of position, and what it tells of transactions.
+/// A segment's index entries, ordered by offset and position, and its aborted transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     entries: Vec<IndexEntry>,
@@ -45,8 +44,8 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// An index from entries that were read from a footer: strictly rising positions, rising
-    /// offsets, the first at position 0. `None` if they are not.
+    /// Builds an index from a footer's entries. Returns `None` unless positions and offsets
+    /// strictly increase and the first position is 0.
     pub(crate) fn from_entries(entries: Vec<IndexEntry>) -> Option<Self> {
         let first_at_start = entries.first().is_none_or(|e| e.position == Position::ZERO);
         let rising = entries
@@ -58,7 +57,7 @@ impl Index {
         })
     }
 
-    /// The same with what the segment tells of transactions.
+    /// Returns the index with the segment's transaction data attached.
     pub(crate) fn with_transactions(self, transactions: SegmentTransactions) -> Self {
         Self {
             transactions,
@@ -66,8 +65,8 @@ impl Index {
         }
     }
 
-    /// Tells that a write header or frame begins at `position`, with `offset` the first
-    /// record at or behind it.
+    /// Records that a write header or frame begins at `position`. `offset` is the first record at
+    /// or after it.
     pub(crate) fn boundary(&mut self, position: Position, offset: Offset) {
         let due = self.entries.last().is_none_or(|last| {
             offset > last.offset && position.since(last.position) >= BLOCK_SPACING
@@ -82,7 +81,7 @@ impl Index {
         }
     }
 
-    /// Tells that the last block holds a record of this timestamp.
+    /// Records that the last block contains a record with this timestamp.
     pub(crate) fn cover(&mut self, timestamp: Timestamp) {
         let last = self
             .entries
@@ -91,8 +90,8 @@ impl Index {
         last.max_timestamp = last.max_timestamp.max(timestamp);
     }
 
-    /// Forgets what begins at or behind `end`. The last block that stays keeps its largest
-    /// timestamp, which is then an upper bound only.
+    /// Removes the entries at or after `end`. The last remaining block keeps its largest timestamp,
+    /// which is then only an upper bound.
     pub(crate) fn truncate(&mut self, end: Position) {
         let keep = self.entries.partition_point(|e| e.position < end);
         self.entries.truncate(keep);
@@ -102,14 +101,15 @@ impl Index {
         &self.entries
     }
 
-    /// The block that holds `offset`, in a segment whose data ends at `data_end`, or may be read up to
-    /// there. What is on its way to the device has entries already: a block may end before the next one.
+    /// Returns the block that contains `offset`, in a segment that is readable up to `data_end`.
+    /// Data that is still being written already has entries, so a block may end before the next
+    /// entry.
     pub(crate) fn block_of(&self, offset: Offset, data_end: Position) -> Option<BlockSpan> {
         let after = self.entries.partition_point(|e| e.offset <= offset);
         self.block(after.checked_sub(1)?, data_end)
     }
 
-    /// The block of this number.
+    /// Returns the block with this number.
     pub(crate) fn block(&self, number: usize, data_end: Position) -> Option<BlockSpan> {
         let entry = self.entries.get(number)?;
         let end = self
@@ -124,8 +124,8 @@ impl Index {
         })
     }
 
-    /// Offset of the first block that may hold a record with a timestamp of at least
-    /// `timestamp`, at or behind the block that holds `from`.
+    /// Returns the base offset of the first block that may contain a timestamp of at least
+    /// `timestamp`, searching from the block that contains `from`.
     pub(crate) fn first_with_timestamp(
         &self,
         from: Offset,
@@ -141,7 +141,7 @@ impl Index {
             .map(|e| e.offset)
     }
 
-    /// Bytes of memory that it occupies.
+    /// Returns the heap memory used, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<IndexEntry>() + self.transactions.heap_bytes()
     }
@@ -153,7 +153,7 @@ mod tests {
 
     const K: usize = 1024;
 
-    /// Frames of 64 KiB with ten records each, timestamps as given.
+    /// Indexes 64 KiB frames of ten records each, with the given timestamps.
     fn filled(timestamps: &[i64]) -> (Index, Position) {
         let mut index = Index::default();
         let mut at = Position::ZERO;

@@ -1,9 +1,10 @@
-//! How a storage says that its readers would have use for more memory.
+//! Signals that a storage's readers would benefit from more memory.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// Tells somebody that readers would have use for more memory: once, until it is asked to tell again.
+/// Invokes a callback when readers would benefit from more memory. It fires once, until it is
+/// re-armed.
 #[derive(Default)]
 pub(crate) struct Lack {
     is_told: Cell<bool>,
@@ -11,7 +12,7 @@ pub(crate) struct Lack {
 }
 
 impl Lack {
-    /// From now on `teller` hears of it.
+    /// Sets the callback.
     pub(crate) fn tell_to(&self, teller: Rc<dyn Fn()>) {
         self.teller.replace(Some(teller));
     }

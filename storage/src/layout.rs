@@ -10,19 +10,19 @@ pub const LOGS_DIR: &str = "logs";
 /// See [`crate::start_file`].
 pub(crate) const START_FILE: &str = "log-start";
 
-/// The next version of it, until it is renamed.
+/// The temporary name of a new log-start file.
 pub(crate) const NEW_START_FILE: &str = "log-start.new";
 
 /// See [`crate::lost_file`].
 pub(crate) const LOST_FILE: &str = "lost-records";
 
-/// The next version of it, until it is renamed.
+/// The temporary name of a new lost-records file.
 pub(crate) const NEW_LOST_FILE: &str = "lost-records.new";
 
-/// How the names of copies of damaged bytes end.
+/// The suffix of files that hold a copy of damaged bytes.
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 
-/// The name of a copy of what was damaged in a segment: the segment's, and where in it.
+/// Returns the file name for a copy of damaged bytes, from the segment's name and the position.
 pub(crate) fn damaged_name(base: Offset, at: Position) -> String {
     let name = segment_name(base);
     let name = name.trim_end_matches(".log");
@@ -37,15 +37,16 @@ pub(crate) fn segment_name(base: Offset) -> String {
     format!("{:0OFFSET_DIGITS$}.log", base.0)
 }
 
-/// The name of what takes the place of the segment `base`, and perhaps of others behind it, until it is whole.
+/// Returns the temporary name of the compacted segment that will replace the segment `base` and
+/// possibly later ones.
 pub(crate) fn clean_name(base: Offset) -> String {
     segment_name(base).replace(".log", CLEAN_SUFFIX)
 }
 
-/// How the names of such files end.
+/// The suffix of unfinished compacted segments.
 pub(crate) const CLEAN_SUFFIX: &str = ".clean";
 
-/// The base offset in a segment's name.
+/// Parses the base offset from a segment's file name.
 pub(crate) fn segment_base(name: &str) -> Option<Offset> {
     let digits = name.strip_suffix(".log")?;
     let plain = digits.len() == OFFSET_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
@@ -57,7 +58,7 @@ pub(crate) fn log_dir(root: &Path, id: LogId) -> PathBuf {
     root.join(LOGS_DIR).join(id.to_string())
 }
 
-/// The log in a directory's name, `<topic id>-<partition>`.
+/// Parses a log id from a directory name, `<topic id>-<partition>`.
 pub(crate) fn log_id(name: &str) -> Option<LogId> {
     let (topic, partition) = name.rsplit_once('-')?;
     let topic: TopicId = topic.parse().ok()?;

@@ -1,9 +1,7 @@
-//! A partition's log: frames in segments, written with direct I/O, and everything that is
-//! needed to find them again after a crash.
+//! The partition log: frames stored in segments with direct I/O, and their recovery after a crash.
 //!
-//! The crate is pure except for [`disk::files`]: whatever touches a device goes through
-//! the [`disk::Disk`] trait, so that the same log runs on files and on a disk in memory
-//! that crashes on purpose.
+//! Only [`disk::files`] does real I/O. All device access goes through the [`disk::Disk`] trait, so
+//! that the same log runs on files and on an in-memory disk with fault injection.
 
 mod aborted;
 mod appender;

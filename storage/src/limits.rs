@@ -1,36 +1,37 @@
-//! Limits of what the logs of one shard hold in memory and open.
+//! Limits on the memory and files used by the logs of one shard.
 
-/// What all logs of a shard may take together.
+/// Resource limits shared by all logs of a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageLimits {
-    /// Blocks that were read from files, kept for the next reader.
+    /// Size of the cache for blocks read from files.
     pub read_cache_bytes: usize,
-    /// Pages that were written lately, kept for readers at the tail.
+    /// Size of the cache for recently written pages, which serves readers at the log end.
     pub tail_bytes: usize,
-    /// Open segment files; the one that was used longest ago is closed.
+    /// Maximum number of open segment files. The least recently used one is closed first.
     pub open_files: usize,
-    /// Segment files of deleted data, kept to be written again.
+    /// Total size of deleted segment files that are kept for reuse.
     pub recycled_bytes: u64,
     /// The largest append buffer, except for a single frame that is longer. A multiple of
     /// 4 KiB.
     pub append_buffer_bytes: usize,
-    /// What one log accepts beyond what it has written.
+    /// Maximum bytes that one log may have accepted but not yet written.
     pub pending_bytes: usize,
-    /// State of idempotent producers. Beyond it leaders refuse new producers.
+    /// Memory for idempotent producer state. Beyond it, leaders reject new producers.
     pub producer_bytes: usize,
 }
 
-/// Memory that the readers of a shard have: [`StorageLimits`] says how much at first.
+/// The memory available to a shard's readers. [`StorageLimits`] gives the initial values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReaderMemory {
-    /// As [`StorageLimits::tail_bytes`]. What the cache holds above its limit at first comes out of this.
+    /// See [`StorageLimits::tail_bytes`]. Memory that the read cache holds above its initial limit
+    /// is deducted from this.
     pub tail_bytes: usize,
-    /// As [`StorageLimits::read_cache_bytes`].
+    /// See [`StorageLimits::read_cache_bytes`].
     pub read_cache_bytes: usize,
 }
 
 impl Default for StorageLimits {
-    /// Fit for a shard of a small server: 64 MiB of cached blocks, 32 MiB of tail.
+    /// Limits for a shard of a small server: a 64 MiB read cache and a 32 MiB tail cache.
     fn default() -> Self {
         Self {
             read_cache_bytes: 64 << 20,

@@ -1,7 +1,9 @@
-//! The file `lost-records`: which offsets were skipped because what stood there was damaged. Codec only.
+//! Encodes and decodes the `lost-records` file, which lists the offsets that were skipped because
+//! of damage.
 //!
-//! It is there from the first skip on. What it tells is for people and for consumers, who hear of it once; the log itself
-//! has frames without records in those places and needs no such file. An older broker does not know it, and leaves it.
+//! The file is created by the first skip. It informs operators, and consumers, which are notified
+//! once. The log itself does not need it, because empty frames cover those offsets. Older brokers
+//! ignore the file.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::footer::{check_seal, seal};
@@ -11,23 +13,23 @@ use millrace_model::{Offset, Timestamp};
 /// First bytes: `MRL1`.
 const MAGIC: u32 = u32::from_le_bytes(*b"MRL1");
 
-/// Bytes before the entries, and of each.
+/// The sizes of the header and of each entry.
 const HEAD_LEN: usize = 16;
 const ENTRY_LEN: usize = 48;
 
-/// The longest file that is read: some hundred thousand damages.
+/// The maximum file size that is read, which is enough for tens of thousands of entries.
 pub(crate) const MAX_LOST_FILE_LEN: u64 = 4 << 20;
 
-/// Records that were damaged beyond reading, and are skipped.
+/// A range of unreadable records that were skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
     /// The first offset that is lost.
     pub from: Offset,
     /// The offset after the last.
     pub to: Offset,
-    /// The segment, by the offset of its first record.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Where in it the damage began.
+    /// The position in the segment where the damage began.
     pub position: Position,
     /// Bytes that could not be read.
     pub bytes: u64,
@@ -35,7 +37,7 @@ pub struct Lost {
     pub skipped: Timestamp,
 }
 
-/// The whole file.
+/// Encodes the whole file.
 pub(crate) fn encode(lost: &[Lost], seed: u32) -> Vec<u8> {
     let len = HEAD_LEN + lost.len() * ENTRY_LEN;
     let mut out = vec![0; HEAD_LEN];

@@ -1,4 +1,4 @@
-//! A map that holds what was used lately, up to a weight. Pure.
+//! A weight-limited LRU map.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ struct Slot<V> {
     used: u64,
 }
 
-/// Values by key; when their weights exceed the limit, the one used longest ago goes.
+/// A map that evicts the least recently used values when their total weight exceeds the limit.
 pub(crate) struct Lru<K, V> {
     slots: BTreeMap<K, Slot<V>>,
     by_use: BTreeMap<u64, K>,
@@ -29,7 +29,7 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
         }
     }
 
-    /// The value of `key`, which counts as a use.
+    /// Returns the value of `key` and marks it as used.
     pub(crate) fn find(&mut self, key: &K) -> Option<V> {
         let slot = self.slots.get_mut(key)?;
         self.by_use.remove(&slot.used);
@@ -39,18 +39,18 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
         Some(slot.value.clone())
     }
 
-    /// The largest key at or below `key`, and its value. No use of it.
+    /// Returns the largest key at or below `key` and its value, without marking it as used.
     pub(crate) fn floor(&self, key: &K) -> Option<(K, &V)> {
         let (key, slot) = self.slots.range(..=key).next_back()?;
         Some((*key, &slot.value))
     }
 
-    /// From now on this is the limit. What is above goes with the next values, and by [`Lru::trim`].
+    /// Sets the limit. Any excess is evicted by later insertions and by [`Lru::trim`].
     pub(crate) const fn set_limit(&mut self, limit: u64) {
         self.limit = limit;
     }
 
-    /// Removes the value used longest ago if there is more than the limit. Returns whether it did.
+    /// Evicts the least recently used value if the limit is exceeded. Returns whether it did.
     pub(crate) fn trim(&mut self) -> bool {
         let is_above = self.weight > self.limit;
         if is_above {
@@ -60,13 +60,14 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
         is_above
     }
 
-    /// Puts a value in place of what `key` had. A value above the whole limit is not kept.
+    /// Inserts or replaces a value. A value heavier than the whole limit is not kept.
     pub(crate) fn insert(&mut self, key: K, value: V, weight: u64) {
         self.remove(&key);
         if weight > self.limit {
             return;
         }
-        // A limit that has fallen far takes its time.
+        // After the limit is lowered, evict only enough to avoid growing; `trim` does the rest
+        // gradually.
         let bound = self.limit.max(self.weight);
         self.clock += 1;
         self.by_use.insert(self.clock, key);

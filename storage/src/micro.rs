@@ -1,5 +1,5 @@
-//! Bodies of micro-benchmarks, of machines that are private here. What they cost is what a log
-//! pays for each frame beside the checksum and the copy.
+//! Micro-benchmark bodies for private components. They measure a log's per-frame cost apart from
+//! the checksum and the copy.
 
 use crate::appender::{Appender, Place, Stated};
 use crate::disk::memory::MemoryDisk;
@@ -8,7 +8,7 @@ use crate::limits::StorageLimits;
 use crate::position::Position;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 
-/// An appender that plans writes which nobody carries out.
+/// An appender whose writes are planned but never executed.
 pub struct AppendPlan {
     appender: Appender<MemoryDisk>,
     next: Offset,
@@ -30,8 +30,9 @@ impl Default for AppendPlan {
 }
 
 impl AppendPlan {
-    /// Accepts frames of `len` bytes, a multiple of 16, with a record each: all staged, copied and
-    /// committed, then one write planned and completed. The bytes that the write has.
+    /// Stages, copies and commits `frames` copies of `frame`, whose length must be a multiple of
+    /// 16, as one record each. Then plans and completes the writes, and returns their size in
+    /// bytes.
     pub fn write_of(&mut self, frames: usize, frame: &[u8]) -> usize {
         for _ in 0..frames {
             self.next = Offset(self.next.0 + 1);
@@ -58,7 +59,7 @@ impl AppendPlan {
     }
 }
 
-/// When the plan goes on to a next segment.
+/// The size at which the plan starts a new segment.
 const SEGMENT_LEN: u64 = 128 << 20;
 
 /// The index of a segment, with an entry for each block.
@@ -68,7 +69,7 @@ pub struct IndexLookup {
 }
 
 impl IndexLookup {
-    /// Of so many blocks, each with as many records as its length in KiB.
+    /// Builds an index of `blocks` blocks, with one record per KiB.
     #[must_use]
     pub fn of_blocks(blocks: usize) -> Self {
         let mut index = Index::default();
@@ -81,13 +82,13 @@ impl IndexLookup {
         Self { index, end }
     }
 
-    /// Records in all blocks.
+    /// Returns the total number of records.
     #[must_use]
     pub fn records(&self) -> u64 {
         (self.index.entries().len() * RECORDS) as u64
     }
 
-    /// The number of the block that holds the record of this offset.
+    /// Returns the number of the block that contains `offset`.
     #[must_use]
     pub fn find(&self, offset: u64) -> Option<usize> {
         let block = self.index.block_of(Offset(offset), self.end)?;
@@ -95,7 +96,7 @@ impl IndexLookup {
     }
 }
 
-/// Records of a block, of 1 KiB each.
+/// The number of 1 KiB records in a block.
 const RECORDS: usize = BLOCK_SPACING >> 10;
 
 #[cfg(test)]

@@ -1,61 +1,61 @@
-//! Faults that a test plants in the log on purpose, to prove that the checkers of the
-//! simulators notice.
+//! Deliberate defects in the log that tests enable to prove that the simulators' checkers detect
+//! them.
 
 millrace_model::planted_faults! {
     /// Appends are acknowledged before they are durable.
     AckBeforeDurable,
     /// Bytes read from a segment are served unchecked.
     SkippedCrc,
-    /// A torn tail is cut, and so is the last sound write before it.
+    /// Recovery truncates the last valid write along with a torn tail.
     WrongTruncation,
-    /// A follower does not remember what producers have sent.
+    /// A follower does not update its producer state.
     ForgottenSequences,
-    /// Compaction takes keys with the same first byte for one.
+    /// Compaction treats keys with the same first byte as equal.
     ConfusedKeys,
-    /// Compaction removes the mark of a deletion in the first pass that knows it.
+    /// Compaction removes a tombstone in the first pass that sees it.
     HastyDeletion,
-    /// Compaction removes the old segments before the new one has its name.
+    /// Compaction removes the old segments before the new one is renamed.
     RemovedFirst,
-    /// What other replicas were sent is taken back when the disk is full, and its offsets are given again.
+    /// Frames sent to followers are rolled back on a full disk, and their offsets are reused.
     TakenBackFromReplicas,
     /// Records that were acknowledged from memory cannot be deleted.
     CachedNotDeleted,
-    /// The last stable offset passes a marker that may still be taken back.
+    /// The last stable offset passes a marker that may still be truncated.
     HastyStableOffset,
-    /// A transaction that is open when a segment ends is forgotten with the next start.
+    /// A transaction that is open at a segment's end is forgotten after a restart.
     ForgottenTransaction,
-    /// A segment does not tell of the last transaction that was aborted in it.
+    /// A segment's index omits its last aborted transaction.
     ShortAbortedList,
-    /// Compaction removes markers while there are records of their transactions.
+    /// Compaction removes markers while their transactions still have records.
     HastyMarkers,
-    /// A marker ends whatever its producer has open, also a later transaction than its own.
+    /// A marker ends any open transaction of its producer, even one with a later epoch.
     MarkerForAnyEpoch,
-    /// What a journal is given is acknowledged before its write is done.
+    /// Frames are acknowledged before their journal write completes.
     JournalNotAwaited,
-    /// A journal is believed that a killed process has written, before it is durable.
+    /// A journal left by a killed process is trusted without being synced.
     JournalNotSynced,
-    /// What a journal holds is written over before the logs have it.
+    /// Journal runs are overwritten before their logs have them.
     JournalForgetsEarly,
-    /// A truncation leaves what the journal holds of the log as it was.
+    /// A truncation does not invalidate the log's journal runs.
     JournalOutlivesCut,
-    /// The headers of a log's writes vouch for what is in the journal only.
+    /// A log's write headers confirm data that is durable only in the journal.
     JournaledInHeaders,
-    /// What was given to a journal is taken back, and its offsets are given again.
+    /// Frames handed to the journal are rolled back, and their offsets are reused.
     JournaledTakenBack,
-    /// A log that is broken, or not opened, keeps its place in the journal for ever.
+    /// The runs of a broken or closed log block their journal chunk forever.
     JournalKeepsStuck,
-    /// What a log has written releases its place in the journal before it is synced.
+    /// A log releases its journal runs once they are written, before they are synced.
     JournalReleasedUnsynced,
-    /// The first runs of a torn write are taken from a journal.
+    /// Recovery accepts the first runs of a torn journal write.
     JournalTakesTorn,
-    /// Records that are missing before those in a journal are passed over.
+    /// Replay ignores a gap before a log's journal records.
     JournalHolesPassed,
     /// Not all journals are found after a change of the number of cores.
     JournalLeftOut,
-    /// A journal that is drained makes the directory of a log that was removed.
+    /// Draining a journal re-creates the directory of a deleted log.
     JournalMakesLogs,
-    /// The log start moves above what is in the log's own files.
+    /// The log start offset moves above the data in the log's own files.
     StartAboveLog,
-    /// A log that comes to stand where another was is in the same life.
+    /// A re-created log gets the same life as its predecessor.
     JournalLifeRepeats,
 }

@@ -1,10 +1,10 @@
-//! Places inside a segment file.
+//! Byte positions in a segment file.
 
 use crate::disk::BLOCK_LEN;
 use std::fmt;
 
-/// A byte position in a segment file, counted from its start. Frames and write headers
-/// stand at multiples of [`millrace_model::FRAME_ALIGN`].
+/// A byte position from the start of a segment file. Frames and write headers start at multiples of
+/// [`millrace_model::FRAME_ALIGN`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position(pub u64);
 
@@ -12,10 +12,10 @@ impl Position {
     /// The start of every file.
     pub const ZERO: Self = Self(0);
 
-    /// The position `bytes` further on.
+    /// Returns this position advanced by `bytes`.
     ///
     /// # Panics
-    /// If the sum leaves `u64`, which no file reaches.
+    /// If the sum overflows `u64`, which no file reaches.
     #[must_use]
     pub const fn plus(self, bytes: usize) -> Self {
         Self(
@@ -31,22 +31,22 @@ impl Position {
         Self(self.0 - self.0 % BLOCK_LEN as u64)
     }
 
-    /// This position if a device block starts here, else the start of the next block.
+    /// Rounds up to the next device block boundary.
     #[must_use]
     pub const fn block_ceil(self) -> Self {
         Self(self.0.next_multiple_of(BLOCK_LEN as u64))
     }
 
-    /// Bytes between the start of this position's device block and the position.
+    /// Returns the offset of this position within its device block.
     #[must_use]
     pub const fn in_block(self) -> usize {
         (self.0 % BLOCK_LEN as u64) as usize
     }
 
-    /// Bytes from `earlier` to this position.
+    /// Returns the number of bytes from `earlier` to this position.
     ///
     /// # Panics
-    /// If `earlier` lies behind this position.
+    /// If `earlier` is after this position.
     #[must_use]
     pub fn since(self, earlier: Self) -> usize {
         let bytes = self

@@ -1,5 +1,5 @@
-//! Looks at a log's directory without changing it: for `millctl log dump` and `verify`, on
-//! the files of a stopped broker.
+//! Inspects a log directory without modifying it. Used by `millctl log dump` and `verify` on the
+//! files of a stopped broker.
 
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::footer::{Footer, Trailer};
@@ -14,36 +14,36 @@ use millrace_model::EpochStart;
 use millrace_model::{LogId, Offset, Timestamp};
 use std::path::Path;
 
-/// Something that was found, in the order of the files.
+/// One finding of an inspection. Findings are reported in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// The log-start file.
     Start {
         /// Log start offset.
         log_start: Offset,
-        /// A truncation to this offset was begun and not finished.
+        /// The target of an unfinished truncation.
         truncate_to: Option<Offset>,
     },
-    /// A segment file begins.
+    /// The start of a segment file.
     Segment {
-        /// Offset of its first record, by its name.
+        /// The base offset, from the file name.
         base: Offset,
-        /// Bytes of the file.
+        /// The file size in bytes.
         file_len: u64,
     },
-    /// The segment is left over from a compaction, of which the one before it is the outcome. The next start of the
-    /// broker removes it.
+    /// The segment was merged into the preceding one by compaction. The broker removes it at its
+    /// next start.
     LeftOver,
     /// A write header or a frame.
     Item {
-        /// Where in the segment.
+        /// The position in the segment.
         position: Position,
-        /// Which.
+        /// The write header or frame.
         item: Item,
     },
     /// The footer and trailer of a sealed segment.
     Sealed {
-        /// Where the footer stands.
+        /// The position of the footer.
         position: Position,
         /// Offset after the last record.
         next: Offset,
@@ -51,37 +51,37 @@ pub enum Found {
         max_timestamp: Timestamp,
         /// When it was sealed.
         sealed_at: Timestamp,
-        /// All below was compacted; zero if nothing was.
+        /// Everything below this offset has been compacted. Zero if nothing has.
         compacted_to: Offset,
         /// The sparse index.
         index: Vec<IndexEntry>,
         /// The leader epochs up to here.
         epochs: Vec<EpochStart>,
-        /// Idempotent producers remembered.
+        /// The number of idempotent producers in the snapshot.
         producers: usize,
     },
-    /// The end of the last segment's valid part. A tail behind it, if any, was never
-    /// acknowledged: the next start of the broker cuts it.
+    /// The end of the last segment's valid data. Any data after it was never acknowledged, and the
+    /// broker truncates it at its next start.
     End {
-        /// Where.
+        /// The position in the segment.
         position: Position,
         /// Offset of the next record.
         next: Offset,
-        /// Why nothing more is valid.
+        /// The reason why the scan stopped.
         stop: Stop,
         /// Whether anything but zeros follows.
         torn: bool,
     },
-    /// Something is wrong: damage, or a gap.
+    /// Damage or a gap.
     Problem {
-        /// Where.
+        /// The position in the file.
         position: Position,
-        /// What.
+        /// A description of the problem.
         reason: String,
     },
 }
 
-/// What a whole look has found.
+/// The totals of an inspection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// Segment files.
@@ -96,22 +96,22 @@ pub struct Summary {
     pub problems: usize,
 }
 
-/// The log whose directory this is, by its name.
+/// Parses the log id from a log directory's name.
 #[must_use]
 pub fn id_of_directory(dir: &Path) -> Option<LogId> {
     log_id(dir.file_name()?.to_str()?)
 }
 
-/// The first offset of the segment whose file this is, by its name.
+/// Parses the base offset from a segment's file name.
 #[must_use]
 pub fn base_of_segment(file: &str) -> Option<Offset> {
     segment_base(file)
 }
 
-/// Looks at the log `id` in `dir`, and tells `visit` the file's name and what is found there.
+/// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.
 ///
 /// # Errors
-/// [`DiskError`] when a file cannot be read. Damage is no error but a [`Found::Problem`].
+/// [`DiskError`] if a file cannot be read. Damage is reported as a [`Found::Problem`] instead.
 pub async fn look<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -184,7 +184,8 @@ impl<D: Disk> Look<'_, D> {
         Ok(())
     }
 
-    /// Looks at a segment, with `behind` it those. Returns how many of them it has taken in.
+    /// Inspects a segment. `behind` lists the later segments; returns how many of them were merged
+    /// into this one.
     async fn segment(&mut self, base: Offset, behind: &[Offset]) -> Result<usize, DiskError> {
         let name = segment_name(base);
         let file = self

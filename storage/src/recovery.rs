@@ -1,22 +1,22 @@
-//! What recovery does about what it finds: one table, and nothing else.
+//! The decision table of recovery, which maps a scan's result to an action.
 
 use crate::scan::{Beyond, Stop};
 use millrace_model::Offset;
 
-/// What a scanned segment is to the log.
+/// A scanned segment's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The last segment, which may end in a write that a crash has torn.
     Last,
-    /// A segment with another one after it. It was sealed before that one was made, so its
-    /// data was whole.
+    /// A segment that has a successor. It was sealed before the successor was created, so its data
+    /// was complete.
     Inner {
         /// Offset of the first record of the next segment.
         next_base: Offset,
     },
 }
 
-/// Where a scan ended, and what lies behind.
+/// Where a scan stopped, and what follows in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) role: Role,
@@ -27,14 +27,15 @@ pub(crate) struct Finding {
     pub(crate) truncation: Truncation,
 }
 
-/// What a truncation that was begun before the crash has to do with a segment.
+/// How a truncation that began before the crash affects a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Truncation {
-    /// Nothing.
+    /// No truncation applies.
     None,
-    /// The scan came to its place.
+    /// The scan reached the truncation point.
     Reached,
-    /// The scan ended below its place. All that stands there was durable when it was begun.
+    /// The scan stopped below the truncation point, although all data there was durable when the
+    /// truncation began.
     Short,
 }
 
@@ -43,15 +44,16 @@ pub(crate) enum Truncation {
 pub(crate) enum Decision {
     /// The segment ends cleanly; nothing to do.
     Keep,
-    /// The tail was not acknowledged: take it away.
+    /// The tail was never acknowledged and is truncated.
     Cut,
-    /// All data is there; only the footer is to be made again.
+    /// All data is present; only the footer must be rebuilt.
     Reseal,
-    /// Acknowledged data is damaged or missing: touch nothing, serve what is below.
+    /// Acknowledged data is damaged or missing. The files are left unchanged, and only earlier data
+    /// is served.
     Refuse,
 }
 
-/// The table.
+/// Returns the action for a finding.
 pub(crate) fn decide(finding: &Finding) -> Decision {
     let complete = match finding.role {
         Role::Inner { next_base } => Some(finding.expected == next_base),

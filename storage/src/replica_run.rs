@@ -1,8 +1,8 @@
-//! Frames as a leader sends them to a follower: found in the chunks of a stream, not trusted.
+//! Parses the untrusted frames that a follower receives from its leader in stream chunks.
 //!
-//! A [`ReplicaRun`] is known by the frames' headers, each of which holds: it is of this log, its lengths
-//! are those of a frame, and it follows the one before. Whether the batches are whole is found out
-//! where they are stored, with [`crate::Log::append_replica`].
+//! A [`ReplicaRun`] validates only the frame headers: each must belong to this log, have valid
+//! lengths and follow its predecessor. The batches are validated when they are stored, by
+//! [`crate::Log::append_replica`].
 
 use crate::AppendError;
 use bytes::Bytes;
@@ -11,38 +11,38 @@ use millrace_model::{
     MAX_FRAME_LEN, Offset,
 };
 
-/// Why frames of a leader are refused.
+/// The reason why a leader's frames are rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// A frame that is none of this log, or damaged.
+    /// A frame is corrupt or belongs to another log.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// No frame, or more bytes than a run may have.
+    /// The run is empty or too long.
     #[error("a run of {0} bytes is too short or too long")]
     Length(usize),
-    /// A frame that does not begin where the one before it, or the log, ends.
+    /// A frame does not start at the end of the previous frame or of the log.
     #[error("a frame begins at {found} where {expected} would go on")]
     Gap {
-        /// What would go on.
+        /// The expected offset.
         expected: Offset,
-        /// Where the frame begins.
+        /// The frame's base offset.
         found: Offset,
     },
-    /// A frame of an earlier epoch than the one before it.
+    /// A frame has an older epoch than its predecessor.
     #[error("a frame of epoch {epoch} follows one of epoch {latest}")]
     Epoch {
-        /// The frame's.
+        /// The frame's epoch.
         epoch: LeaderEpoch,
-        /// That of what it follows.
+        /// The preceding epoch.
         latest: LeaderEpoch,
     },
-    /// The log takes none.
+    /// The log rejects appends.
     #[error(transparent)]
     Refused(#[from] AppendError),
 }
 
 impl ReplicaError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -53,7 +53,7 @@ impl ReplicaError {
     }
 }
 
-/// Whole frames of a leader, each after the one before. See the module's documentation.
+/// Consecutive whole frames from a leader, with validated headers.
 #[derive(Clone, Debug)]
 pub struct ReplicaRun {
     chunks: Vec<Bytes>,
@@ -64,11 +64,11 @@ pub struct ReplicaRun {
 }
 
 impl ReplicaRun {
-    /// Finds the frames of the log `id` in these chunks, which hold nothing else.
+    /// Parses the frames of the log `id` from chunks that contain nothing else.
     ///
     /// # Errors
-    /// [`ReplicaError`]: there are none or too many, a header does not hold, or they do not
-    /// follow each other.
+    /// [`ReplicaError`] if the run is empty or too long, a header is invalid, or the frames are not
+    /// consecutive.
     pub fn check(id: LogId, chunks: Vec<Bytes>) -> Result<Self, ReplicaError> {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         if !(FRAME_HEADER_LEN..=MAX_FRAME_LEN).contains(&len) {
@@ -111,13 +111,13 @@ impl ReplicaRun {
         })
     }
 
-    /// Bytes of all frames.
+    /// Returns the total size of the frames in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Never: a run has at least a frame.
+    /// Always `false`, because a run has at least one frame.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         false
@@ -135,24 +135,24 @@ impl ReplicaRun {
         self.end
     }
 
-    /// The epochs of the frames, each with its first offset here.
+    /// Returns the frames' epochs, each with its first offset in this run.
     #[must_use]
     pub fn epochs(&self) -> &[EpochStart] {
         &self.epochs
     }
 
-    /// The frames, one by one.
+    /// Returns a cursor over the frames.
     pub(crate) fn frames(&self) -> Frames<'_> {
         Frames::new(&self.chunks, self.len)
     }
 }
 
-/// A place among chunks that hold frames.
+/// A cursor over chunks that contain frames.
 pub(crate) struct Frames<'a> {
     chunks: &'a [Bytes],
-    /// Bytes of the first chunk that lie behind.
+    /// Bytes consumed from the first chunk.
     passed: usize,
-    /// Bytes ahead.
+    /// Bytes remaining.
     left: usize,
 }
 
@@ -166,7 +166,8 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// Bytes of the frame here, whose header has been checked; `None` behind the last.
+    /// Returns the size of the next frame from its validated header, or `None` after the last
+    /// frame.
     pub(crate) fn next_len(&self) -> Option<usize> {
         if self.left == 0 {
             return None;
@@ -176,7 +177,7 @@ impl<'a> Frames<'a> {
         Some(crate::frames::len_of(&header))
     }
 
-    /// Copies what lies ahead, which is enough.
+    /// Fills `into` from the current position without advancing. Enough bytes must remain.
     pub(crate) fn copy(&self, into: &mut [u8]) {
         let (mut at, mut skip) = (0, self.passed);
         for chunk in self.chunks {
@@ -189,7 +190,7 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// Goes on behind `len` bytes.
+    /// Advances by `len` bytes.
     pub(crate) fn pass(&mut self, len: usize) {
         self.left -= len;
         self.passed += len;

@@ -1,44 +1,45 @@
-//! Which segments go: those below the log start, those that are too old, and the oldest of
-//! a log that is too large. Pure.
+//! Selects the segments to delete: those below the log start offset, those that are too old, and
+//! the oldest ones of a log that is too large. Does no I/O.
 //!
-//! Age and size are looked at when a round of retention comes, as Kafka does it, and not before: who has just been told
-//! that old records are stored can read them. What lies below the log start goes at any time.
+//! As in Kafka, age and size are checked only in periodic retention runs, so a client that has just
+//! produced old records can still read them. Segments below the log start offset may be deleted at
+//! any time.
 
 use millrace_model::{Offset, Timestamp, TopicSettings};
 
-/// What retention looks at in a segment.
+/// The properties of a segment that retention uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentFacts {
     /// Offset after its last record.
     pub(crate) next: Offset,
     pub(crate) bytes: u64,
-    /// Its youngest record, or when it was sealed if its records have no timestamps.
+    /// The largest record timestamp, or the seal time if the records have no timestamps.
     pub(crate) youngest: Timestamp,
     pub(crate) sealed: bool,
 }
 
-/// What to do now.
+/// The result of a retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Expired {
-    /// So many of the oldest segments go.
+    /// The number of oldest segments to delete.
     pub(crate) segments: usize,
-    /// The last segment is due too, once it is sealed.
+    /// Whether the active segment has also expired and must be sealed first.
     pub(crate) seal_last: bool,
-    /// Why those go that are not below the log start.
+    /// The reason for deleting the segments that are not below the log start offset.
     pub(crate) why: Why,
 }
 
-/// What made records go.
+/// The retention limits that caused a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Why {
-    /// They are older than `retention.ms`.
+    /// The records are older than `retention.ms`.
     pub age: bool,
     /// The log is larger than `retention.bytes`.
     pub size: bool,
 }
 
 impl Why {
-    /// For a person.
+    /// Returns a description for log messages.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match (self.age, self.size) {
@@ -50,8 +51,8 @@ impl Why {
     }
 }
 
-/// Judges the segments of a log, oldest first. None that reaches above `keep_from` goes. A log that is only
-/// compacted loses what lies below its start, and nothing by age or size.
+/// Returns the expired segments of a log, given oldest first. Segments that extend above
+/// `keep_from` are kept. In a compact-only log, only segments below the log start offset expire.
 pub(crate) fn expired(
     segments: impl ExactSizeIterator<Item = SegmentFacts> + Clone,
     settings: &TopicSettings,
@@ -84,7 +85,7 @@ pub(crate) fn expired(
     expired
 }
 
-/// How many of the oldest segments hold nothing that is not below the log start.
+/// Returns the number of oldest segments that lie entirely below the log start offset.
 pub(crate) fn below_start(
     segments: impl Iterator<Item = SegmentFacts>,
     (log_start, keep_from): (Offset, Offset),
@@ -94,7 +95,7 @@ pub(crate) fn below_start(
     segments.take_while(goes).count()
 }
 
-/// When the oldest segment will be too old, if time alone decides.
+/// Returns when the oldest segment expires by age.
 pub(crate) fn due(oldest: SegmentFacts, settings: &TopicSettings) -> Option<Timestamp> {
     let retention_ms = settings.retention_ms;
     let retention_ms = retention_ms.filter(|_| settings.cleanup_policy.deletes());

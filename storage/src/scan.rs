@@ -1,5 +1,5 @@
-//! Walks the bytes of a segment: write headers and frames, each checked, until something
-//! does not continue the log. Pure; the caller brings the bytes.
+//! Scans a segment's write headers and frames, validating each, until one does not continue the
+//! log. Does no I/O; the caller supplies the bytes.
 
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
@@ -10,7 +10,7 @@ use millrace_model::{
     TransactionMarker, WriteHeader,
 };
 
-/// What the log keeps of a frame that it has checked.
+/// The metadata that the log keeps from a validated frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameSummary {
     /// Offset of its first record.
@@ -23,13 +23,13 @@ pub struct FrameSummary {
     pub max_timestamp: Timestamp,
     /// The broker's clock at the append.
     pub append_timestamp: Timestamp,
-    /// Bytes of the frame.
+    /// Size of the frame in bytes.
     pub len: usize,
-    /// Records in it.
+    /// Number of records.
     pub records: u32,
-    /// The idempotent producer's part.
+    /// The producer fields, if the producer is idempotent.
     pub producer: Option<ProducerBatch>,
-    /// The marker that it is, if so.
+    /// The transaction marker, if the frame is one.
     pub marker: Option<TransactionMarker>,
 }
 
@@ -47,7 +47,7 @@ impl FrameSummary {
         }
     }
 
-    /// What a header alone tells.
+    /// Builds a summary from the frame header alone.
     pub(crate) fn of_header(header: &FrameHeader) -> Self {
         Self {
             base: header.base_offset,
@@ -62,7 +62,7 @@ impl FrameSummary {
         }
     }
 
-    /// The idempotent producer's part of a batch.
+    /// Returns a batch's producer fields, if the producer is idempotent.
     pub(crate) fn producer_of(batch: &BatchHeader) -> Option<ProducerBatch> {
         batch.producer().map(|stamp| ProducerBatch {
             id: stamp.id,
@@ -74,16 +74,16 @@ impl FrameSummary {
     }
 }
 
-/// Something valid in a segment.
+/// A valid item in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A device write begins.
+    /// The header of a device write.
     Write(WriteHeader),
     /// A frame.
     Frame(FrameSummary),
 }
 
-/// Why a scan ends.
+/// The reason why a scan stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stop {
     /// The file ends where a write would begin.
@@ -92,46 +92,46 @@ pub enum Stop {
     /// Zeros where a write would begin.
     #[error("zeros follow")]
     Zeros,
-    /// The bytes are no write header and no frame of this log, or damaged.
+    /// The bytes are corrupt, or are not a write header or frame of this log.
     #[error("not of this log, or damaged: {0}")]
     Invalid(FrameError),
     /// A valid header with an offset or epoch that does not continue the log.
     #[error("offset {offset} of epoch {epoch} does not continue the log")]
     NotContinuation {
-        /// Its offset.
+        /// The header's offset.
         offset: Offset,
-        /// Its epoch.
+        /// The header's epoch.
         epoch: LeaderEpoch,
     },
-    /// A frame that is longer than its write, or a write of a length that cannot be.
+    /// A frame is longer than its write, or a write has an invalid length.
     #[error("a length that cannot be")]
     Length,
 }
 
-/// What [`Scanner::step`] has come to.
+/// The result of [`Scanner::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A valid item at this position. The scanner stands behind it now.
+    /// A valid item at this position. The scanner has advanced past it.
     Item(Position, Item),
-    /// Goes on when this many bytes from [`Scanner::position`] on are there.
+    /// The scanner needs this many bytes from [`Scanner::position`] on.
     Need(usize),
-    /// Nothing more of the log follows.
+    /// The log's data ends here.
     Stop(Stop),
 }
 
-/// A place in a segment, and what must follow there.
+/// A position in a segment, with the offset and epoch expected there.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scanner {
     seed: u32,
     position: Position,
-    /// Frames of the current write reach to here.
+    /// The end of the current write's frames.
     write_end: Position,
     expected: Offset,
     epoch: LeaderEpoch,
 }
 
 impl Scanner {
-    /// At the start of the segment that begins with offset `base`.
+    /// Creates a scanner at the start of the segment with offset `base`.
     pub(crate) const fn new(seed: u32, base: Offset) -> Self {
         Self {
             seed,
@@ -142,7 +142,7 @@ impl Scanner {
         }
     }
 
-    /// Inside a segment, at a write header or a frame that begins with offset `expected`.
+    /// Creates a scanner inside a segment, at a write header or frame with offset `expected`.
     pub(crate) const fn inside(seed: u32, position: Position, expected: Offset) -> Self {
         Self {
             position,
@@ -151,7 +151,7 @@ impl Scanner {
         }
     }
 
-    /// Where the next item stands: behind the last valid one.
+    /// Returns the position after the last valid item.
     pub(crate) const fn position(&self) -> Position {
         self.position
     }
@@ -166,13 +166,13 @@ impl Scanner {
         self.epoch
     }
 
-    /// Whether the write whose header came last may go on here.
+    /// Whether the position is within the current write.
     pub(crate) fn is_in_write(&self) -> bool {
         self.position < self.write_end
     }
 
-    /// Takes the next item off `window`, the bytes from [`Scanner::position`] on. `last`
-    /// tells that the file has no more than these.
+    /// Parses the next item from `window`, the bytes from [`Scanner::position`] on. `last` means
+    /// that the window extends to the end of the file.
     pub(crate) fn step(&mut self, window: &[u8], last: bool) -> Step {
         let Some(header) = window.get(..FRAME_HEADER_LEN) else {
             return match last {
@@ -255,19 +255,19 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
     bytes.starts_with(&magic.to_le_bytes())
 }
 
-/// What is left in a file behind the end of its valid part.
+/// The contents of a file after its valid data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Beyond {
     /// Whether any byte is not zero.
     pub remains: bool,
-    /// A valid write header that vouches for more than was found: where it stands, and the
-    /// offset below which everything was durable when it was written.
+    /// A valid write header that confirms more data than the scan found: its position and its
+    /// `durable_end`.
     pub vouches: Option<(Position, Offset)>,
 }
 
 impl Beyond {
-    /// Adds the bytes of a file from `at` on, a multiple of [`FRAME_ALIGN`]. A caller that
-    /// brings a file in parts repeats the last [`Beyond::OVERLAP`] bytes of each part.
+    /// Examines the file's bytes from `at`, a multiple of [`FRAME_ALIGN`]. A caller that supplies
+    /// the file in parts must repeat the last [`Beyond::OVERLAP`] bytes of each part.
     pub(crate) fn look(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
         self.remains = self.remains || bytes.iter().any(|&byte| byte != 0);
         if self.vouches.is_some() {
@@ -289,6 +289,6 @@ impl Beyond {
         }
     }
 
-    /// Bytes that a header may have on the other side of a part's end.
+    /// The maximum number of bytes by which a header can extend past the end of a part.
     pub(crate) const OVERLAP: usize = FRAME_HEADER_LEN - FRAME_ALIGN;
 }

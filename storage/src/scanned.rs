@@ -1,36 +1,38 @@
-//! How much is kept of what one reader only has read to its end, for another one that comes behind it. Pure.
+//! Sizes the part of the cache that keeps data read only once, for a possible second reader. Does
+//! no I/O.
 //!
-//! Little as a rule: a reader of history passes everything once, and what is new to the processor costs it time. What went and is
-//! read again after all shows that there is a second reader, and that more would have served it. Then the part grows, as far as
-//! there is memory. A history longer than what is remembered shows nothing of the kind, however often it is read.
+//! The part is normally small, because a consumer of old data reads everything once, and cycling
+//! through more memory costs CPU cache misses. If evicted data is read again, a larger part would
+//! have served that reader, so the part grows as memory allows. Rereading a range longer than the
+//! eviction history does not make it grow.
 
 use crate::cache::BlockKey;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The part of the cache that is for this at first, as a divisor.
+/// The initial size of the part is the cache size divided by this.
 const AT_FIRST: usize = 8;
 
-/// The part that it may become, as a divisor: the rest is for what readers share.
+/// The maximum size of the part is the cache size divided by this. The rest is for shared data.
 const AT_MOST: usize = 2;
 
-/// Stretches that went and are remembered: 2 GiB of log where they are long.
+/// The number of evicted stretches that are remembered: 2 GiB of log with full-size stretches.
 const REMEMBERED: usize = 4096;
 
-/// What one read of a stretch more than was needed adds to the part, in lengths of the stretch.
+/// Each avoidable reload grows the part by this multiple of the stretch's size.
 const GROWTH: usize = 2;
 
-/// See the module's documentation.
+/// The adaptive size limit for stretches that have been read only once.
 pub(crate) struct ScannedPart {
     least: usize,
     most: usize,
     now: usize,
-    /// What went, with the number of its blocks.
+    /// The evicted stretches and their block counts.
     gone: BTreeMap<BlockKey, usize>,
     in_order: VecDeque<BlockKey>,
 }
 
 impl ScannedPart {
-    /// The part of a cache with this limit.
+    /// Creates the part for a cache with this limit.
     pub(crate) fn of(limit: usize) -> Self {
         let least = limit / AT_FIRST;
         Self {
@@ -42,18 +44,18 @@ impl ScannedPart {
         }
     }
 
-    /// The cache has this limit from now on.
+    /// Updates the maximum after the cache limit has changed.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.most = (limit / AT_MOST).max(self.least);
         self.now = self.now.min(self.most);
     }
 
-    /// Bytes that may be kept.
+    /// Returns the current size of the part in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.now
     }
 
-    /// A stretch went, for the part is spent.
+    /// Records that a stretch was evicted because the part was full.
     pub(crate) fn went(&mut self, first: BlockKey, blocks: usize) {
         if self.gone.insert(first, blocks).is_none() {
             self.in_order.push_back(first);
@@ -64,7 +66,8 @@ impl ScannedPart {
         }
     }
 
-    /// A stretch of `bytes` was read from the device. Returns whether it would have been there in a larger cache.
+    /// Records that a stretch of `bytes` was loaded from the device. Returns whether a larger cache
+    /// would have held it.
     pub(crate) fn loaded(&mut self, first: BlockKey, bytes: usize) -> bool {
         let before = self.gone.range(..=first).next_back();
         let known = before.filter(|(key, blocks)| {
@@ -73,7 +76,7 @@ impl ScannedPart {
         let Some(known) = known.map(|(key, _)| *key) else {
             return false;
         };
-        // Its place in the order passes with time.
+        // Its entry in `in_order` ages out by itself.
         self.gone.remove(&known);
         self.now = (self.now + GROWTH * bytes).min(self.most);
         true

@@ -1,4 +1,4 @@
-//! What a log knows of each of its segments.
+//! The in-memory metadata of a log segment.
 
 use crate::aborted::AbortedTransaction;
 use crate::compaction;
@@ -11,18 +11,18 @@ use millrace_model::LeaderEpochs;
 use millrace_model::{Offset, Timestamp};
 use std::rc::Rc;
 
-/// How far a segment is in its life. Only the last segments of a log are not sealed.
+/// A segment's lifecycle stage. Only the last segments of a log can be unsealed.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// Frames are added.
+    /// The segment accepts frames.
     Open,
-    /// No frame is added any more; the footer follows when all frames are written.
+    /// The segment accepts no more frames. The footer is written once all frames are.
     Closed(Rc<Closing>),
     /// Its footer and trailer are durable.
     Sealed {
-        /// Where the footer stands.
+        /// The position of the footer.
         footer_at: Position,
-        /// Bytes of the footer.
+        /// The size of the footer in bytes.
         footer_len: u32,
         /// When it was sealed.
         sealed_at: Timestamp,
@@ -33,14 +33,14 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 pub(crate) struct Closing {
     pub(crate) epochs: LeaderEpochs,
-    /// Encoded.
+    /// The encoded producer state.
     pub(crate) producers: Vec<u8>,
-    /// Where the oldest transaction begins that is open.
+    /// The first offset of the oldest open transaction.
     pub(crate) open_from: Option<Offset>,
 }
 
 impl Closing {
-    /// With this state.
+    /// Captures the given epochs and producer state.
     pub(crate) fn new(epochs: &LeaderEpochs, producers: &Producers) -> Self {
         let mut encoded = Vec::new();
         producers::encode(producers, &mut encoded);
@@ -58,28 +58,30 @@ pub(crate) struct Segment {
     pub(crate) base: Offset,
     /// Offset after its last record.
     pub(crate) end: Offset,
-    /// Behind its last frame.
+    /// The position after its last frame.
     pub(crate) data_end: Position,
     /// Upper bound of its timestamps.
     pub(crate) max_timestamp: Timestamp,
-    /// Read from the footer when it is first needed; of a segment that is not sealed it is
-    /// always there.
+    /// Loaded from the footer on first use. Always present for an unsealed segment.
     pub(crate) index: Option<Rc<Index>>,
     pub(crate) stage: Stage,
-    /// Whether its file is there.
+    /// Whether its file exists.
     pub(crate) has_file: bool,
     /// When its first frame was appended.
     pub(crate) created: Timestamp,
-    /// How often it was replaced in this life of the log: tells what is known of one file from what is known of the next.
+    /// The number of times it was replaced since the log was opened. This distinguishes cached data
+    /// from different files.
     pub(crate) version: u32,
-    /// Of what lies below, only the newest records of their keys are left. Zero until the segment is compacted.
+    /// Below this offset, only the latest record for each key remains. Zero until the segment is
+    /// compacted.
     pub(crate) compacted_to: Offset,
-    /// No record is missing from here on. A replica copies compacted frames, so this can be above zero without a pass of its own.
+    /// No record is missing from this offset on. A follower copies compacted frames, so this can be
+    /// nonzero without local compaction.
     pub(crate) complete_from: Offset,
 }
 
 impl Segment {
-    /// A segment that begins at `base`, without frames and without a file.
+    /// Creates an empty segment at `base` that has no file yet.
     pub(crate) fn new(base: Offset, now: Timestamp) -> Self {
         Self {
             base,
@@ -100,13 +102,13 @@ impl Segment {
         matches!(self.stage, Stage::Sealed { .. })
     }
 
-    /// A write header begins at `at`.
+    /// Records a write header at `at`.
     pub(crate) fn add_write(&mut self, at: Position) {
         let end = self.end;
         self.index_mut().boundary(at, end);
     }
 
-    /// A frame begins at `at`.
+    /// Records a frame at `at`.
     pub(crate) fn add_frame(&mut self, at: Position, frame: &FrameSummary) {
         let index = self.index_mut();
         index.boundary(at, frame.base);
@@ -119,12 +121,12 @@ impl Segment {
         self.data_end = at.plus(frame.len);
     }
 
-    /// A marker was added that aborts a transaction.
+    /// Records an aborted transaction.
     pub(crate) fn add_aborted(&mut self, aborted: AbortedTransaction) {
         self.index_mut().transactions.push(aborted);
     }
 
-    /// No frame is added any more.
+    /// Closes the segment to further frames.
     pub(crate) fn close(&mut self, closing: Closing) {
         if closing.open_from.is_some() {
             self.index_mut().transactions.close(closing.open_from);
@@ -132,7 +134,7 @@ impl Segment {
         self.stage = Stage::Closed(Rc::new(closing));
     }
 
-    /// Takes back all from `end` on, which stands at `data_end`. The segment is open again.
+    /// Rolls back everything from offset `end` and position `data_end` on, and reopens the segment.
     pub(crate) fn take_back(&mut self, end: Offset, data_end: Position) {
         let index = self.index_mut();
         index.truncate(data_end);
@@ -144,7 +146,7 @@ impl Segment {
         self.stage = Stage::Open;
     }
 
-    /// Bytes on the device, as far as they matter.
+    /// Returns the segment's size on disk, excluding preallocated space.
     pub(crate) fn bytes(&self) -> u64 {
         match self.stage {
             Stage::Sealed {
@@ -160,7 +162,7 @@ impl Segment {
         }
     }
 
-    /// What retention looks at.
+    /// Returns the properties that retention uses.
     pub(crate) fn facts(&self) -> SegmentFacts {
         SegmentFacts {
             next: self.end,
@@ -170,7 +172,7 @@ impl Segment {
         }
     }
 
-    /// What compaction looks at.
+    /// Returns the properties that compaction uses.
     pub(crate) fn compaction_facts(&self) -> compaction::Facts {
         compaction::Facts {
             base: self.base,
@@ -183,7 +185,8 @@ impl Segment {
         }
     }
 
-    /// The time of its youngest record, or of its end if its records have no timestamps.
+    /// Returns the largest record timestamp. Without timestamps, returns the seal time, or the
+    /// creation time if unsealed.
     fn youngest(&self) -> Timestamp {
         match (self.max_timestamp, &self.stage) {
             (Timestamp::NONE, Stage::Sealed { sealed_at, .. }) => *sealed_at,

@@ -1,26 +1,31 @@
-//! When to prepare space ahead of the writes of a segment, and how. Pure.
+//! Decides when and how to preallocate space ahead of a segment's writes. Does no I/O.
 //!
-//! A durable write into blocks that were written before costs half of one that makes the
-//! file system convert or allocate extents. So a segment with many small writes is zeroed
-//! ahead, and one with large writes, where zeroing would cost as much as it saves, is
-//! only given its length and reserved extents. So is one with a few small writes: a write beyond
-//! the end of a file is left to one of the few threads that the kernel has for a ring, and a
-//! thousand logs that begin would wait for those. What is written once or twice gets nothing. Nor is anything zeroed for writes that
-//! bring what a journal has made durable: nobody waits for them, and their device is short of operations.
+//! A durable write into previously written blocks costs half as much as one that makes the file
+//! system allocate or convert extents. The policy therefore depends on the write pattern:
+//! - A segment with many small writes is zeroed ahead.
+//! - A segment with large writes is only extended and has its extents reserved, because zeroing
+//!   would cost as much as it saves.
+//! - A segment with a few small writes is also only extended. The kernel hands a write beyond the
+//!   end of a file to one of the ring's few worker threads, and a thousand new logs would queue for
+//!   them.
+//! - A segment that is written only once or twice gets nothing.
+//! - Nothing is zeroed for writes of data that is already durable in the journal. No client waits
+//!   for them, and their device is short of IOPS.
 //!
-//! Zeros are written a little at a time, as the log's own writes use them up: a device that is told to flush has all to do that it
-//! was given before, so with 4 MiB of them at once the next acknowledgements took some milliseconds longer.
+//! Zeros are written in small steps as the log's writes consume them. A device flush waits for all
+//! earlier writes, so zeroing 4 MiB at once would delay the next acknowledgements by several
+//! milliseconds.
 //!
-//! Preparing goes on beside the writes, so that none waits for it. **Invariant:** what is prepared
-//! was never written, and no write begins where something is being prepared: what a write takes is
-//! [claimed](Space::claim) before it begins, and whoever would reach into what is being prepared
-//! waits ([`Space::is_preparing`]).
+//! Preparation runs concurrently with the writes. **Invariant:** only unwritten space is prepared,
+//! and no write starts in a range that is being prepared. Each write's range is
+//! [claimed](Space::claim) before it starts, and a write that would overlap a preparation waits
+//! ([`Space::is_preparing`]).
 
 use crate::position::Position;
 use std::ops::RangeInclusive;
 
-/// Writes to a segment before anything is prepared: one that is seldom written stays as small as
-/// its data.
+/// The number of writes to a segment before anything is prepared, so that a rarely written segment
+/// stays as small as its data.
 const RESERVE_AFTER_WRITES: u32 = 2;
 
 /// Writes to a segment before zeros are written ahead.
@@ -29,73 +34,76 @@ const ZERO_AFTER_WRITES: u32 = 8;
 /// Writes below this length are small.
 const SMALL_WRITE: usize = 64 << 10;
 
-/// Zeroed by one write: short, for acknowledgements share the device with it.
+/// The size of one zeroing write. It is small because it shares the device with writes that clients
+/// wait for.
 pub(crate) const ZERO_WRITE: usize = 64 << 10;
 
-/// Zeroed in one go is the room for so many writes as long as the recent ones.
+/// Each step zeroes enough space for this many writes of the recent size.
 const ZERO_WRITES: usize = 8;
 
-/// So much is to be zeroed ahead. In between it is half of what the segment has, so that a segment with
-/// little data stays small.
+/// The bounds on the space to zero ahead. Within them it is half of the segment's size, so that a
+/// segment with little data stays small.
 const ZERO_AHEAD: RangeInclusive<u64> = 256 << 10..=4 << 20;
 
-/// A log whose room falls below this part of what is to be zeroed ahead does not wait for others that zero.
+/// A log with less zeroed space than its target divided by this does not wait for other logs to
+/// finish zeroing.
 const SHORT: u64 = 4;
 
-/// It is time to reserve more when this part is left of what was reserved last.
+/// More space is reserved when less than the last reservation divided by this remains.
 const AGAIN_AT: u64 = 2;
 
-/// Reserved at once at most. In between it is as much as the segment has, so that many logs with
-/// little data each do not take the device's space.
+/// The maximum size of one reservation. Below it, a reservation equals the segment's size, so that
+/// many small logs do not fill the device.
 const ALLOCATE_STEP_MAX: u64 = 16 << 20;
 
-/// Reserved at least, in writes as long as the recent ones.
+/// The minimum reservation, as a multiple of the recent write size.
 const ALLOCATE_WRITES: usize = 4;
 
-/// The same for large writes, in bytes: a thousand young logs would else spend a sixth of the device on reserving.
+/// The minimum reservation in bytes for large writes. Without it, a thousand new logs would spend a
+/// sixth of the device's time on reservations.
 const ALLOCATE_LARGE: usize = 1 << 20;
 
 /// The next write is expected to be at most this many times the recent ones.
 const HEADROOM: usize = 2;
 
-/// Something to do before the next write.
+/// A preparation step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prepare {
-    /// Write zeros from here to there: whole [`ZERO_WRITE`]s, from the start of a device block. Before that make the file as long as
-    /// `length`, and reserve its space.
+    /// Zero the block-aligned range `from..to` in whole [`ZERO_WRITE`]s. If `length` is set, first
+    /// extend the file to it and reserve the space.
     Zero {
         from: Position,
         to: Position,
         length: Option<Position>,
     },
-    /// Make the file so long, from the first to the second place, and reserve its space.
+    /// Extend the file from `from` to `to` and reserve the space.
     Allocate { from: Position, to: Position },
 }
 
-/// What is known of the space of the segment that is being written.
+/// The preallocation state of the active segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Space {
-    /// Blocks below are written, about to be, or as good as they will be.
+    /// Blocks below this position are written, about to be written, or fully prepared.
     ready: Position,
-    /// Blocks below are reserved at least.
+    /// Blocks below this position are at least reserved.
     reserved: Position,
-    /// From here on the file is being prepared.
+    /// The start of the range that is being prepared.
     preparing: Option<Position>,
-    /// Length of what was reserved last.
+    /// The size of the last reservation.
     step: u64,
-    /// Behind the last write, at a block's start.
+    /// The block-aligned end of the last write.
     written: Position,
     writes: u32,
     /// Moving average of the lengths of writes.
     recent: usize,
-    /// The last write brought what a journal had.
+    /// Whether the last write contained data that was already in the journal.
     is_destaged: bool,
-    /// Preparing failed for want of space; the writes themselves will tell.
+    /// Whether preparation has stopped for lack of space. The writes report a full disk themselves.
     paused: bool,
 }
 
 impl Space {
-    /// A segment whose file has `len` bytes, which were all written once.
+    /// Returns the state of a file whose `len` bytes have all been written before.
     pub(crate) fn of_file(len: u64) -> Self {
         Self {
             ready: Position(len),
@@ -104,7 +112,8 @@ impl Space {
         }
     }
 
-    /// A write of `len` bytes at `at` is about to begin. Whether its blocks are there.
+    /// Claims the range for a write of `len` bytes at `at`. Returns whether its blocks are already
+    /// reserved.
     pub(crate) fn claim(&mut self, at: Position, len: usize) -> bool {
         assert!(
             !self.is_preparing(at, len),
@@ -116,12 +125,12 @@ impl Space {
         is_there
     }
 
-    /// Whether a write of `len` bytes at `at` has to wait for the end of the preparation.
+    /// Whether a write of `len` bytes at `at` must wait for the current preparation.
     pub(crate) fn is_preparing(&self, at: Position, len: usize) -> bool {
         self.preparing.is_some_and(|from| at.plus(len) > from)
     }
 
-    /// A write of `len` bytes at `at` is done.
+    /// Records a completed write of `len` bytes at `at`.
     pub(crate) fn wrote(&mut self, at: Position, len: usize) {
         self.written = at.plus(len);
         self.extend(self.written);
@@ -133,7 +142,7 @@ impl Space {
         self.writes = self.writes.saturating_add(1);
     }
 
-    /// Whether the last write brought what a journal had.
+    /// Records whether the last write contained data that was already in the journal.
     pub(crate) const fn destaged(&mut self, is_destaged: bool) {
         self.is_destaged = is_destaged;
     }
@@ -143,7 +152,7 @@ impl Space {
         self.reserved = self.reserved.max(end);
     }
 
-    /// What to prepare now in a segment of at most `segment_bytes`, if anything.
+    /// Returns the preparation that is due, if any, for a segment of at most `segment_bytes`.
     pub(crate) fn plan(&self, segment_bytes: u64) -> Option<Prepare> {
         let is_busy = self.writes >= RESERVE_AFTER_WRITES;
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
@@ -155,12 +164,13 @@ impl Space {
         }
     }
 
-    /// How much is to be zeroed ahead.
+    /// Returns the target amount of zeroed space ahead.
     fn ahead(&self) -> u64 {
         (self.written.0 / 2).clamp(*ZERO_AHEAD.start(), *ZERO_AHEAD.end())
     }
 
-    /// Whether zeros that are due cannot wait until others have theirs.
+    /// Whether so little zeroed space remains that the log cannot wait for other logs to finish
+    /// zeroing.
     pub(crate) fn is_short(&self) -> bool {
         (self.ready.since(self.written) as u64) < self.ahead() / SHORT
     }
@@ -192,13 +202,13 @@ impl Space {
         Some(Prepare::Allocate { from, to })
     }
 
-    /// The preparation begins.
+    /// Records the start of a preparation.
     pub(crate) fn begin(&mut self, what: Prepare) {
         let (Prepare::Zero { from, .. } | Prepare::Allocate { from, .. }) = what;
         self.preparing = Some(from);
     }
 
-    /// The preparation is done.
+    /// Records the completion of a preparation.
     pub(crate) fn prepared(&mut self, what: Prepare) {
         self.preparing = None;
         match what {
@@ -213,12 +223,12 @@ impl Space {
         }
     }
 
-    /// The log falls idle, or is closed: nothing is prepared until it is busy again.
+    /// Suspends preparation for an idle or closed log until it is busy again.
     pub(crate) fn rest(&mut self) {
         self.writes = 0;
     }
 
-    /// There was no space for the preparation.
+    /// Stops preparing after a failure for lack of space.
     pub(crate) fn pause(&mut self) {
         self.preparing = None;
         self.paused = true;

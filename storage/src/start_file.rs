@@ -1,8 +1,8 @@
-//! The file `log-start`: where the log begins, and what would be lost with deleted segments.
-//! Codec only; the shell replaces the file atomically.
+//! Encodes and decodes the `log-start` file, which holds the log start offset and the state that
+//! would be lost with deleted segments. The log replaces the file atomically.
 //!
-//! The file holds its content twice, each time from a device block's start, so that rot in
-//! one place costs nothing. It is missing until the log start first moves.
+//! The file contains two block-aligned copies, so that corruption of one is harmless. It does not
+//! exist until the log start offset first moves.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::disk::BLOCK_LEN;
@@ -14,28 +14,29 @@ use millrace_model::Offset;
 /// First bytes of each copy: `MRS1`.
 pub(crate) const START_MAGIC: u32 = u32::from_le_bytes(*b"MRS1");
 
-/// Stands for "none" where an offset is optional.
+/// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
 
 /// Bytes of one copy without epochs and producers.
 const FIXED_LEN: usize = 48;
 
-/// The longest file that is read: 256 MiB, enough for half a million producers with open transactions, none of which
-/// is forgotten.
+/// The maximum file size that is read: 256 MiB, enough for half a million producers with open
+/// transactions, which never expire.
 pub(crate) const MAX_START_FILE_LEN: u64 = 256 << 20;
 
-/// What the file says.
+/// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StartFile {
     /// Log start offset.
     pub(crate) log_start: Offset,
     /// A truncation to this offset was begun and must be finished.
     pub(crate) truncate_to: Option<Offset>,
-    /// The end of the segments that were deleted, with the state there, once no sealed
-    /// segment is left to tell it.
+    /// The end of the deleted segments and the state there, for when no sealed segment is left to
+    /// provide it.
     pub(crate) deleted: Option<Deleted>,
-    /// A random number for the time since the log's end was last taken away, 0 until the log uses a journal. What a journal
-    /// holds of another life is none of the log's.
+    /// The log's *life*: a journal generation number that starts at random and changes with each
+    /// truncation. It is 0 until the log uses a journal. Journal runs from another life are
+    /// ignored.
     pub(crate) life: u32,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct Deleted {
 }
 
 impl Deleted {
-    /// Nothing is known of what lay before `end`.
+    /// Returns an empty state for a log that starts at `end`.
     pub(crate) fn empty_until(end: Offset) -> Self {
         let mut producers = Vec::new();
         producers::encode(&Producers::default(), &mut producers);
@@ -63,7 +64,7 @@ impl Deleted {
 }
 
 impl StartFile {
-    /// The whole file.
+    /// Encodes the whole file.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
         let mut out = self.encode_copy(seed);
         out.resize(out.len().next_multiple_of(BLOCK_LEN), 0);
@@ -91,10 +92,10 @@ impl StartFile {
         out
     }
 
-    /// Reads the file, from whichever copy is sound.
+    /// Decodes the file from the first valid copy.
     ///
     /// # Errors
-    /// [`DecodeError`] of the first copy when neither is.
+    /// The first copy's [`DecodeError`] if neither is valid.
     pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Self, DecodeError> {
         let (first, second) = bytes.split_at(bytes.len() / 2);
         Self::decode_copy(first, seed)
@@ -197,7 +198,7 @@ mod tests {
             assert_eq!(new[at..at + 4], [1, 2, 3, 4]);
         }
         assert_eq!(StartFile::decode(&new, SEED), Ok(lived));
-        // All else is as it was, but for the checksums.
+        // Everything else is unchanged, except for the checksums.
         for at in [0, BLOCK_LEN] {
             old[at + 4..at + 16].copy_from_slice(&new[at + 4..at + 16]);
         }

@@ -1,4 +1,4 @@
-//! What the logs of one shard share: the disk, memory for readers, open files.
+//! The resources that a shard's logs share: the disk, the reader caches and the open files.
 
 use crate::OpenError;
 use crate::cache::Cache;
@@ -22,33 +22,33 @@ use std::rc::{Rc, Weak};
 /// Starts a task in the background of the shard, for read-ahead.
 pub type Spawner = Rc<dyn Fn(Pin<Box<dyn Future<Output = ()>>>)>;
 
-/// What opening a log has found and done.
+/// The result of recovering a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Bytes that were scanned.
     pub scanned: u64,
-    /// A tail that was torn before it was acknowledged and is cut away: where it began.
+    /// The position at which an unacknowledged torn tail was truncated.
     pub cut: Option<u64>,
     /// Footers that were missing or damaged and were built again.
     pub rebuilt_footers: usize,
     /// First offset that is damaged. The log is latched, see [`crate::Latch::Damaged`].
     pub damaged_at: Option<Offset>,
-    /// What a person should know, a sentence each.
+    /// Messages for the operator, one sentence each.
     pub notes: Vec<String>,
 }
 
-/// What the logs of a shard hold together.
+/// Totals for all logs of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageStats {
     /// Bytes in the read cache.
     pub cached_bytes: u64,
     /// Bytes of pages kept for readers at the tail.
     pub tail_bytes: usize,
-    /// Bytes of files kept to be written again.
+    /// Bytes of files kept for reuse.
     pub recycled_bytes: u64,
 }
 
-/// What the clones of a [`Storage`] share.
+/// The state shared by all clones of a [`Storage`].
 pub(crate) struct Shared<D: Disk> {
     pub(crate) disk: D,
     pub(crate) root: PathBuf,
@@ -62,7 +62,7 @@ pub(crate) struct Shared<D: Disk> {
     journal: RefCell<Option<Rc<Journal<D>>>>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
     zeros: RefCell<Option<D::Page>>,
-    /// Logs that write zeros just now.
+    /// The number of logs that are currently writing zeros.
     pub(crate) zeroing: Cell<u32>,
     next_log: Cell<u64>,
     open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
@@ -92,7 +92,7 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// [`ZERO_WRITE`] zeros, made once.
+    /// Returns a shared page of [`ZERO_WRITE`] zeros.
     pub(crate) fn zeros(&self) -> D::Page {
         let mut zeros = self.zeros.borrow_mut();
         zeros
@@ -121,13 +121,13 @@ impl<D: Disk> Shared<D> {
         self.journal.replace(Some(journal));
     }
 
-    /// A number for a log that is opened; never the same twice.
+    /// Returns a new unique instance number for an opened log.
     pub(crate) fn number(&self) -> u64 {
         self.next_log.replace(self.next_log.get() + 1)
     }
 }
 
-/// Everything that the logs of one shard share. Clones are the same.
+/// The resources that a shard's logs share. Clones refer to the same storage.
 pub struct Storage<D: Disk> {
     pub(crate) shared: Rc<Shared<D>>,
 }
@@ -141,7 +141,7 @@ impl<D: Disk> Clone for Storage<D> {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Storage in the data directory `root`. Touches nothing yet.
+    /// Creates a storage for the data directory `root`, without any I/O.
     pub fn new(disk: D, root: PathBuf, limits: StorageLimits) -> Self {
         let shared = Shared::new(disk, root, limits);
         Self {
@@ -149,7 +149,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Gives read-ahead a place to run. Without it there is none.
+    /// Sets the spawner for read-ahead tasks. Read-ahead is disabled until this is called.
     pub fn set_spawner(&self, spawner: Spawner) {
         *self.shared.spawner.borrow_mut() = Some(spawner);
     }
@@ -159,34 +159,35 @@ impl<D: Disk> Storage<D> {
         self.shared.producers.expiration_ms.set(ms);
     }
 
-    /// Says whom to tell when readers would have use for more memory: pages go only for want of room. Once, until
-    /// [`Storage::set_reader_memory`] is called.
+    /// Sets a callback for when readers would benefit from more memory, because pages are evicted
+    /// only for lack of space. It fires once, and is re-armed by [`Storage::set_reader_memory`].
     pub fn on_lack(&self, teller: Rc<dyn Fn()>) {
         self.shared.lack.tell_to(teller);
     }
 
-    /// From now on readers have so much memory. What they hold above that goes bit by bit, and by [`Storage::trim`].
+    /// Sets the memory limits for readers. Any excess is evicted gradually and by
+    /// [`Storage::trim`].
     pub fn set_reader_memory(&self, memory: ReaderMemory) {
         self.shared.tails.set_limit(memory.tail_bytes);
         self.shared.cache.set_limit(memory.read_cache_bytes);
         self.shared.lack.tell_again();
     }
 
-    /// Gives back some of the memory that readers hold above what they have. Returns whether there is more: pages of which the
-    /// device has no copy yet stay.
+    /// Frees some of the reader memory that exceeds the limits. Returns whether more can be freed.
+    /// Pages that are not yet on the device are kept.
     #[must_use]
     pub fn trim(&self) -> bool {
         let has_more = self.shared.tails.trim();
         self.shared.cache.trim() || has_more
     }
 
-    /// Opens the log `id`, or makes it. `epoch` is the leader epoch of new frames, above that
-    /// of every earlier life of the broker.
+    /// Opens the log `id`, creating it if necessary. `epoch` is the leader epoch for new frames and
+    /// must exceed those of all earlier broker runs.
     ///
-    /// A log is open once: open it again only when all clones of the first are dropped, or when it was removed.
+    /// A log must not be open twice: reopen it only after all clones are dropped or it was removed.
     ///
     /// # Errors
-    /// [`OpenError`] when the disk fails. Damage to acknowledged data is no error: it is in
+    /// [`OpenError`] if the disk fails. Damage to acknowledged data is not an error: it appears in
     /// the report, and the log is latched.
     pub async fn open_log(
         &self,
@@ -198,17 +199,17 @@ impl<D: Disk> Storage<D> {
         let (log, report) = Log::open(&self.shared, id, settings, epoch, now).await?;
         let mut open = self.shared.open.borrow_mut();
         if open.len().is_power_of_two() {
-            // Now and then, so that each opening pays for a few others only.
+            // Prune only occasionally, to keep the amortized cost per open constant.
             open.retain(|_, log| log.strong_count() > 0);
         }
         open.insert(id, log.downgrade());
         Ok((log, report))
     }
 
-    /// Removes a log with all its files. If it is open, it is latched first.
+    /// Removes a log and all its files. An open log is latched first.
     ///
     /// # Errors
-    /// [`DiskError`]; what is left can be removed by another call.
+    /// [`DiskError`]; another call can remove the remaining files.
     pub async fn remove_log(&self, id: LogId) -> Result<(), DiskError> {
         let open = self.shared.open.borrow_mut().remove(&id);
         let open = open.and_then(|log| log.upgrade()).map(Log::from_shared);
@@ -231,16 +232,16 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// False if a log has no directory.
+    /// Returns `false` only if the log has no directory.
     pub async fn may_have_log(&self, id: LogId) -> bool {
         let listed = self.shared.disk.list(&log_dir(&self.shared.root, id)).await;
         !listed.is_err_and(|error| error.is_not_found())
     }
 
-    /// The logs that exist on the disk.
+    /// Lists the logs on the disk.
     ///
     /// # Errors
-    /// [`DiskError`] when the directory cannot be read. A missing one is empty.
+    /// [`DiskError`] if the directory cannot be read. A missing directory is treated as empty.
     pub async fn directories(&self) -> Result<Vec<LogId>, DiskError> {
         let entries = match self
             .shared
@@ -258,11 +259,11 @@ impl<D: Disk> Storage<D> {
             .collect())
     }
 
-    /// The bytes of the segment files of a log that is not open; none where there is no such log. What
-    /// is reserved for what comes next counts too.
+    /// Returns the total size of a closed log's segment files, including preallocated space, or 0
+    /// if the log does not exist.
     ///
     /// # Errors
-    /// [`DiskError`] when they cannot be read.
+    /// [`DiskError`] if the files cannot be read.
     pub async fn closed_log_bytes(&self, id: LogId) -> Result<u64, DiskError> {
         let dir = log_dir(&self.shared.root, id);
         let entries = match self.shared.disk.list(&dir).await {
@@ -281,7 +282,7 @@ impl<D: Disk> Storage<D> {
         Ok(bytes)
     }
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     #[must_use]
     pub fn stats(&self) -> StorageStats {
         StorageStats {

@@ -1,10 +1,11 @@
-//! The pages that were written lately, for readers at the tail: kept per log, evicted first
-//! in, first out across all logs of the shard.
+//! The tail cache: recently written pages for readers at the log end. Pages are kept per log and
+//! evicted in FIFO order across all logs of the shard.
 //!
-//! A page that is not on the device yet is never evicted: nobody else has its frames.
+//! A page that is not yet on the device is never evicted, because its frames cannot be read from
+//! anywhere else.
 //!
-//! How much is kept may change at any time ([`TailPool::set_limit`]). The pool says when a page went only for want of room, so
-//! that whoever knows of free memory can give it more.
+//! The size limit can change at any time ([`TailPool::set_limit`]). The pool signals when it evicts
+//! a page only for lack of space, so that its owner can grant more memory.
 
 use crate::disk::Disk;
 use crate::frames::Run;
@@ -14,18 +15,19 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-/// Pages that cannot be evicted yet and are passed over before eviction gives up for now.
+/// The number of unevictable pages that are skipped before eviction gives up for now.
 const PASSED_OVER: usize = 8;
 
-/// Pages that go at a time, where the limit has become much lower: an append must not wait for all of them.
+/// The number of pages evicted per call after the limit has been lowered, so that an append does
+/// not wait for all of them.
 const AT_ONCE: usize = 32;
 
 /// A page in a tail.
 pub(crate) struct TailPage<D: Disk> {
-    /// Its place among the pages of its tail, which the pool gives it.
+    /// The page's sequence number in its tail, assigned by the pool.
     number: u64,
     page: D::Page,
-    /// Bytes that it keeps, which is what counts.
+    /// The memory that the page retains, which counts against the limit.
     memory: usize,
     frames: Run,
 }
@@ -45,18 +47,18 @@ impl<D: Disk> TailPage<D> {
 pub(crate) struct Tail<D: Disk> {
     pages: VecDeque<TailPage<D>>,
     next_number: u64,
-    /// End of what is on the device.
+    /// The end of the data on the device.
     written: Offset,
     held: Rc<Cell<usize>>,
 }
 
 impl<D: Disk> Tail<D> {
-    /// Everything below `end` can be read from the device.
+    /// Records that everything below `end` can be read from the device.
     pub(crate) fn written(&mut self, end: Offset) {
         self.written = end;
     }
 
-    /// Forgets what reaches above `end`, which was taken back.
+    /// Drops the pages that extend above `end`, after a rollback.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while self.pages.back().is_some_and(|last| last.frames.next > end) {
             let last = self.pages.pop_back().expect("the loop has seen it");
@@ -64,7 +66,7 @@ impl<D: Disk> Tail<D> {
         }
     }
 
-    /// Forgets all that can be read from the device. Returns the bytes freed.
+    /// Drops all pages that can be read from the device. Returns the bytes freed.
     pub(crate) fn release(&mut self) -> usize {
         let before = self.held.get();
         while self.evict_first() {}
@@ -74,7 +76,7 @@ impl<D: Disk> Tail<D> {
         before - self.held.get()
     }
 
-    /// Forgets what lies below `end` and can be read from the device: it stands there in another form by now.
+    /// Drops the written pages below `end`, because compaction has rewritten their data.
     pub(crate) fn forget_below(&mut self, end: Offset) {
         while self.pages.front().is_some_and(|p| p.frames.next <= end) && self.evict_first() {}
     }
@@ -118,27 +120,27 @@ impl<D: Disk> Drop for Tail<D> {
     }
 }
 
-/// A page, by its log's tail and its number there.
+/// Identifies a page by its log's tail and its sequence number.
 type Entry<D> = (Weak<RefCell<Tail<D>>>, u64);
 
-/// What has become of the page that was to go.
+/// The result of an attempt to evict a page.
 enum Evicted {
     Gone,
-    /// It is not on the device yet.
+    /// The page is not yet on the device.
     Stuck,
 }
 
 /// All tails of a shard.
 pub(crate) struct TailPool<D: Disk> {
     held: Rc<Cell<usize>>,
-    /// The limit that it was made with.
+    /// The initial limit.
     usual: usize,
     limit: Cell<usize>,
-    /// What of the limit others have.
+    /// The part of the limit that is lent to the read cache.
     lent: Rc<Cell<usize>>,
     lack: Rc<Lack>,
     in_order: RefCell<VecDeque<Entry<D>>>,
-    /// Pages that could not go yet, one after the other, since [`TailPool::trim`] last saw one go.
+    /// The number of consecutive unevictable pages since [`TailPool::trim`] last evicted one.
     stuck: Cell<usize>,
 }
 
@@ -155,7 +157,8 @@ impl<D: Disk> TailPool<D> {
         }
     }
 
-    /// From now on so many bytes are kept. What is above goes with the next pages, and by [`TailPool::trim`].
+    /// Sets the size limit in bytes. Any excess is evicted by later pushes and by
+    /// [`TailPool::trim`].
     pub(crate) fn set_limit(&self, limit: usize) {
         self.limit.set(limit);
     }
@@ -166,12 +169,12 @@ impl<D: Disk> TailPool<D> {
         self.held.get() > left.max(self.usual.min(self.limit.get()))
     }
 
-    /// Whether it has more than the usual memory: then even logs that nobody uses keep their pages.
+    /// Whether the limit is above its initial value. If so, even idle logs keep their pages.
     pub(crate) fn is_grown(&self) -> bool {
         self.limit.get() > self.usual
     }
 
-    /// Lets some of the pages go that are above the limit. Returns whether there are more that can.
+    /// Evicts some pages that exceed the limit. Returns whether more can be evicted.
     pub(crate) fn trim(&self) -> bool {
         for _ in 0..AT_ONCE {
             if !self.is_above_limit() || self.stuck.get() > self.in_order.borrow().len() {
@@ -188,7 +191,7 @@ impl<D: Disk> TailPool<D> {
         true
     }
 
-    /// A log's tail, empty, with everything below `written` on the device.
+    /// Creates an empty tail for a log whose data below `written` is on the device.
     pub(crate) fn tail(&self, written: Offset) -> Rc<RefCell<Tail<D>>> {
         let pages = VecDeque::new();
         let held = Rc::clone(&self.held);
@@ -200,7 +203,7 @@ impl<D: Disk> TailPool<D> {
         }))
     }
 
-    /// Adds a page that is submitted now.
+    /// Adds a newly submitted page.
     pub(crate) fn push(&self, tail: &Rc<RefCell<Tail<D>>>, page: TailPage<D>) {
         let before = self.held.get();
         self.held.set(before + page.memory);
@@ -220,12 +223,12 @@ impl<D: Disk> TailPool<D> {
         self.evict(before);
     }
 
-    /// Bytes of all pages that are kept.
+    /// Returns the memory held by all pages.
     pub(crate) fn bytes(&self) -> usize {
         self.held.get()
     }
 
-    /// Evicts pages until no more is held than may be, or at least no more than `before`.
+    /// Evicts pages until the usage is within the limit, or at least no higher than `before`.
     fn evict(&self, before: usize) {
         let (mut passed_over, mut looked_at) = (0, 0);
         while self.is_above_limit() && passed_over < PASSED_OVER {
@@ -242,7 +245,7 @@ impl<D: Disk> TailPool<D> {
         self.forget_released();
     }
 
-    /// Evicts the page that came first. One that cannot go yet takes its place behind the others.
+    /// Evicts the oldest page. If it cannot be evicted yet, it moves to the back of the queue.
     fn evict_next(&self) -> Option<Evicted> {
         let (tail, number) = self.in_order.borrow_mut().pop_front()?;
         let Some(alive) = tail.upgrade() else {
@@ -259,13 +262,14 @@ impl<D: Disk> TailPool<D> {
             return Some(Evicted::Stuck);
         }
         if first < number {
-            // An older page went, whose entry had to wait: this one's page is still there.
+            // An older page, whose entry had been requeued, was evicted instead. This entry's page
+            // remains.
             in_order.push_front((tail, number));
         }
         Some(Evicted::Gone)
     }
 
-    /// Entries of pages that were released otherwise are dropped when they stand in front.
+    /// Drops the leading entries whose pages were already released by other means.
     fn forget_released(&self) {
         let mut in_order = self.in_order.borrow_mut();
         let gone = |(tail, number): &Entry<D>| {
@@ -295,7 +299,7 @@ mod tests {
         TailPool::new(blocks * BLOCK_LEN, Rc::default(), Rc::default())
     }
 
-    /// Pages of one record and one block each, every one of which keeps `memory` bytes.
+    /// Pushes pages of one record and one block each, each retaining `memory` bytes.
     fn push(pool: &Pool, tail: &Rc<RefCell<Tail<MemoryDisk>>>, bases: Range<u64>, memory: usize) {
         let disk = MemoryDisk::new(1);
         for base in bases {

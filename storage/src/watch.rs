@@ -1,4 +1,4 @@
-//! Waiting inside one thread: for a change, and for one's turn.
+//! Single-threaded synchronization primitives: change notification and mutual exclusion.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Lets other tasks run first: pending once.
+/// Yields once, so that other tasks can run.
 pub async fn yield_now() {
     let mut yielded = false;
     poll_fn(move |cx| {
@@ -19,7 +19,7 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Lets futures go on side by side until all have succeeded, or the first has failed.
+/// Runs futures concurrently until all have succeeded or one has failed.
 pub(crate) async fn together<E, F: Future<Output = Result<(), E>>>(
     futures: impl Iterator<Item = F>,
 ) -> Result<(), E> {
@@ -43,25 +43,25 @@ pub(crate) async fn together<E, F: Future<Output = Result<(), E>>>(
     .await
 }
 
-/// Something that changes, and those who wait for it.
+/// A change notifier and its waiting tasks.
 #[derive(Default)]
 pub(crate) struct Watch {
     version: Cell<u64>,
     next_waiter: Cell<u64>,
     waiting: RefCell<Vec<(u64, Waker)>>,
-    /// Who waits for somebody to wait.
+    /// The task that is waiting for a waiter to appear.
     host: RefCell<Option<Waker>>,
 }
 
 impl Watch {
-    /// Wakes everyone who waits.
+    /// Wakes all waiting tasks.
     pub(crate) fn notify(&self) {
         self.version.set(self.version.get() + 1);
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
         waiting.into_iter().for_each(|(_, waker)| waker.wake());
     }
 
-    /// Resolves when somebody waits. One at a time may ask for that.
+    /// Resolves when a task is waiting for a change. Only one caller may use this at a time.
     pub(crate) fn awaited(self: &Rc<Self>) -> impl Future<Output = ()> + use<> {
         let watch = Rc::clone(self);
         poll_fn(move |cx| match watch.waiting.borrow().is_empty() {
@@ -125,7 +125,7 @@ impl Drop for Changed {
     }
 }
 
-/// Lets one in at a time.
+/// An asynchronous mutex without data.
 #[derive(Default)]
 pub(crate) struct Gate {
     taken: Cell<bool>,
@@ -133,7 +133,7 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Waits until nobody is in, then enters. The gate opens when the pass is dropped.
+    /// Waits until the gate is free, then acquires it. Dropping the pass releases it.
     pub(crate) async fn enter(self: &Rc<Self>) -> Pass {
         while self.taken.get() {
             self.freed.changed().await;
@@ -147,7 +147,7 @@ impl Gate {
     }
 }
 
-/// Whoever holds it is alone behind the [`Gate`].
+/// A guard that holds a [`Gate`] exclusively.
 pub(crate) struct Pass(Rc<Gate>);
 
 impl Drop for Pass {

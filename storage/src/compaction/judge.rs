@@ -1,17 +1,19 @@
-//! Which records stay. Pure.
+//! Decides which records compaction retains. Does no I/O.
 
 use super::keys::{KeyHash, NewestOffsets, TOGETHER};
 use crate::planted::{Planted, is_planted};
 use millrace_model::batch::Records;
 use millrace_model::{BatchError, Offset, Timestamp};
 
-/// What one pass knows. See the module's documentation.
+/// The state that one compaction pass uses to decide which records to retain.
 pub(crate) struct Judge {
-    /// Where the newest records of the dirty part stand.
+    /// The latest offset of each key in the dirty part of the log.
     pub(crate) newest: NewestOffsets,
-    /// The newest record of each key below is known, and everything older goes in this pass.
+    /// The key map covers all offsets below this one, so this pass removes every record that they
+    /// supersede.
     pub(crate) covered_to: Offset,
-    /// Tombstones and markers from here on stay, for a replica that has not copied them.
+    /// Tombstones and markers from this offset on are retained for a replica that has not copied
+    /// them.
     pub(crate) tombstones_from: Offset,
     pub(crate) now: Timestamp,
     /// `delete.retention.ms`.
@@ -19,8 +21,9 @@ pub(crate) struct Judge {
 }
 
 impl Judge {
-    /// Whether a record of a frame with this delete horizon stays: unless there is a newer one of its key, or it marks a
-    /// deletion, was seen for long enough, and nothing is left that it deletes. What has no key is never replaced.
+    /// Whether to retain a record in a frame with this delete horizon. A record is removed if its
+    /// key has a newer record, or if it is a tombstone past its delete horizon with nothing left to
+    /// delete. Records without a key are always retained.
     fn stays(&self, record: &Judged, delete_horizon: Timestamp) -> bool {
         let Some(key) = record.key else {
             return true;
@@ -33,10 +36,10 @@ impl Judge {
         is_newest && !(may_go && is_over)
     }
 
-    /// Says of each record of a frame whether it stays. Returns whether marks of deletions do.
+    /// Pushes a retain flag for each record of a frame. Returns whether any tombstone is retained.
     ///
     /// # Errors
-    /// [`BatchError`] when a record cannot be read.
+    /// [`BatchError`] if a record cannot be read.
     pub(crate) fn judge(
         &self,
         records: Records<'_>,
@@ -66,13 +69,13 @@ impl Judge {
         Ok(has_deletion)
     }
 
-    /// Whether what was to be seen until this delete horizon was seen for long enough.
+    /// Whether the delete horizon is set and has passed.
     pub(crate) fn is_over(&self, delete_horizon: Timestamp) -> bool {
         delete_horizon != Timestamp::default() && delete_horizon <= self.now
     }
 
-    /// The delete horizon of a frame up to `next`, in which marks of deletions stay, or a marker. They are seen from the
-    /// first pass on that knows them for the newest of their keys.
+    /// Returns the delete horizon for a frame that ends at `next` and holds retained tombstones or
+    /// a marker. The retention period starts with the first pass whose key map covers the frame.
     pub(crate) fn delete_horizon(&self, known: Timestamp, next: Offset) -> Timestamp {
         if known != Timestamp::default() || next > self.covered_to {
             return known;
@@ -82,7 +85,7 @@ impl Judge {
     }
 }
 
-/// What of a record decides about it.
+/// The fields of a record that determine whether it is retained.
 struct Judged {
     key: Option<KeyHash>,
     offset: Offset,

@@ -1,7 +1,7 @@
-//! Where the newest record of each key stands, as far as some memory reaches.
+//! A memory-bounded map from each key to the offset of its latest record.
 //!
-//! Keys are known by a hash of 128 bits, as Kafka's cleaner knows them. It is keyed at random: nobody can
-//! make two keys that have the same one, and by chance it does not happen.
+//! Keys are identified by a 128-bit hash, as in Kafka's log cleaner. The hash is randomly keyed, so
+//! collisions cannot be crafted, and accidental ones are negligible.
 
 use crate::planted::{Planted, is_planted};
 use millrace_model::Offset;
@@ -11,20 +11,20 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 /// Both halves of a key's hash, and the offset of its newest record plus one; zero marks a free slot.
 type Slot = [u64; 3];
 
-/// Slots of the smallest table: enough that a pass comes forward at all.
+/// The minimum table size, which ensures that a pass makes progress.
 const LEAST_SLOTS: u64 = 16;
 
-/// Of so many slots three are filled at most: with more, a search takes ever longer.
+/// At most three of every this many slots are filled. A higher load factor makes probing slow.
 const FILLED_OF: u64 = 4;
 
 /// A key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash([u64; 2]);
 
-/// So many keys are looked up together: enough that waiting for memory once serves them all.
+/// The number of keys looked up together, so that their cache misses overlap.
 pub(crate) const TOGETHER: usize = 32;
 
-/// See the module's documentation.
+/// An open-addressing hash table from key hash to latest offset.
 pub(crate) struct NewestOffsets {
     hasher: SipHasher13,
     slots: Vec<Slot>,
@@ -32,7 +32,7 @@ pub(crate) struct NewestOffsets {
 }
 
 impl NewestOffsets {
-    /// A table for at most `keys` keys, in at most `memory` bytes.
+    /// Creates a table for at most `keys` keys, using at most `memory` bytes.
     pub(crate) fn new(keys: u64, memory: usize) -> Self {
         let affordable = (memory / size_of::<Slot>()) as u64;
         let wanted = keys.div_ceil(FILLED_OF - 1).saturating_mul(FILLED_OF);
@@ -45,7 +45,7 @@ impl NewestOffsets {
         }
     }
 
-    /// A key, as the table knows it.
+    /// Hashes a key.
     pub(crate) fn hash(&self, mut key: &[u8]) -> KeyHash {
         if is_planted(Planted::ConfusedKeys) {
             key = &key[..key.len().min(1)];
@@ -56,8 +56,8 @@ impl NewestOffsets {
         KeyHash([hash.h1, hash.h2])
     }
 
-    /// Records of these keys stand at these offsets, behind all that were noted before. Returns the offset of the first that found
-    /// no room, if so; those behind it are not noted.
+    /// Inserts keys with their offsets, which must follow all previously inserted offsets. If the
+    /// table fills up, stops and returns the offset of the first record that did not fit.
     pub(crate) fn note(&mut self, records: &[(KeyHash, Offset)]) -> Option<Offset> {
         self.fetch(records.iter().map(|(key, _)| *key));
         for (key, offset) in records {
@@ -73,14 +73,14 @@ impl NewestOffsets {
         None
     }
 
-    /// The newest record of a key that was noted.
+    /// Returns the latest offset recorded for a key.
     pub(crate) fn newest(&self, key: KeyHash) -> Option<Offset> {
         let newest = self.slots[self.slot_of(key)][2];
         newest.checked_sub(1).map(Offset)
     }
 
-    /// Brings the slots of several keys from memory at once. The table is larger than any cache, so each would be waited
-    /// for otherwise.
+    /// Prefetches the slots of several keys. The table is larger than the CPU caches, so each
+    /// lookup would otherwise stall separately.
     pub(crate) fn fetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let fetched = keys.fold(0, |all, key| all ^ self.slots[self.first_slot(key)][2]);
         std::hint::black_box(fetched);
@@ -90,7 +90,8 @@ impl NewestOffsets {
         ((key.0[0] as u128 * self.slots.len() as u128) >> 64) as usize
     }
 
-    /// The slot with this key, or the free one where it belongs. There always is a free one.
+    /// Returns the slot that holds `key`, or the free slot where it belongs. A free slot always
+    /// exists.
     fn slot_of(&self, key: KeyHash) -> usize {
         let mut at = self.first_slot(key);
         while self.slots[at][2] != 0 && self.slots[at][..2] != key.0 {

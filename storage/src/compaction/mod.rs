@@ -1,13 +1,14 @@
-//! Compaction by key: of each key the newest record stays. Pure; [`crate::Log::compact`] reads and writes.
+//! Log compaction, which retains the latest record for each key. This module does no I/O;
+//! [`crate::Log::compact`] reads and writes the files.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `plan` | which segments are compacted, and when |
-//! | `keys` | where the newest record of each key stands |
-//! | `judge` | which records stay |
-//! | `transactions` | which records were aborted, and which markers are still needed |
-//! | `sieve` | what is left of a frame |
-//! | `rewriter` | makes a segment of what stays |
+//! | `plan` | chooses which segments to compact, and when |
+//! | `keys` | maps each key to its latest offset |
+//! | `judge` | decides which records to retain |
+//! | `transactions` | tracks aborted records and the markers that are still needed |
+//! | `sieve` | filters one frame |
+//! | `rewriter` | builds a segment from the retained frames |
 
 mod judge;
 mod keys;
@@ -25,19 +26,20 @@ pub(crate) use transactions::{Aborted, Unfinished};
 
 use std::cmp::Ordering;
 
-/// That a log is to be compacted, and how urgent it is: the greatest is first.
+/// The urgency of compacting a log. The greatest value is compacted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Bytes of the segments that were not compacted yet and may be.
+    /// Bytes in the uncompacted segments that are eligible for compaction.
     pub dirty_bytes: u64,
-    /// Bytes of those that were, below them.
+    /// Bytes in the already compacted segments before them.
     pub clean_bytes: u64,
-    /// Whether a record is as old as `max.compaction.lag.ms` allows.
+    /// Whether a record has reached the age `max.compaction.lag.ms`.
     pub max_lag: bool,
 }
 
 impl Ord for Due {
-    /// What is too old comes first, then the log of which the greater part is dirty.
+    /// Logs that have reached the maximum lag rank highest, followed by those with the higher dirty
+    /// ratio.
     fn cmp(&self, other: &Self) -> Ordering {
         let all = |due: &Self| u128::from(due.dirty_bytes) + u128::from(due.clean_bytes);
         let ratio = |due: &Self, other: &Self| u128::from(due.dirty_bytes) * all(other);
@@ -56,20 +58,21 @@ impl PartialOrd for Due {
     }
 }
 
-/// What [`crate::Log::compact`] has done.
+/// The result of [`crate::Log::compact`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
-    /// Segments that were rewritten.
+    /// The number of input segments.
     pub segments_before: usize,
-    /// Segments that they have become.
+    /// The number of output segments.
     pub segments_after: usize,
-    /// Bytes of those that were rewritten.
+    /// The size of the input segments in bytes.
     pub bytes_before: u64,
-    /// Bytes of what they have become.
+    /// The size of the output segments in bytes.
     pub bytes_after: u64,
-    /// Records that are gone.
+    /// The number of removed records.
     pub records_removed: u64,
-    /// Whether something stored does not hold, so that the next pass would end where this one did.
+    /// Whether the pass found corrupt data, in which case the next pass would stop at the same
+    /// place.
     pub found_damage: bool,
 }
 

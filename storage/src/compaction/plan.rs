@@ -1,13 +1,14 @@
-//! Which segments are compacted, and when. Pure.
+//! Chooses which segments to compact, and when. Does no I/O.
 //!
-//! A log has a *clean* beginning, whose segments say that all below some offset was compacted, and a *dirty*
-//! part behind it. One pass finds the newest records of the dirty part and rewrites everything up to its end.
+//! A log starts with a *clean* part, whose segments record that everything below some offset was
+//! compacted, followed by a *dirty* part. A pass finds the latest record of each key in the dirty
+//! part and rewrites everything up to that part's end.
 
 use super::Due;
 use millrace_model::{Offset, Timestamp, TopicSettings};
 use std::ops::Range;
 
-/// What compaction looks at in a segment.
+/// The properties of a segment that compaction planning uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Facts {
     /// Offset of its first record.
@@ -15,12 +16,12 @@ pub(crate) struct Facts {
     /// Offset after its last record.
     pub(crate) end: Offset,
     pub(crate) bytes: u64,
-    /// Its youngest record, or when it was sealed if its records have no timestamps.
+    /// The largest record timestamp, or the seal time if the records have no timestamps.
     pub(crate) youngest: Timestamp,
     /// When its first record was appended.
     pub(crate) created: Timestamp,
     pub(crate) sealed: bool,
-    /// All below was compacted.
+    /// Everything below this offset has been compacted.
     pub(crate) compacted_to: Offset,
 }
 
@@ -30,20 +31,21 @@ impl Facts {
     }
 }
 
-/// The segments that a pass may rewrite, by their places in the log.
+/// The segments that a pass may rewrite, as indexes into the log's segment list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Scope {
     pub(crate) segments: Range<usize>,
-    /// How many of them are clean, the first ones.
+    /// The number of leading segments that are clean.
     pub(crate) clean: usize,
-    /// Where the dirty part begins.
+    /// The first offset of the dirty part.
     pub(crate) dirty_from: Offset,
     pub(crate) due: Due,
 }
 
-/// What can be compacted at `now` in a log with these segments, oldest first: those that are sealed, reach
-/// above the log start and nowhere above `compact_below`, up to the first dirty one with a record younger than
-/// `min.compaction.lag.ms`. `None` when all of that is clean.
+/// Returns the segments that can be compacted at `now`, or `None` if they are all clean. `segments`
+/// must be ordered oldest first. Eligible segments are sealed and end above the log start offset
+/// but not above `compact_below`. The range stops at the first dirty segment with a record younger
+/// than `min.compaction.lag.ms`.
 pub(crate) fn scope(
     segments: impl Iterator<Item = Facts>,
     settings: &TopicSettings,
@@ -84,8 +86,8 @@ pub(crate) fn scope(
     scope
 }
 
-/// When [`scope`] finds more, or something older than allowed, if nothing else happens: the next time after `now` at
-/// which a dirty segment has the age for either.
+/// Returns the next time after `now` at which a dirty segment reaches the minimum or maximum
+/// compaction lag, which changes the result of [`scope`].
 pub(crate) fn next_look(
     segments: impl Iterator<Item = Facts>,
     settings: &TopicSettings,
@@ -107,7 +109,7 @@ pub(crate) fn next_look(
 }
 
 impl Scope {
-    /// Whether a pass is to begin now.
+    /// Whether a pass should start now.
     pub(crate) fn is_due(&self, settings: &TopicSettings) -> bool {
         let Due {
             dirty_bytes,
@@ -128,7 +130,8 @@ fn is_younger(time: Timestamp, now: Timestamp, ms: u64) -> bool {
 mod tests {
     use super::*;
 
-    /// Ten records and 100 bytes each, clean up to `compacted_to`, of the times 0, 10, 20 and so on.
+    /// Builds segments of ten records and 100 bytes each, with timestamps 0, 10, 20 and so on,
+    /// clean up to `compacted_to`.
     fn log(count: u64, compacted_to: u64) -> Vec<Facts> {
         let segment = |n: u64| Facts {
             base: Offset(n * 10),

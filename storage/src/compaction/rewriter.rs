@@ -1,4 +1,5 @@
-//! Makes a segment out of the frames of others. Pure: the caller brings the frames, and takes the bytes away.
+//! Builds a compacted segment from the frames of other segments. Does no I/O: the caller supplies
+//! the frames and writes the output.
 
 use super::{Aborted, Left};
 use crate::disk::BLOCK_LEN;
@@ -12,11 +13,12 @@ use millrace_model::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Where the newest batch of each producer begins that the log remembers at the end of what is compacted. Their
-/// frames stay, without records if need be: who copies the log learns of the producers from them.
+/// The base offset of each producer's latest batch, according to the producer state at the end of
+/// the compacted range. These frames are kept, empty if necessary, because followers rebuild
+/// producer state from them.
 pub(crate) type NewestBatches = BTreeMap<ProducerId, Offset>;
 
-/// What the write headers of the new segment state.
+/// The values recorded in the new segment's write headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Circumstances {
     pub(crate) seed: u32,
@@ -24,7 +26,8 @@ pub(crate) struct Circumstances {
     pub(crate) now: Timestamp,
 }
 
-/// A write whose header is not made yet: where in `out` it belongs, and what its first frame is.
+/// A write whose header is not built yet: its position in `out`, and the epoch and offset of its
+/// first frame.
 #[derive(Clone, Copy)]
 struct OpenWrite {
     at: usize,
@@ -32,14 +35,14 @@ struct OpenWrite {
     base: Offset,
 }
 
-/// See the module's documentation.
+/// Accumulates the retained frames into the bytes and index of a new segment.
 #[derive(Clone)]
 pub(crate) struct Rewriter {
     stated: Circumstances,
     segment: Segment,
-    /// Frames that lost their records, and may take in the next that do.
+    /// A pending empty frame, into which following empty frames may be merged.
     empty: Option<EmptyFrame>,
-    /// What was not taken away, from the block `out_at` on.
+    /// Output that the caller has not taken yet, starting at the block `out_at`.
     out: Vec<u8>,
     out_at: Position,
     /// The write that is being filled.
@@ -49,7 +52,7 @@ pub(crate) struct Rewriter {
 }
 
 impl Rewriter {
-    /// For a segment that begins with the first of `sources`.
+    /// Creates a rewriter for a segment with the base offset and creation time of `first`.
     pub(crate) fn new(first: &Segment, stated: Circumstances, aborted: Arc<Aborted>) -> Self {
         Self {
             stated,
@@ -63,7 +66,7 @@ impl Rewriter {
         }
     }
 
-    /// Adds what is left of the frame that follows.
+    /// Adds the retained part of the next frame.
     pub(crate) fn add(&mut self, frame: &Frame<'_>, left: &Left, batches: &NewestBatches) {
         match left {
             Left::Whole { delete_horizon } => self.copy(frame, *delete_horizon),
@@ -83,7 +86,7 @@ impl Rewriter {
         }
     }
 
-    /// Adds a frame as it is but for its delete horizon.
+    /// Copies a frame, changing only its delete horizon.
     fn copy(&mut self, frame: &Frame<'_>, delete_horizon: Timestamp) {
         let start = self.begin_frame(frame.header());
         self.out.extend_from_slice(frame.bytes());
@@ -99,7 +102,8 @@ impl Rewriter {
         if frame.batch().header().attributes.is_control()
             && let Some(aborted) = self.aborted.ended_at(frame.header().base_offset)
         {
-            // As long as its marker is there: who reads the old segment still may ask the new one.
+            // Keep the entry as long as the marker exists, because a reader of the old segment may
+            // still query the new one.
             self.segment.add_aborted(aborted);
         }
     }
@@ -126,7 +130,7 @@ impl Rewriter {
         }
     }
 
-    /// Where the frame begins in `out`.
+    /// Starts a frame and returns its position in `out`.
     fn begin_frame(&mut self, header: &FrameHeader) -> usize {
         self.put_empty();
         self.open_write(header.leader_epoch, header.base_offset)
@@ -168,12 +172,12 @@ impl Rewriter {
         self.out[at..at + FRAME_HEADER_LEN].copy_from_slice(&header.seal(self.stated.seed));
     }
 
-    /// Bytes of the segment so far.
+    /// Returns the current size of the segment in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.out_at.plus(self.out.len()).0
     }
 
-    /// Whole blocks that are to be written, and where, once there are `least` bytes of them.
+    /// Takes the complete blocks and their position, once at least `least` bytes are buffered.
     pub(crate) fn take(&mut self, least: usize) -> Option<(Position, Vec<u8>)> {
         if self.out.len() < least.max(BLOCK_LEN) {
             return None;
@@ -187,7 +191,8 @@ impl Rewriter {
         Some((at, blocks))
     }
 
-    /// The segment, which is not sealed yet; the last blocks that are to be written; and how many records went.
+    /// Returns the unsealed segment, the remaining bytes with their position, and the number of
+    /// removed records.
     pub(crate) fn finish(mut self) -> (Segment, (Position, Vec<u8>), u64) {
         self.put_empty();
         self.close_write();

@@ -1,23 +1,23 @@
-//! What is left of a frame. Pure, and without a reference to anything else: for a large compressed batch that is work for
-//! another thread.
+//! Filters one frame at a time. Does no I/O and holds no borrowed state, so that a large compressed
+//! batch can be processed on another thread.
 
 use super::{Aborted, Judge, Unfinished};
 use millrace_model::batch::Filtered;
 use millrace_model::{Frame, FrameFilter, Timestamp};
 use std::sync::Arc;
 
-/// What is left of a frame.
+/// The retained part of a frame.
 #[derive(Debug)]
 pub(crate) enum Left {
-    /// All of it; perhaps it has another delete horizon from now on.
+    /// The whole frame, possibly with a new delete horizon.
     Whole { delete_horizon: Timestamp },
-    /// Another frame, without so many records.
+    /// A rewritten frame without the `removed` records.
     Part { frame: Vec<u8>, removed: u32 },
-    /// None of its records, of which there were so many.
+    /// No records; all `removed` records were dropped.
     Nothing { removed: u32 },
 }
 
-/// Takes out of each frame what does not stay, keeping its buffers.
+/// Removes obsolete records from frames, reusing its buffers between them.
 pub(crate) struct Sieve {
     pub(crate) judge: Judge,
     pub(crate) filter: FrameFilter,
@@ -27,7 +27,7 @@ pub(crate) struct Sieve {
 }
 
 impl Sieve {
-    /// What is left of the frame that follows. Frames come in the order of the log, from its start on.
+    /// Filters the next frame. Frames must be passed in log order, from the start of the log.
     pub(crate) fn pass(&mut self, frame: &Frame<'_>) -> Left {
         let batch = frame.batch();
         let attributes = batch.header().attributes;
@@ -49,7 +49,7 @@ impl Sieve {
         left
     }
 
-    /// A control record has a type for its key, and is none of its topic's keys.
+    /// Handles a control batch. Its key is a record type, not one of the topic's keys.
     fn pass_marker(&mut self, frame: &Frame<'_>) -> Left {
         let (header, batch) = (frame.header(), frame.batch());
         if self.unfinished.ends(batch.header().producer_id) {
@@ -81,7 +81,7 @@ impl Sieve {
             false => Timestamp::default(),
         };
         match filtered {
-            // Whatever it is, its readers have to make something of it.
+            // Keep an unreadable batch unchanged and leave it to consumers.
             Err(_) => Left::Whole {
                 delete_horizon: known,
             },

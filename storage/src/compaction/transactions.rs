@@ -1,18 +1,19 @@
-//! What transactions have to do with which records stay. Pure.
+//! The effect of transactions on compaction. Does no I/O.
 //!
-//! What is compacted lies below the last stable offset, so each of its transactions has ended, if perhaps behind it.
-//! Records of aborted ones go, and are never the newest of their key. A marker stays until no record of its
-//! transaction is left, and then as long as the mark of a deletion: a replica or consumer that has the records needs it.
+//! Only data below the last stable offset is compacted, so every transaction in it has ended,
+//! although its marker may lie beyond the compacted range. Aborted records are removed and never
+//! count as the latest for their key. A marker is kept until its transaction has no records left,
+//! and then as long as a tombstone, because a replica or consumer that has the records needs it.
 
 use crate::aborted::AbortedTransaction;
 use crate::planted::{Planted, is_planted};
 use millrace_model::{Frame, Offset, ProducerId};
 use std::collections::BTreeSet;
 
-/// The aborted transactions of what is compacted.
+/// The aborted transactions in the compacted range.
 #[derive(Debug, Default)]
 pub(crate) struct Aborted {
-    /// By producer, and then by first offset: those of one producer follow each other.
+    /// Sorted by producer and then by first offset. One producer's transactions do not overlap.
     by_producer: Vec<AbortedTransaction>,
     by_marker: Vec<AbortedTransaction>,
 }
@@ -28,7 +29,7 @@ impl Aborted {
         }
     }
 
-    /// Whether the records of a frame belong to one of them.
+    /// Whether a frame's records belong to an aborted transaction.
     pub(crate) fn has(&self, frame: &Frame<'_>) -> bool {
         let header = frame.batch();
         let (header, base) = (header.header(), frame.header().base_offset);
@@ -43,7 +44,7 @@ impl Aborted {
         last.is_some_and(|last| last.producer == header.producer_id && base < last.marker)
     }
 
-    /// The one that ends with the marker at this offset.
+    /// Returns the aborted transaction whose marker is at this offset.
     pub(crate) fn ended_at(&self, marker: Offset) -> Option<AbortedTransaction> {
         let found = self
             .by_marker
@@ -52,19 +53,20 @@ impl Aborted {
     }
 }
 
-/// Producers whose transaction has records that stay, and its marker to come.
+/// The producers whose current transaction has retained records and whose marker has not been
+/// reached yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unfinished {
     producers: BTreeSet<ProducerId>,
 }
 
 impl Unfinished {
-    /// Records of a transaction stay.
+    /// Notes that records of the producer's transaction are retained.
     pub(crate) fn stays(&mut self, producer: ProducerId) {
         self.producers.insert(producer);
     }
 
-    /// A marker comes. Returns whether records of its transaction stay.
+    /// Handles the producer's marker. Returns whether its transaction has retained records.
     pub(crate) fn ends(&mut self, producer: ProducerId) -> bool {
         self.producers.remove(&producer) && !is_planted(Planted::HastyMarkers)
     }

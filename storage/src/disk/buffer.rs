@@ -1,7 +1,7 @@
-//! Memory for direct I/O: whole blocks, aligned to one.
+//! Block-aligned buffers for direct I/O.
 //!
-//! It comes from the global allocator, which the broker's binary replaces by one that knows such buffers by their alignment and deals them
-//! out from huge pages.
+//! The memory comes from the global allocator. The broker binary installs an allocator that
+//! recognizes these buffers by their alignment and serves them from huge pages.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::arch::asm;
@@ -12,17 +12,17 @@ use std::slice;
 
 use crate::disk::BLOCK_LEN;
 
-/// A writable buffer, owned by one.
+/// A writable, uniquely owned buffer.
 pub struct Buffer {
     memory: NonNull<u8>,
-    /// Bytes in use: all of it, until it is frozen.
+    /// Bytes in use. This is the whole allocation until the buffer is frozen.
     len: usize,
-    /// Bytes that were taken.
+    /// Bytes allocated.
     taken: usize,
 }
 
 impl Buffer {
-    /// A buffer of `len` bytes with any content.
+    /// Allocates `len` bytes with unspecified content.
     pub(super) fn new(len: usize) -> Self {
         assert!(
             len > 0 && len.is_multiple_of(BLOCK_LEN),
@@ -34,8 +34,10 @@ impl Buffer {
         let Some(memory) = NonNull::new(memory) else {
             handle_alloc_error(layout)
         };
-        // The compiler must take it for written, or reading it would be undefined: zeros would cost as much as the copy that follows.
-        // SAFETY: an empty instruction that may have written to the memory, which is this function's.
+        // The compiler must treat the memory as initialized, or reading it would be undefined
+        // behaviour. Zeroing it would cost as much as the copy that follows.
+        // SAFETY: the instruction is empty; the compiler only assumes that it may have written to
+        // the memory, which this function owns.
         unsafe {
             asm!("/* {0} */", in(reg) memory.as_ptr(), options(nostack, preserves_flags));
         }
@@ -46,7 +48,7 @@ impl Buffer {
         }
     }
 
-    /// Cuts it to its first `len` bytes, and makes it immutable and shareable.
+    /// Truncates the buffer to `len` bytes and makes it immutable and shareable.
     pub(super) fn freeze(mut self, len: usize) -> Page {
         assert!(len <= self.len, "a page is cut from its buffer");
         self.len = len;
@@ -60,21 +62,21 @@ fn layout(len: usize) -> Layout {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        // SAFETY: it was taken with this layout, and is nobody else's.
+        // SAFETY: the memory was allocated with this layout and is owned exclusively.
         unsafe { dealloc(self.memory.as_ptr(), layout(self.taken)) };
     }
 }
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: so many bytes are this buffer's, and were written, as `new` says.
+        // SAFETY: the buffer owns `len` bytes, which count as initialized; see `new`.
         unsafe { slice::from_raw_parts(self.memory.as_ptr(), self.len) }
     }
 }
 
 impl AsMut<[u8]> for Buffer {
     fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as above, and nobody else has it.
+        // SAFETY: as above, and `&mut self` guarantees exclusive access.
         unsafe { slice::from_raw_parts_mut(self.memory.as_ptr(), self.len) }
     }
 }
@@ -87,7 +89,7 @@ impl fmt::Debug for Buffer {
     }
 }
 
-/// An immutable buffer of the shard: one that was filled and frozen, or one that was read.
+/// An immutable buffer shared within a shard: either filled and frozen, or read from a file.
 #[derive(Clone, Debug)]
 pub struct Page(Rc<Buffer>);
 
@@ -99,7 +101,7 @@ impl Page {
         buffer.freeze(bytes.len())
     }
 
-    /// Bytes that it keeps: what its buffer was made with.
+    /// Returns the allocated size of the underlying buffer.
     #[cfg(feature = "files")]
     pub(super) fn memory(&self) -> usize {
         self.0.taken

@@ -1,19 +1,19 @@
-//! The disk, as the log sees it: aligned whole-buffer writes, aligned reads, durable
-//! directory operations. Two implementations are held to one contract
-//! (`tests/disk_contract.rs`): [`mod@files`] with O_DIRECT, and
-//! [`memory`], which crashes, tears, rots and fills up on purpose.
+//! The disk abstraction that the log uses: aligned whole-buffer writes, aligned reads and durable
+//! directory operations. Two implementations share one contract (`tests/disk_contract.rs`):
+//! [`mod@files`], which uses O_DIRECT, and [`memory`], which simulates crashes, torn writes, bit
+//! rot and a full device.
 //!
-//! Everything is for one thread: no future here is `Send`. A future that is dropped before
-//! it is done leaves its operation to go on by itself, or not.
+//! Everything is single-threaded, and no future is `Send`. If a future is dropped early, its
+//! operation may or may not complete.
 //!
 //! # Durability
-//! - `write_at` on a file opened with [`Durability::EachWrite`] returns after the bytes, and
-//!   the metadata needed to read them back, are durable. With [`Durability::OnSync`] only
+//! - `write_at` on a file opened with [`Durability::EachWrite`] returns after the bytes, and the
+//!   metadata needed to read them back, are durable. With [`Durability::OnSync`] only
 //!   [`File::sync`] makes earlier writes durable.
-//! - A name made, changed or removed by `open`, `rename`, `remove_file` or `remove_dir_all`
-//!   is durable after [`Disk::sync_dir`] on its directory.
-//! - A crash may keep any subset of the 512-byte sectors of a write that was not durable.
-//!   A sector itself is never torn.
+//! - A name created, changed or removed by `open`, `rename`, `remove_file` or `remove_dir_all` is
+//!   durable after [`Disk::sync_dir`] on its directory.
+//! - A crash may keep any subset of the 512-byte sectors of a write that was not durable. A sector
+//!   itself is never torn.
 
 mod buffer;
 #[cfg(feature = "files")]
@@ -48,15 +48,15 @@ pub enum Durability {
 /// How a file is opened. All modes allow reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// The file exists and is only read.
+    /// Opens an existing file read-only.
     Read,
-    /// The file exists and is written.
+    /// Opens an existing file for writing.
     Write(Durability),
-    /// The file must not exist; it is made empty.
+    /// Creates an empty file, which must not exist yet.
     CreateNew(Durability),
 }
 
-/// An operation of the disk that failed: which, on what, and why.
+/// A failed disk operation, with its path and cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation} {path}: {source}")]
 pub struct DiskError {
@@ -64,18 +64,18 @@ pub struct DiskError {
     pub operation: &'static str,
     /// The file or directory.
     pub path: PathBuf,
-    /// The system's reason.
+    /// The underlying OS error.
     pub source: io::Error,
 }
 
-/// Linux's numbers for too many open files, in the process and in the system, for which the
-/// standard library has no kind.
+/// Linux error numbers for too many open files, per process and system-wide. The standard library
+/// has no `ErrorKind` for them.
 const EMFILE: i32 = 24;
 const ENFILE: i32 = 23;
 
 impl DiskError {
-    /// Whether the device or a quota is full, or no file can be opened because too many
-    /// are. Either heals by itself when there is room again.
+    /// Whether the device is full, a quota is exceeded, or too many files are open. These
+    /// conditions clear without a restart once resources are freed.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(
@@ -91,7 +91,7 @@ impl DiskError {
     }
 }
 
-/// What [`Disk::list`] finds in a directory.
+/// A directory entry returned by [`Disk::list`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
     /// The last component of the path.
@@ -100,7 +100,7 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// A place for files. Cheap to clone; clones share what they stand for.
+/// A file store. Clones are cheap and refer to the same store.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
@@ -108,20 +108,20 @@ pub struct DirEntry {
 pub trait Disk: Clone + 'static {
     /// An open file.
     type File: File<Buf = Self::Buf, Page = Self::Page>;
-    /// A writable buffer, aligned for direct I/O, owned by one.
+    /// A writable, uniquely owned buffer, aligned for direct I/O.
     type Buf: AsRef<[u8]> + AsMut<[u8]> + 'static;
     /// An immutable buffer, shared by reference within the shard. Clones are cheap.
     type Page: AsRef<[u8]> + Clone + 'static;
 
-    /// A buffer of `len` bytes, a multiple of [`BLOCK_LEN`], its content unspecified.
+    /// Allocates a buffer with unspecified content. `len` must be a multiple of [`BLOCK_LEN`].
     fn buffer(&self, len: usize) -> Self::Buf;
 
-    /// Cuts `buf` to its first `len` bytes (a multiple of [`BLOCK_LEN`], at most its
-    /// length) and makes it immutable and shareable.
+    /// Truncates `buf` to `len` bytes (a multiple of [`BLOCK_LEN`], at most its length) and makes
+    /// it immutable and shareable.
     fn freeze(&self, buf: Self::Buf, len: usize) -> Self::Page;
 
-    /// Bytes of memory that a page keeps: its length, or more if it was cut from a longer
-    /// buffer.
+    /// Returns the memory that a page holds, which exceeds its length if it was truncated from a
+    /// longer buffer.
     fn memory_of(&self, page: &Self::Page) -> usize {
         page.as_ref().len()
     }
@@ -129,25 +129,25 @@ pub trait Disk: Clone + 'static {
     /// Opens a file.
     async fn open(&self, path: &Path, mode: OpenMode) -> Result<Self::File, DiskError>;
 
-    /// Makes a directory and its missing parents. Names are durable when it returns.
+    /// Creates a directory and its missing parents, and makes their names durable.
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError>;
 
-    /// The entries of a directory, sorted by name. A missing directory is an error.
+    /// Lists a directory, sorted by name. A missing directory is an error.
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError>;
 
-    /// Renames a file, replacing the target. Both in the same file system.
+    /// Renames a file within one file system, replacing the target.
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError>;
 
     /// Removes a file.
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError>;
 
-    /// Removes a directory and all in it. Missing is success.
+    /// Removes a directory and its contents. Succeeds if the directory does not exist.
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError>;
 
     /// Makes the names in a directory durable.
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError>;
 
-    /// Does work that takes long, where there is a place for that beside the shard.
+    /// Runs slow work off the shard's thread, if the implementation has a thread for it.
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }
@@ -168,17 +168,18 @@ pub trait File: 'static {
     /// See [`Disk::Page`].
     type Page;
 
-    /// Reads `len` bytes at `pos`, both multiples of [`BLOCK_LEN`]; fewer only at the end
-    /// of the file, none beyond it.
+    /// Reads `len` bytes at `pos`; both must be multiples of [`BLOCK_LEN`]. Returns fewer bytes
+    /// only at the end of the file, and none beyond it.
     async fn read_at(&self, pos: u64, len: usize) -> Result<Self::Page, DiskError>;
 
-    /// Writes the whole page at `pos`, a multiple of [`BLOCK_LEN`]. On an error nothing is
-    /// known of what reached the device. Two writes to the same bytes, or a write and a
-    /// truncation of its place, must not be under way at once.
+    /// Writes the whole page at `pos`, a multiple of [`BLOCK_LEN`]. After an error, any part of it
+    /// may have reached the device. A write must not run concurrently with another write or a
+    /// truncation of the same bytes.
     async fn write_at(&self, page: &Self::Page, pos: u64) -> Result<(), DiskError>;
 
-    /// Keeps the file to this opening of it, until that is closed. Waits while an earlier one has it: a write of a process that was
-    /// killed keeps its file open until it has ended. A disk without locks succeeds without effect.
+    /// Locks the file exclusively until this handle is closed. Waits for an earlier holder, such as
+    /// a killed process whose in-flight write keeps the file open until it completes. Does nothing
+    /// on a disk without locks.
     async fn lock(&self) -> Result<(), DiskError> {
         Ok(())
     }
@@ -190,7 +191,7 @@ pub trait File: 'static {
     /// content. A disk that cannot reserve succeeds without effect.
     async fn allocate(&self, len: u64) -> Result<(), DiskError>;
 
-    /// Sets the length of the file; what grows reads as zero. Durable after
+    /// Sets the file length. An extension reads as zeros. The change is durable after
     /// [`File::sync`].
     async fn truncate(&self, len: u64) -> Result<(), DiskError>;
 

@@ -1,4 +1,5 @@
-//! The disk of a broker's shard: files, or, in a simulation, memory that crashes and takes its time.
+//! The disk type of a broker's shard: real files or, in simulations, an in-memory disk with crashes
+//! and latency.
 
 #[cfg(feature = "simulated")]
 pub use either::{Pace, ShardDisk, ShardFile};
@@ -20,10 +21,10 @@ mod either {
     use crate::disk::memory::{MemoryDisk, MemoryFile};
     use crate::disk::{Buffer, DirEntry, Disk, DiskError, File, OpenMode, Page};
 
-    /// The longest that a write takes on a disk that is well.
+    /// The maximum write latency of a healthy disk.
     const WRITE: Duration = Duration::from_millis(2);
 
-    /// How long writes take. Clones are of the same disk.
+    /// Controls simulated write latency. Clones control the same disk.
     #[derive(Clone, Debug, Default)]
     pub struct Pace {
         slower_by: Rc<Cell<Duration>>,
@@ -31,12 +32,12 @@ mod either {
     }
 
     impl Pace {
-        /// From now on a write may take so much longer.
+        /// Increases the maximum write latency by `by`.
         pub fn slow_down(&self, by: Duration) {
             self.slower_by.set(by);
         }
 
-        /// Whether writes wait until the disk hangs no more.
+        /// Sets whether the disk hangs. Writes block while it does.
         pub fn hang(&self, hangs: bool) {
             self.hangs.set(hangs);
         }
@@ -54,9 +55,9 @@ mod either {
     /// The disk of a broker's shard.
     #[derive(Clone)]
     pub enum ShardDisk {
-        /// Files.
+        /// Real files.
         Files(FileDisk),
-        /// Memory.
+        /// A simulated in-memory disk.
         Memory(MemoryDisk, Pace),
     }
 
@@ -68,13 +69,13 @@ mod either {
 
     /// An open file of a [`ShardDisk`].
     pub enum ShardFile {
-        /// A file.
+        /// A real file.
         File(OpenFile),
-        /// One in memory.
+        /// An in-memory file.
         Memory(MemoryFile, Pace),
     }
 
-    /// Does the same on either disk.
+    /// Dispatches an expression to either disk type.
     macro_rules! on {
         ($disk:expr, $with:ident => $work:expr) => {
             match $disk {

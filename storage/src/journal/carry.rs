@@ -1,5 +1,5 @@
-//! Writes runs again at the head of a journal that nobody brings into their logs, so that one broken log does not keep a
-//! chunk from all others. [`Journal::next`] has kept room for that.
+//! Rewrites runs at the journal's head when their logs cannot flush them, so that one broken log
+//! does not block a chunk for all the others. [`Journal::next`] reserves space for this.
 
 use super::codec::{HEADER_LEN, JournalWrite};
 use super::file::position;
@@ -12,12 +12,13 @@ use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use millrace_model::Timestamp;
 
-/// Where the next write goes, the tail that it states, and what it takes over from the write of which serial.
+/// The next write's position, the tail that it records, the serial of the source write, and the
+/// runs to copy.
 type ToCarry = (Next, (u64, u32), u64, Vec<HeldRun>);
 
 impl<D: Disk> Journal<D> {
-    /// Moves what is stuck in the oldest chunk to the head, if that chunk is in the way of a write of `least` blocks. Whether
-    /// anything was moved. The caller holds the gate.
+    /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `least`
+    /// blocks. Returns whether anything was moved. The caller must hold the gate.
     pub(super) async fn carry(&self, least: u32, storage: &Shared<D>, now: Timestamp) -> bool {
         let (begin, mut has_moved) = (self.ring.borrow().serial(), false);
         while let Some(next) = self.next_to_carry(least, begin) {
@@ -30,7 +31,8 @@ impl<D: Disk> Journal<D> {
         has_moved
     }
 
-    /// What to write next, and where: nothing that was written from the serial `begin` on, for that was moved already.
+    /// Returns the next runs to move and their destination. Writes from serial `begin` on are
+    /// excluded because they have just been moved.
     fn next_to_carry(&self, least: u32, begin: u64) -> Option<ToCarry> {
         let (mut held, shape) = (self.held.borrow_mut(), self.label.shape);
         let tail = held.oldest()?;
@@ -53,7 +55,7 @@ impl<D: Disk> Journal<D> {
                 Next::Statement { block } => shape.after(shape.chunk_of(block)),
                 Next::Full => return None,
             };
-            // Or it would go round and round by itself.
+            // Move only when necessary, or the runs would circle the journal forever.
             let is_in_the_way = shape.after(target) == shape.chunk_of(tail.1);
             is_in_the_way.then_some((next, tail, serial, runs))
         });
@@ -63,7 +65,7 @@ impl<D: Disk> Journal<D> {
         next
     }
 
-    /// Carries out one such write.
+    /// Executes one write that moves runs.
     async fn carry_write(
         &self,
         storage: &Shared<D>,
@@ -76,7 +78,7 @@ impl<D: Disk> Journal<D> {
             Next::Full => return Ok(()),
         };
         let serial = self.ring.borrow().serial();
-        // Whoever opens such a log waits.
+        // A task that opens one of these logs waits for this write.
         let logs = runs.iter().map(|(run, _)| run.run.log);
         self.flying.replace(logs.collect());
         let (mut bytes, mut run_at, mut moved) = (vec![0; HEADER_LEN], Vec::new(), Vec::new());

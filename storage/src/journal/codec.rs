@@ -1,7 +1,8 @@
-//! The bytes of a journal: its label, the header of a write, and that of a run of frames. Codec only.
+//! Encodes and decodes the journal's label, write headers and run headers.
 //!
-//! Every checksum begins with something that only this place can have: the file's random id, or the write that a run
-//! belongs to. So what an earlier lap or a torn write has left behind never passes for anything of today.
+//! Every checksum is seeded with a value specific to its location: the file's random id, or the
+//! write that a run belongs to. Leftovers from an earlier lap or a torn write are therefore never
+//! mistaken for current data.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::disk::BLOCK_LEN;
@@ -19,22 +20,23 @@ const WRITE_MAGIC: u32 = u32::from_le_bytes(*b"MRJ1");
 /// First bytes of a run: `MRJ2`.
 const RUN_MAGIC: u32 = u32::from_le_bytes(*b"MRJ2");
 
-/// The version of all that follows the label.
+/// The format version of everything after the label.
 const VERSION: u32 = 1;
 
-/// Bytes of a label, of the header of a write, and of that of a run.
+/// The size of a label, a write header and a run header, in bytes.
 pub(crate) const HEADER_LEN: usize = 64;
 
 /// Blocks at the start of the file that hold the label, one copy each.
 pub(crate) const LABEL_BLOCKS: u32 = 2;
 
-/// The least blocks of a chunk: a label, a write, and room to state a tail.
+/// The minimum chunk size in blocks: the labels, one write, and one block to record the tail.
 const MIN_CHUNK_BLOCKS: u32 = LABEL_BLOCKS + 2;
 
-/// The most blocks of a file, so that positions and counts of bytes are far from their limits: 16 GiB.
+/// The maximum file size in blocks (16 GiB), which keeps positions and byte counts far from
+/// overflow.
 const MAX_BLOCKS: u32 = 1 << 22;
 
-/// How a journal's file is divided.
+/// The division of a journal file into chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) chunk_blocks: u32,
@@ -42,7 +44,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// `None`: no journal has this shape.
+    /// Returns `None` if the dimensions are invalid.
     pub(crate) fn new(chunk_blocks: u32, chunks: u32) -> Option<Self> {
         let blocks = chunk_blocks.checked_mul(chunks)?;
         let is_sound = chunk_blocks >= MIN_CHUNK_BLOCKS && chunks >= 2 && blocks <= MAX_BLOCKS;
@@ -77,33 +79,34 @@ impl Shape {
         }
     }
 
-    /// The most blocks that a write with runs can have in any chunk. The last one is kept for a write that states the tail.
+    /// The maximum size in blocks of a write with runs. A chunk's last block is reserved for a
+    /// write that records the tail.
     pub(crate) const fn most_blocks(self) -> u32 {
         self.end_of(0) - 1 - self.first_of(0)
     }
 
-    /// The block behind the last one that a write with runs can have in a chunk. All chunks have the same room, so that what
-    /// stands in one fits into any other.
+    /// Returns the end of the blocks that writes with runs may use in a chunk. All chunks have the
+    /// same capacity, so that the contents of one fit in any other.
     pub(crate) const fn runs_end(self, chunk: u32) -> u32 {
         self.first_of(chunk) + self.most_blocks()
     }
 
-    /// The block behind a chunk.
+    /// Returns the first block after a chunk.
     pub(crate) const fn end_of(self, chunk: u32) -> u32 {
         (chunk + 1) * self.chunk_blocks
     }
 }
 
-/// What a journal's file says of itself.
+/// The header of a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Label {
     pub(crate) shape: Shape,
-    /// Random: tells this file from one that was there before.
+    /// A random id that distinguishes this file from earlier ones.
     pub(crate) id: u64,
 }
 
 impl Label {
-    /// Both copies, a block each.
+    /// Encodes both copies of the label, one block each.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; 8];
         out.extend(VERSION.to_le_bytes());
@@ -117,10 +120,10 @@ impl Label {
         out
     }
 
-    /// Reads the label, from whichever copy is sound.
+    /// Decodes the label from the first valid copy.
     ///
     /// # Errors
-    /// [`DecodeError`] of the first copy when neither is.
+    /// The first copy's [`DecodeError`] if neither is valid.
     pub(crate) fn decode(blocks: &[u8]) -> Result<Self, DecodeError> {
         let second = blocks.get(BLOCK_LEN..).unwrap_or_default();
         Self::decode_copy(blocks).or_else(|error| Self::decode_copy(second).map_err(|_| error))
@@ -142,7 +145,7 @@ impl Label {
         }
     }
 
-    /// What the checksums of write headers begin with.
+    /// Returns the checksum seed for write headers.
     pub(crate) fn seed(&self) -> u32 {
         crc32c::crc32c(&self.id.to_le_bytes())
     }
@@ -151,25 +154,25 @@ impl Label {
 /// The header of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalWrite {
-    /// One more than that of the write before it.
+    /// The previous write's serial plus one.
     pub(crate) serial: u64,
-    /// Serial of the oldest write that is still needed, and the block in which that begins.
+    /// The serial and first block of the oldest write that is still needed.
     pub(crate) tail: (u64, u32),
     /// Start epoch of the broker.
     pub(crate) epoch: u32,
     pub(crate) now: Timestamp,
-    /// Bytes of all runs.
+    /// The total size of the runs in bytes.
     pub(crate) runs_len: u32,
     /// Number of runs.
     pub(crate) runs: u32,
-    /// Nothing is needed and nothing follows: the next write takes its place.
+    /// Whether this write marks the journal as empty. The next write overwrites it.
     pub(crate) closes: bool,
     /// Checksum of all runs.
     pub(crate) checksum: u32,
 }
 
 impl JournalWrite {
-    /// The header of a write whose runs are to come.
+    /// Creates a header for a write that has no runs yet.
     pub(crate) const fn new(serial: u64, tail: (u64, u32), epoch: u32, now: Timestamp) -> Self {
         Self {
             serial,
@@ -183,14 +186,15 @@ impl JournalWrite {
         }
     }
 
-    /// A write without runs.
+    /// Encodes a write without runs.
     pub(crate) fn alone(self, file_seed: u32) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_LEN];
         self.seal(&mut bytes, &[], file_seed);
         bytes
     }
 
-    /// Finishes a write: `bytes` holds room for this header, then runs, whose headers stand unsealed at `run_at`.
+    /// Seals a write. `bytes` holds space for this header followed by the runs, whose unsealed
+    /// headers are at `run_at`.
     pub(crate) fn seal(mut self, bytes: &mut [u8], run_at: &[usize], file_seed: u32) {
         self.runs_len = as_u32(bytes.len() - HEADER_LEN);
         self.runs = as_u32(run_at.len());
@@ -217,7 +221,7 @@ impl JournalWrite {
         out
     }
 
-    /// The header at the start of a block, if there is one of this file.
+    /// Parses the header at the start of a block. Fails unless it belongs to this file.
     pub(crate) fn parse(block: &[u8], file_seed: u32) -> Result<Self, DecodeError> {
         let mut from = checked(block, WRITE_MAGIC, file_seed)?;
         let serial = from.u64()?;
@@ -240,13 +244,13 @@ impl JournalWrite {
         }
     }
 
-    /// Blocks of the whole write.
+    /// Returns the size of the whole write in blocks.
     pub(crate) fn blocks(&self) -> u32 {
         let len = HEADER_LEN as u64 + u64::from(self.runs_len);
         as_u32(len.div_ceil(BLOCK_LEN as u64) as usize)
     }
 
-    /// What the checksums of its runs begin with.
+    /// Returns the checksum seed for this write's runs.
     fn seed(&self, file_seed: u32) -> u32 {
         let zeroed = Self {
             checksum: 0,
@@ -255,10 +259,11 @@ impl JournalWrite {
         crc32c::crc32c_append(file_seed, &zeroed.encode(file_seed)[8..52])
     }
 
-    /// The runs of a whole write, each with the place of its frames in `bytes`, which begin with this header.
+    /// Returns the write's runs, each with the range of its frames in `bytes`, which must start
+    /// with this header.
     ///
     /// # Errors
-    /// [`DecodeError`]: it is torn, or damaged.
+    /// [`DecodeError`] if the write is torn or corrupt.
     pub(crate) fn runs(
         &self,
         bytes: &[u8],
@@ -288,11 +293,11 @@ impl JournalWrite {
     }
 }
 
-/// The header of a run: frames of one log that follow each other.
+/// The header of a run: consecutive frames of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalRun {
     pub(crate) log: LogId,
-    /// The life of the log, see [`crate::start_file`]. Never 0.
+    /// The log's life (its journal generation); see [`crate::start_file`]. Never 0.
     pub(crate) life: u32,
     /// Offset of the first record.
     pub(crate) base: Offset,
@@ -303,7 +308,8 @@ pub(crate) struct JournalRun {
 }
 
 impl JournalRun {
-    /// The header of a run with so many bytes of frames, to be sealed with its write.
+    /// Encodes the header for a run with `frames_len` bytes of frames. It is sealed later, with its
+    /// write.
     pub(crate) fn encode(&self, frames_len: usize) -> [u8; HEADER_LEN] {
         let mut out = [0; HEADER_LEN];
         out[8..24].copy_from_slice(&self.log.topic.0);
@@ -316,7 +322,8 @@ impl JournalRun {
         out
     }
 
-    /// The run at the start of `bytes`, and the length of its frames, which are there.
+    /// Parses the run at the start of `bytes` and returns it with the length of its frames, which
+    /// must be present.
     fn parse(bytes: &[u8], seed: u32) -> Result<(Self, usize), DecodeError> {
         let mut from = checked(bytes, RUN_MAGIC, seed)?;
         let mut topic = [0; 16];
@@ -347,7 +354,7 @@ impl JournalRun {
     }
 }
 
-/// What follows magic and checksum of a header, if they hold.
+/// Verifies a header's magic and checksum, and returns a decoder for the rest.
 fn checked(bytes: &[u8], magic: u32, seed: u32) -> Result<Decoder<'_>, DecodeError> {
     let header = bytes.get(..HEADER_LEN).ok_or(DecodeError::Short)?;
     check_seal(header, magic, seed)?;
@@ -439,7 +446,7 @@ mod tests {
         ]
         .concat();
         assert_eq!(bytes, golden);
-        // These do not follow from the others: a checksum that is computed otherwise is another format.
+        // Pin the checksums too, because computing them differently would change the format.
         assert_eq!(bytes[4..8], GOLDEN_CHECKSUMS[0]);
         assert_eq!(bytes[52..56], GOLDEN_CHECKSUMS[1]);
         assert_eq!(bytes[68..72], GOLDEN_CHECKSUMS[2]);
@@ -449,7 +456,7 @@ mod tests {
         assert_eq!(runs, Ok(vec![(run(), 128..192)]));
     }
 
-    /// Of the write's header, of its runs, and of the run's header.
+    /// The checksums of the write header, the runs and the run header.
     const GOLDEN_CHECKSUMS: [[u8; 4]; 3] =
         [[194, 51, 76, 6], [15, 130, 194, 147], [138, 102, 153, 193]];
 
@@ -470,7 +477,8 @@ mod tests {
     fn a_run_of_another_write_is_none_of_this() {
         let bytes = write();
         let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("it was just made");
-        // As a torn write of the same serial has left it, before the broker was started again.
+        // Simulates a run left by another write, such as a torn write with the same serial before a
+        // restart.
         for other in [
             JournalWrite { epoch: 1, ..header },
             JournalWrite {

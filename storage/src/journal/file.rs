@@ -1,4 +1,4 @@
-//! The file of a journal: how it is made, found and read.
+//! Creates, lists, opens and reads journal files.
 
 use super::codec::{JournalWrite, LABEL_BLOCKS, Label, Shape};
 use super::reader::{self, Blocks, Found};
@@ -14,23 +14,23 @@ use std::path::{Path, PathBuf};
 /// Directory of all journals, below the data directory.
 const JOURNALS_DIR: &str = "journal";
 
-/// Blocks that are written at once when a file is made, or read at once.
+/// The number of blocks per I/O when creating or reading a file.
 const PIECE_BLOCKS: u32 = 256;
 
-/// How a journal is made, where there is none yet.
+/// The parameters for creating a journal that does not exist yet.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalPlan {
-    /// Blocks of 4 KiB in a chunk, which is written again as a whole.
+    /// The number of 4 KiB blocks in a chunk, which is the unit of reuse.
     pub chunk_blocks: u32,
     /// Chunks in the file.
     pub chunks: u32,
-    /// A random number that no other file of a journal has.
+    /// A random number that is unique to this journal file.
     pub id: u64,
-    /// Larger at each start of the broker.
+    /// The start epoch, which increases with each broker start.
     pub epoch: u32,
 }
 
-/// A file, as the reader sees it.
+/// Adapts a file for the journal reader.
 struct FileBlocks<'a, F>(&'a F);
 
 impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
@@ -47,19 +47,19 @@ impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
     }
 }
 
-/// A journal that is there.
+/// An opened journal file and its recovered contents.
 pub(super) struct Opened<D: Disk> {
     pub(super) file: D::File,
     pub(super) label: Label,
     pub(super) found: Found,
 }
 
-/// The file of the journal `name`.
+/// Returns the path of the journal `name`.
 fn path<D: Disk>(storage: &Shared<D>, name: u32) -> PathBuf {
     storage.root.join(JOURNALS_DIR).join(name.to_string())
 }
 
-/// Opens the journal `name` and reads what it holds. `None` when there is no such file.
+/// Opens and reads the journal `name`. Returns `None` if the file does not exist.
 pub(super) async fn open<D: Disk>(
     storage: &Shared<D>,
     name: u32,
@@ -70,9 +70,11 @@ pub(super) async fn open<D: Disk>(
         Err(error) if error.is_not_found() => return Ok(None),
         file => file?,
     };
-    // A write of a killed process may still be on its way: the data directory is locked by another file, which is closed earlier.
+    // A killed process may still have a write in flight. The data directory's lock does not cover
+    // this, because it is on another file, which is closed earlier.
     file.lock().await?;
-    // What a killed process has left in the device's cache is durable before anybody is told of it, and so is the file's name.
+    // Make the file's name, and any data that a killed process left in the device cache, durable
+    // before relying on them.
     if !is_planted(Planted::JournalNotSynced) {
         file.sync().await?;
         let dir = storage.root.join(JOURNALS_DIR);
@@ -88,7 +90,7 @@ pub(super) async fn open<D: Disk>(
     Ok(Some(Opened { file, label, found }))
 }
 
-/// Makes the file of a journal, which states itself empty. It gets its name when all of it is durable.
+/// Creates an empty journal. The file gets its final name only after it is fully durable.
 pub(super) async fn make<D: Disk>(
     storage: &Shared<D>,
     name: u32,
@@ -115,7 +117,8 @@ pub(super) async fn make<D: Disk>(
     bytes.extend(empty.alone(label.seed()));
     let page = storage.page_of(&bytes);
     file.write_at(&page, 0).await?;
-    // All at once: it is made when the device is busy, and each of them would wait for its turn.
+    // Submit all writes together. The journal is created when the device is busy, so sequential
+    // writes would each wait in its queue.
     let zeros = storage.page_of(&vec![0; PIECE_BLOCKS as usize * BLOCK_LEN]);
     let start = LABEL_BLOCKS + 1;
     let rest = (shape.blocks() - start) % PIECE_BLOCKS;
@@ -131,7 +134,7 @@ pub(super) async fn make<D: Disk>(
     disk.sync_dir(&dir).await
 }
 
-/// The journals that there are, by their names.
+/// Returns the names of the existing journals.
 pub(super) async fn list<D: Disk>(storage: &Shared<D>) -> Result<Vec<u32>, DiskError> {
     let dir = storage.root.join(JOURNALS_DIR);
     let entries = match storage.disk.list(&dir).await {
@@ -153,7 +156,7 @@ pub(super) async fn list<D: Disk>(storage: &Shared<D>) -> Result<Vec<u32>, DiskE
     Ok(names)
 }
 
-/// Removes the journal `name`. That there is none is success.
+/// Removes the journal `name`. Succeeds if it does not exist.
 pub(super) async fn delete<D: Disk>(storage: &Shared<D>, name: u32) -> Result<(), DiskError> {
     remove(&storage.disk, &path(storage, name)).await?;
     let dir = storage.root.join(JOURNALS_DIR);

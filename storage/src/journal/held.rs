@@ -1,9 +1,10 @@
-//! What a journal holds that logs may still need, oldest first. Pure.
+//! Tracks the journal runs that logs may still need, oldest first. Does no I/O.
 //!
-//! **Invariant:** a run is needed until its log has it durably in its own files, or is in another life.
+//! **Invariant:** a run is needed until it is durable in its log's own files, or the log has begun
+//! another life.
 //!
-//! A run is *stuck* while nobody will write it to its log: that is not open, or broken. It is written again at the head of
-//! the journal when its chunk is due ([`super::carry`]).
+//! A run is *stuck* if its log is closed or broken and therefore cannot flush it. A stuck run is
+//! rewritten at the journal's head when its chunk is due for reuse ([`super::carry`]).
 
 use super::codec::{HEADER_LEN, JournalRun, Shape};
 use super::reader::{FoundRun, FoundWrite};
@@ -14,26 +15,26 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// How far a log is, as its runs need to know.
+/// A log's progress, which determines which of its runs are still needed.
 #[derive(Debug)]
 pub(crate) struct Mark {
-    /// `None` until the log is opened: then all of its runs are needed.
+    /// `None` until the log is opened. Until then, all of its runs are needed.
     life: Cell<Option<u32>>,
     in_log: Cell<Offset>,
     is_stuck: Cell<bool>,
-    /// So many read its runs where they stand.
+    /// The number of tasks that are reading the log's runs in place.
     readers: Cell<u32>,
     /// See [`Held::is_due`].
     is_due: Rc<Cell<bool>>,
 }
 
 impl Mark {
-    /// Everything below `end` is durable in the log's own files.
+    /// Records that everything below `end` is durable in the log's own files.
     pub(crate) fn reached(&self, end: Offset) {
         self.in_log.set(end);
     }
 
-    /// The log is closed, or takes no writes any more.
+    /// Records that the log is closed or no longer accepts writes.
     pub(crate) fn stuck(&self) {
         self.is_stuck.set(true);
         self.is_due.set(true);
@@ -45,7 +46,7 @@ impl Mark {
     }
 }
 
-/// Keeps the runs of a log where they are while somebody reads them.
+/// A guard that prevents a log's runs from being moved while they are read.
 pub(crate) struct Reading(Rc<Mark>);
 
 impl Drop for Reading {
@@ -55,10 +56,10 @@ impl Drop for Reading {
     }
 }
 
-/// A run, and how far its log is.
+/// A run and the progress of its log.
 pub(super) type HeldRun = (FoundRun, Rc<Mark>);
 
-/// A write of which something may be needed.
+/// A write that may contain needed runs.
 struct Kept {
     serial: u64,
     block: u32,
@@ -71,7 +72,7 @@ impl Kept {
         runs.filter(|(run, mark)| mark.needs(&run.run))
     }
 
-    /// Blocks that a write has with what is needed of this one.
+    /// Returns the blocks required to rewrite the needed runs of this write.
     fn blocks(&self) -> u32 {
         let lens = self.needed().map(|(run, _)| HEADER_LEN + run.len());
         match lens.sum::<usize>() {
@@ -81,17 +82,18 @@ impl Kept {
     }
 }
 
-/// See the module's documentation.
+/// The journal's writes that may still be needed, and the progress of their logs.
 #[derive(Default)]
 pub(super) struct Held {
     writes: VecDeque<Kept>,
     marks: BTreeMap<LogId, Rc<Mark>>,
-    /// There may be stuck runs in a chunk that is due, about which nothing was done yet.
+    /// Whether a chunk that is due for reuse may contain unhandled stuck runs.
     is_due: Rc<Cell<bool>>,
 }
 
 impl Held {
-    /// What was found, all of which is needed until its logs say otherwise.
+    /// Builds the state from recovered writes. All runs are needed until their logs report
+    /// progress.
     pub(super) fn new(mut found: Vec<FoundWrite>) -> Self {
         drop_carried(&mut found);
         let mut held = Self::default();
@@ -121,14 +123,14 @@ impl Held {
         Rc::clone(mark)
     }
 
-    /// Nobody moves the runs of the log `id` until that is dropped.
+    /// Prevents the runs of the log `id` from being moved until the guard is dropped.
     pub(super) fn reading(&mut self, id: LogId) -> Reading {
         let mark = self.mark(id);
         mark.readers.set(mark.readers.get() + 1);
         Reading(mark)
     }
 
-    /// The log `id` is in this life, and has all below `in_log` in its files.
+    /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
     pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Rc<Mark> {
         let mark = self.mark(id);
         mark.life.set(Some(life));
@@ -143,14 +145,14 @@ impl Held {
         mark.is_some_and(|mark| mark.life.get().is_some())
     }
 
-    /// The log `id` is gone for good. One that comes to have its place is another.
+    /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
         if let Some(mark) = self.marks.remove(&id) {
             mark.life.set(Some(0));
         }
     }
 
-    /// A write is durable.
+    /// Records a durable write.
     pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<HeldRun>) {
         self.writes.push_back(Kept {
             serial,
@@ -159,7 +161,7 @@ impl Held {
         });
     }
 
-    /// Serial and block of the oldest write that is needed. Forgets those before it.
+    /// Returns the serial and block of the oldest needed write, and discards earlier writes.
     pub(super) fn oldest(&mut self) -> Option<(u64, u32)> {
         let is_done = |write: &Kept| {
             is_planted(Planted::JournalForgetsEarly) || write.needed().next().is_none()
@@ -170,23 +172,23 @@ impl Held {
         self.writes.front().map(|write| (write.serial, write.block))
     }
 
-    /// What is needed, oldest first, with the block in which its write begins.
+    /// Iterates over the needed runs, oldest first, each with the first block of its write.
     fn needed(&self) -> impl Iterator<Item = (u32, &FoundRun)> {
         let writes = self.writes.iter();
         writes.flat_map(|write| write.needed().map(|(run, _)| (write.block, run)))
     }
 
-    /// Bytes of frames that are needed.
+    /// Returns the size of the needed frames in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.needed().map(|(_, run)| run.len() as u64).sum()
     }
 
-    /// Blocks that it takes to write again all that is needed, write by write.
+    /// Returns the blocks required to rewrite all needed runs, write by write.
     pub(super) fn blocks(&self) -> u32 {
         self.writes.iter().map(Kept::blocks).sum()
     }
 
-    /// The same for this chunk, if nothing older is needed.
+    /// Like `blocks`, but for one chunk. Returns 0 unless it is the oldest held chunk.
     pub(super) fn blocks_in(&self, shape: Shape, chunk: u32) -> u32 {
         self.in_chunk(shape, chunk).map(Kept::blocks).sum()
     }
@@ -196,7 +198,7 @@ impl Held {
         writes.take_while(move |write| shape.chunk_of(write.block) == chunk)
     }
 
-    /// Whether [`Held::stuck`] may have another answer than before.
+    /// Whether the result of [`Held::stuck`] may have changed.
     pub(super) fn is_due(&self) -> bool {
         self.is_due.get()
     }
@@ -205,7 +207,8 @@ impl Held {
         self.is_due.set(is_due);
     }
 
-    /// The first write of the oldest chunk with a stuck run, by its serial: all that is needed of it. None that somebody reads.
+    /// Returns the serial and needed runs of the first write in the oldest chunk that has a stuck
+    /// run. Writes that are being read are skipped.
     pub(super) fn stuck(&self, shape: Shape) -> Option<(u64, Vec<HeldRun>)> {
         let chunk = shape.chunk_of(self.writes.front()?.block);
         let is_stuck = |write: &&Kept| {
@@ -216,25 +219,25 @@ impl Held {
         Some((write.serial, write.needed().cloned().collect()))
     }
 
-    /// Blocks of all writes with a stuck run.
+    /// Returns the blocks required to rewrite all writes that have a stuck run.
     pub(super) fn stuck_blocks(&self) -> u32 {
         let is_stuck = |write: &&Kept| write.needed().any(|(_, mark)| mark.is_stuck.get());
         self.writes.iter().filter(is_stuck).map(Kept::blocks).sum()
     }
 
-    /// What was needed of the write `serial` stands in another one by now.
+    /// Records that the needed runs of the write `serial` were moved to another write.
     pub(super) fn moved(&mut self, serial: u64) {
         if let Ok(at) = self.writes.binary_search_by_key(&serial, |w| w.serial) {
             self.writes[at].runs.clear();
         }
     }
 
-    /// All logs that need something.
+    /// Returns all logs that have needed runs.
     pub(super) fn logs(&self) -> Vec<LogId> {
         distinct(self.needed().map(|(_, run)| run.run.log), usize::MAX)
     }
 
-    /// The logs that need something of the oldest chunk, oldest first, at most so many.
+    /// Returns up to `count` logs that have needed runs in the oldest chunk, oldest first.
     pub(super) fn in_oldest_chunk(&self, shape: Shape, count: usize) -> Vec<LogId> {
         let mut needed = self.needed().peekable();
         let Some(chunk) = needed.peek().map(|(block, _)| shape.chunk_of(*block)) else {
@@ -244,12 +247,12 @@ impl Held {
         distinct(of_chunk.map(|(_, run)| run.run.log), count)
     }
 
-    /// Whether there is anything of a log, in whatever life.
+    /// Whether the log has needed runs from any life.
     pub(super) fn has(&self, id: LogId) -> bool {
         self.needed().any(|(_, run)| run.run.log == id)
     }
 
-    /// The runs of a log in this life, by their offsets.
+    /// Returns the runs of a log in `life`, sorted by offset.
     pub(super) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
         let runs = self.writes.iter().flat_map(|write| &write.runs);
         let runs = runs.map(|(run, _)| run);
@@ -260,8 +263,8 @@ impl Held {
     }
 }
 
-/// Leaves the last copy of each run. One that was carried stands twice until a later write states the tail, and the room that was
-/// kept for carrying it is spent.
+/// Keeps only the last copy of each run. A carried run exists twice until a later write advances
+/// the tail, and the space reserved for carrying it is already used.
 fn drop_carried(found: &mut [FoundWrite]) {
     let mut later = BTreeSet::new();
     for write in found.iter_mut().rev() {
@@ -271,7 +274,7 @@ fn drop_carried(found: &mut [FoundWrite]) {
     }
 }
 
-/// The first `count` different ones.
+/// Returns the first `count` distinct logs.
 fn distinct(logs: impl Iterator<Item = LogId>, count: usize) -> Vec<LogId> {
     let mut seen = BTreeSet::new();
     logs.filter(|log| seen.insert(*log)).take(count).collect()

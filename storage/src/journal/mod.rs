@@ -1,18 +1,19 @@
-//! A journal that many logs share: small batches of all of them become durable by one write at a time to one file, and reach
-//! their own logs later, in larger writes.
+//! A write-ahead journal shared by many logs. Their small batches become durable through one
+//! sequence of writes to a single file, and reach the logs' own files later, in larger writes.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `codec` | the bytes |
-//! | `reader` | finds what a crash has left |
-//! | `ring` | where the next write goes, and when old ones may be written over |
-//! | `held` | what is needed of it |
-//! | `file` | makes and finds its file |
-//! | `carry` | writes again what would keep a chunk for ever |
-//! | `writer` | carries it out on a disk |
-//! | `shared` | what the owner of a storage does with it |
+//! | `codec` | the on-disk format |
+//! | `reader` | recovers the contents after a crash |
+//! | `ring` | places the next write and decides when old writes may be overwritten |
+//! | `held` | tracks which runs are still needed |
+//! | `file` | creates and opens the file |
+//! | `carry` | rewrites runs that would block a chunk indefinitely |
+//! | `writer` | performs the writes |
+//! | `shared` | the journal methods of `Storage` |
 //!
-//! The first four are pure. What a log has to do with it is in `log/journal.rs`. `storage/FORMAT.md` has the bytes, and why each crash point is safe.
+//! The first four do no I/O. The log's side is in `log/journal.rs`. `storage/FORMAT.md` specifies
+//! the format and explains why each crash point is safe.
 
 mod carry;
 mod codec;
@@ -41,10 +42,10 @@ use std::task::{Context, Poll, Waker};
 pub(crate) use writer::Journal;
 pub use writer::JournalReport;
 
-/// A journal that is in memory.
+/// An in-memory journal file.
 struct Image<'a> {
     file: &'a [u8],
-    /// Blocks that were read so far.
+    /// The number of blocks read so far.
     read: Cell<usize>,
 }
 
@@ -58,12 +59,12 @@ impl Blocks for Image<'_> {
     }
 }
 
-/// Reads a journal that is in memory. `None` when its label does not hold.
+/// Reads an in-memory journal. Returns `None` if its label is invalid.
 fn read_image(file: &[u8]) -> Option<(Label, Found)> {
     read_counting(file).map(|(label, found, _)| (label, found))
 }
 
-/// The same, and how many blocks were read for it.
+/// Like `read_image`, but also returns the number of blocks read.
 fn read_counting(file: &[u8]) -> Option<(Label, Found, usize)> {
     let label = Label::decode(&file[..file.len().min(LABEL_BLOCKS as usize * BLOCK_LEN)]).ok()?;
     let image = Image {
@@ -77,8 +78,8 @@ fn read_counting(file: &[u8]) -> Option<(Label, Found, usize)> {
     }
 }
 
-/// The body of a fuzz target: blocks of a journal, each of which gets headers that hold if it asks for it, so that what lies
-/// behind the checksums is reached.
+/// The body of a fuzz target. The input describes journal blocks and selects which of them get
+/// valid headers, so that the code behind the checksums is reached.
 pub(crate) fn fuzz(bytes: &[u8]) {
     let shape = Shape::new(4, 3).expect("a small journal");
     let label = Label { shape, id: 1 };

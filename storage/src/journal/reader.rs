@@ -1,14 +1,16 @@
-//! Finds in a journal what a crash has left there: every whole write from the tail on. Pure; the caller brings the blocks.
+//! Recovers a journal after a crash by finding every complete write from the tail on. Does no I/O;
+//! the caller supplies the blocks.
 //!
-//! One write is in flight at a time, so a write proves that the one before it was durable. Where the chain of serials ends,
-//! there is nothing behind: a torn write, which nobody was told of, is dropped as a whole. If there is a later write all the
-//! same, what is missing was acknowledged, and is damaged.
+//! Only one write is in flight at a time, so each write proves that its predecessor was durable.
+//! The chain of serials therefore normally ends at the last write; a torn write there was never
+//! acknowledged and is dropped entirely. If a later write exists anyway, the missing data was
+//! acknowledged and the journal is damaged.
 
 use super::codec::{JournalRun, JournalWrite, Shape};
 use crate::disk::BLOCK_LEN;
 use std::ops::Range;
 
-/// A journal's blocks.
+/// A source of journal blocks.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
@@ -16,11 +18,11 @@ use std::ops::Range;
 pub(crate) trait Blocks {
     type Error;
 
-    /// These blocks. Fewer only at the end of the file.
+    /// Reads a range of blocks. Returns fewer only at the end of the file.
     async fn read(&self, blocks: Range<u32>) -> Result<Vec<u8>, Self::Error>;
 }
 
-/// A run that is whole, and where its frames stand in the file.
+/// A complete run and the location of its frames in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundRun {
     pub(crate) run: JournalRun,
@@ -28,13 +30,13 @@ pub(crate) struct FoundRun {
 }
 
 impl FoundRun {
-    /// Bytes of its frames.
+    /// Returns the size of its frames in bytes.
     pub(crate) const fn len(&self) -> usize {
         (self.frames.end - self.frames.start) as usize
     }
 }
 
-/// A write that is whole.
+/// A complete write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundWrite {
     pub(crate) serial: u64,
@@ -42,24 +44,24 @@ pub(crate) struct FoundWrite {
     pub(crate) runs: Vec<FoundRun>,
 }
 
-/// What stands in a journal.
+/// The recovered contents of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// From the tail on, oldest first.
+    /// The writes from the tail on, oldest first.
     pub(crate) writes: Vec<FoundWrite>,
     /// Serial of the next write.
     pub(crate) serial: u64,
-    /// Where that may stand: behind the last write, or at the start of the next chunk.
+    /// The block for the next write: after the last write, or at the start of the next chunk.
     pub(crate) head: u32,
-    /// The oldest write that was needed, by the last header that holds.
+    /// Serial of the oldest needed write, according to the last valid header.
     pub(crate) tail: u64,
     /// The latest start epoch.
     pub(crate) epoch: u32,
-    /// Something that was acknowledged is missing.
+    /// Whether acknowledged data is missing.
     pub(crate) is_damaged: bool,
 }
 
-/// A header that holds, and the block at which it stands.
+/// A valid write header and its block number.
 #[derive(Clone, Copy, Debug)]
 struct Header {
     write: JournalWrite,
@@ -67,7 +69,7 @@ struct Header {
 }
 
 impl Header {
-    /// The header at the start of these bytes, which are those of `block` on.
+    /// Parses the header at the start of `bytes`, which were read from `block`.
     fn parse(bytes: &[u8], block: u32, shape: Shape, seed: u32) -> Option<Self> {
         let write = JournalWrite::parse(bytes, seed).ok()?;
         let is_in_file = (shape.first_of(0)..shape.blocks()).contains(&write.tail.1);
@@ -79,11 +81,11 @@ struct Reader<'a, B> {
     blocks: &'a B,
     shape: Shape,
     seed: u32,
-    /// The chunk that was read last, as most questions are about the same.
+    /// The most recently read chunk, cached because consecutive reads usually hit the same one.
     chunk: Option<(u32, Vec<u8>)>,
 }
 
-/// Reads a journal of this shape, whose label gave this seed.
+/// Reads a journal, given the shape and checksum seed from its label.
 pub(crate) async fn read<B: Blocks>(
     blocks: &B,
     shape: Shape,
@@ -103,7 +105,7 @@ pub(crate) async fn read<B: Blocks>(
         .iter()
         .max_by_key(|head| (head.write.epoch, head.write.serial));
     if let Some(Header { write, block }) = newest.filter(|newest| newest.write.closes) {
-        // A later write would stand in its place.
+        // The journal is empty, because any later write would have overwritten this one.
         return Ok(Found {
             writes: Vec::new(),
             serial: write.serial,
@@ -135,8 +137,8 @@ pub(crate) async fn read<B: Blocks>(
             found.writes.push(write);
         }
         let Some(later) = reader.later(&found, &heads).await? else {
-            // A torn write at the start of the next chunk: the next one takes its very place. Else its header would go on to
-            // call itself the newest.
+            // If a torn write starts the next chunk, the next write must overwrite it. Otherwise
+            // its header would still appear to be the newest.
             let next = shape.first_of(shape.after(shape.chunk_of(found.head.saturating_sub(1))));
             let is_torn = |head: &Header| head.block == next && head.write.serial == found.serial;
             if heads.iter().any(is_torn) {
@@ -151,14 +153,14 @@ pub(crate) async fn read<B: Blocks>(
 }
 
 impl<B: Blocks> Reader<'_, B> {
-    /// The header at the start of a chunk, without reading the rest of it.
+    /// Reads only the header at the start of a chunk.
     async fn head_of(&self, chunk: u32) -> Result<Option<Header>, B::Error> {
         let block = self.shape.first_of(chunk);
         let bytes = self.blocks.read(block..block + 1).await?;
         Ok(Header::parse(&bytes, block, self.shape, self.seed))
     }
 
-    /// The last header of a chunk that follows from its first.
+    /// Follows the chain from a chunk's first header and returns the last header in it.
     async fn last_of_chunk(&mut self, first: Header) -> Result<Header, B::Error> {
         let mut last = first;
         loop {
@@ -177,13 +179,14 @@ impl<B: Blocks> Reader<'_, B> {
         }
     }
 
-    /// The write that comes next, and its epoch, if it is whole.
+    /// Returns the next write in the chain and its epoch, if it is complete.
     async fn next_write(
         &mut self,
         found: &Found,
         heads: &[Header],
     ) -> Result<Option<(u32, FoundWrite)>, B::Error> {
-        // It stands behind the one before it, or at the start of the next chunk, which is not read for that.
+        // The write follows its predecessor or starts the next chunk, whose first header is already
+        // known.
         let last = self.shape.chunk_of(found.head.saturating_sub(1));
         let behind = match found.head < self.shape.end_of(last) {
             true => self.header(found.head).await?,
@@ -194,7 +197,8 @@ impl<B: Blocks> Reader<'_, B> {
         let mut next: Option<(u32, FoundWrite)> = None;
         for header in behind.into_iter().chain(at_start) {
             let is_next = header.write.serial == found.serial && header.write.epoch >= found.epoch;
-            // Where a broker did not find room for what it wrote anew, a torn write may stand in the other place.
+            // A write after a restart may not have fitted where an earlier torn write is, so both
+            // places may have this serial.
             let is_newer = next.as_ref().is_none_or(|next| header.write.epoch > next.0);
             if is_next
                 && is_newer
@@ -228,7 +232,8 @@ impl<B: Blocks> Reader<'_, B> {
         }))
     }
 
-    /// The earliest write behind the end of the chain, which there must not be.
+    /// Returns the earliest write beyond the end of the chain. One exists only if the journal is
+    /// damaged.
     async fn later(&mut self, found: &Found, heads: &[Header]) -> Result<Option<Header>, B::Error> {
         let last = self.shape.chunk_of(found.head.saturating_sub(1));
         let next = self.shape.after(last);
@@ -251,7 +256,7 @@ impl<B: Blocks> Reader<'_, B> {
         Ok(Header::parse(bytes, block, shape, seed))
     }
 
-    /// The rest of a chunk from this block on.
+    /// Returns the bytes from `block` to the end of its chunk.
     async fn from(&mut self, block: u32) -> Result<&[u8], B::Error> {
         let chunk = self.shape.chunk_of(block);
         let start = chunk * self.shape.chunk_blocks;

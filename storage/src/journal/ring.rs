@@ -1,41 +1,42 @@
-//! Where the next write of a journal goes, and when older ones may be written over. Pure.
+//! Places the journal's next write and decides when old writes may be overwritten. Does no I/O.
 //!
-//! Chunks are written one after the other, round and round. **Invariant:** a chunk is entered only when a write that is durable
-//! states a tail behind all that stands in it. So a reader finds whatever the last header calls needed.
+//! Chunks are written in order, wrapping around. **Invariant:** a chunk is reused only after a
+//! durable write has recorded a tail beyond everything in it. A reader therefore finds all writes
+//! that the last header declares as needed.
 //!
-//! The last block of a chunk is kept for a write without runs: where the next chunk is free and no header says so yet, that
-//! one does.
+//! The last block of each chunk is reserved for a write without runs. That write records the tail
+//! when the next chunk is free but no header says so yet.
 
 use super::codec::Shape;
 use super::reader::Found;
 
-/// What can be done next.
+/// The next possible journal write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// A write with runs can begin at this block, and have so many.
+    /// A write with runs can start at `block` and use up to `room` blocks.
     Runs { block: u32, room: u32 },
-    /// First a write without runs is needed at this block, which states the tail.
+    /// A write without runs must first record the tail at `block`.
     Statement { block: u32 },
-    /// There is no room before older runs are in their logs.
+    /// There is no space until older runs have been flushed to their logs.
     Full,
 }
 
-/// See the module's documentation.
+/// The write position and chunk usage of the journal's circular file.
 #[derive(Debug)]
 pub(crate) struct Ring {
     shape: Shape,
-    /// Of the next write.
+    /// Serial of the next write.
     serial: u64,
-    /// Behind the last write.
+    /// The block after the last write.
     head: u32,
     /// Serial of the last write in each chunk.
     last: Vec<u64>,
-    /// The tail that the last durable write has stated.
+    /// The tail recorded by the last durable write.
     stated: u64,
 }
 
 impl Ring {
-    /// Goes on with what was found.
+    /// Resumes from the recovered state.
     pub(crate) fn new(shape: Shape, found: &Found) -> Self {
         let mut last = vec![0; shape.chunks as usize];
         for write in &found.writes {
@@ -55,9 +56,11 @@ impl Ring {
         self.serial
     }
 
-    /// Where a write goes that needs `least` blocks or more, which fit into any chunk, when `tail` is the serial of the oldest write that is needed.
+    /// Places a write of at least `least` blocks, which must fit in a chunk. `tail` is the serial
+    /// of the oldest needed write.
     pub(crate) fn next(&self, least: u32, tail: u64) -> Next {
-        // Or a chunk would be passed over, and with it a torn write from which nobody would find the way.
+        // Otherwise a chunk would be skipped, and a torn write in it would prevent recovery from
+        // following the chain.
         assert!(
             least <= self.shape.most_blocks(),
             "a write fits into the next chunk"
@@ -83,8 +86,9 @@ impl Ring {
         }
     }
 
-    /// Where a write goes that states the journal empty, of which nothing is needed: the start of a chunk, where a reader
-    /// looks first. A statement may be needed before.
+    /// Places the write that marks the journal as empty, when no runs are needed. It goes at the
+    /// start of a chunk, where a reader looks first. A write that records the tail may be required
+    /// before it.
     pub(crate) fn closing_place(&self) -> Next {
         let first = self.shape.first_of(0);
         if self.head == first {
@@ -105,13 +109,14 @@ impl Ring {
         }
     }
 
-    /// A write at `block` states the journal empty, durably. The next one takes its place and serial.
+    /// Records that a durable write at `block` marks the journal as empty. The next write reuses
+    /// its position and serial.
     pub(crate) fn closed(&mut self, block: u32) {
         self.head = block;
         self.stated = self.serial;
     }
 
-    /// Blocks that can be written while `tail` is the serial of the oldest write that is needed.
+    /// Returns the number of writable blocks, given the serial of the oldest needed write.
     pub(crate) fn free_blocks(&self, tail: u64) -> u32 {
         let current = self.shape.chunk_of(self.head.saturating_sub(1));
         let others = (0..self.shape.chunks).filter(|chunk| *chunk != current);
@@ -120,7 +125,8 @@ impl Ring {
         rest + free.count() as u32 * self.shape.most_blocks()
     }
 
-    /// The write at `block`, of so many blocks, is durable, and so is the tail that it states. Whether it begins a chunk.
+    /// Records that a write of `blocks` blocks at `block` is durable, along with its `tail`.
+    /// Returns whether it starts a chunk.
     pub(crate) fn wrote(&mut self, block: u32, blocks: u32, tail: u64) -> bool {
         let chunk = self.shape.chunk_of(block);
         self.last[chunk as usize] = self.serial;

@@ -1,4 +1,4 @@
-//! The journal of a shard, as its owner has to do with it.
+//! The `Storage` methods that manage a shard's journal.
 
 use super::file;
 use super::writer::Journal;
@@ -12,51 +12,53 @@ use crate::{ChangeError, Latch, OpenError};
 use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
 use std::rc::Rc;
 
-/// Numbers about a journal. Counters begin when it is opened.
+/// Journal statistics. Counters start when the journal is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
     /// Blocks of 4 KiB in the file.
     pub blocks: u32,
-    /// Those that can be written before any more of what it holds is in the logs' own files.
+    /// Blocks that can be written without flushing more runs to their logs.
     pub free_blocks: u32,
     /// Bytes of frames that are not in their logs' own files yet.
     pub held_bytes: u64,
-    /// Blocks that it would take to write that again. What of it belongs to broken logs, or to such as are not open, is written
-    /// again when its place is needed, up to a quarter of the file. Beyond that the journal takes nothing.
+    /// Blocks required to rewrite those frames. Runs of broken or closed logs are rewritten when
+    /// their space is needed, up to a quarter of the file. Beyond that, the journal accepts no new
+    /// runs.
     pub held_blocks: u32,
-    /// Writes that were done.
+    /// Completed writes.
     pub writes: u64,
-    /// Runs of frames in them, each of one log.
+    /// Runs in those writes. Each run belongs to one log.
     pub runs: u64,
     /// Bytes of the writes, with headers and padding.
     pub written_bytes: u64,
-    /// Bytes that were written again.
+    /// Bytes rewritten to move stuck runs.
     pub carried_bytes: u64,
-    /// A write failed: nothing is written to it until the broker starts again.
+    /// Whether a write has failed, which disables the journal until the broker restarts.
     pub has_failed: bool,
 }
 
-/// What [`Storage::drain_journal`] has done.
+/// The result of [`Storage::drain_journal`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalDrained {
-    /// Logs that have in their own files what the journal held of them. Where records were missing before that, the log is
-    /// damaged there from now on.
+    /// The number of logs whose journal records are now in their own files. A log with missing
+    /// records before them is damaged at that point from now on.
     pub logs: usize,
-    /// Logs without a directory: what was held of them is dropped, for they were removed.
+    /// Logs without a directory. They were deleted, so their records are dropped.
     pub gone: Vec<LogId>,
-    /// Logs whose own files are damaged, so that nothing can follow. The journal goes on holding their records. Once the damage is
-    /// mended without it they are void.
+    /// Logs whose own files are damaged, so that nothing can be appended. The journal keeps their
+    /// records, which become void if the damage is repaired without it.
     pub damaged: Vec<LogId>,
-    /// As [`JournalReport::is_damaged`].
+    /// See [`JournalReport::is_damaged`].
     pub is_damaged: bool,
 }
 
 impl<D: Disk> Storage<D> {
-    /// Opens the journal `name` that the logs share, or makes it as planned. Before any log is opened: whatever the last
-    /// life of the broker left there belongs to them.
+    /// Opens the shared journal `name`, or creates it from `plan`. Must be called before any log is
+    /// opened, because the journal may hold their records from the previous run.
     ///
     /// # Errors
-    /// [`DiskError`]: the disk failed, or the file is none of a journal. No log may be opened for writing then.
+    /// [`DiskError`] if the disk failed or the file is not a journal. No log may then be opened for
+    /// writing.
     pub async fn open_journal(
         &self,
         name: u32,
@@ -67,25 +69,25 @@ impl<D: Disk> Storage<D> {
         Ok(report)
     }
 
-    /// Writes to the journal until no log waits that has [joined](Log::join_journal) it.
+    /// Writes to the journal until no log that has [joined](Log::join_journal) it is waiting.
     pub async fn write_journal(&self, now: Timestamp) {
         self.write_journal_paced(now, async |_| {}).await;
     }
 
-    /// As [`Storage::write_journal`]. Each write is gathered when `pause` has ended, which is told the length of the one before it in
-    /// this call, or 0.
+    /// Like [`Storage::write_journal`], but awaits `pause` before gathering each write. `pause`
+    /// receives the length of the previous write in this call, or 0.
     pub async fn write_journal_paced(&self, now: Timestamp, pause: impl AsyncFn(usize)) {
         if let Some(journal) = self.shared.journal() {
             journal.write(&self.shared, now, pause).await;
         }
     }
 
-    /// Lets the journal state that it is empty, so that the next start need not look through it: for an orderly stop,
-    /// after all logs were [flushed](Log::flush). It can be written to afterwards. `false`: some log still needs what it
-    /// holds, or it has failed.
+    /// Marks the journal as empty, so that the next start need not scan it. Call this during a
+    /// clean shutdown, after all logs are [flushed](Log::flush). The journal remains writable.
+    /// Returns `false` if a log still needs its runs or the journal has failed.
     ///
     /// # Errors
-    /// [`DiskError`]: the journal is not written to any more.
+    /// [`DiskError`]; the journal is then disabled.
     pub async fn close_journal(&self, now: Timestamp) -> Result<bool, DiskError> {
         match self.shared.journal() {
             Some(journal) => journal.close(&self.shared, now).await,
@@ -93,48 +95,51 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Lets go of the journal, for the end of a shard: whoever opens it next need not wait for the end of the process. From now on
-    /// each log writes for itself.
+    /// Releases the journal when a shard stops, so that it can be reopened before the process
+    /// exits. Each log then writes directly to its own files.
     pub fn leave_journal(&self) {
         self.shared.leave_journal();
     }
 
-    /// Numbers about the journal. `None` where there is none. It looks at each run that is held.
+    /// Returns journal statistics, or `None` if there is no journal. Visits every held run.
     #[must_use]
     pub fn journal_stats(&self) -> Option<JournalStats> {
         self.shared.journal().map(|journal| journal.stats())
     }
 
-    /// The logs whose runs keep the oldest chunk from being written again, oldest first, at most `count`. A log that is not
-    /// open is among them. [Opened](Storage::open_log) and [flushed](Log::flush), it is not any more.
+    /// Returns up to `count` logs whose runs block reuse of the oldest chunk, oldest first. This
+    /// includes closed logs, until they are opened with `open_log` and [flushed](Log::flush).
     #[must_use]
     pub fn journal_oldest(&self, count: usize) -> Vec<LogId> {
         let journal = self.shared.journal();
         journal.map_or_else(Vec::new, |journal| journal.oldest_logs(count))
     }
 
-    /// All logs of which the journal holds something that is not in their own files, open or not.
+    /// Returns all logs, open or not, that have journal records that are not yet in their own
+    /// files.
     #[must_use]
     pub fn journal_logs(&self) -> Vec<LogId> {
         let journal = self.shared.journal();
         journal.map_or_else(Vec::new, |journal| journal.logs())
     }
 
-    /// The journals that there are, by their names.
+    /// Returns the names of the existing journals.
     ///
     /// # Errors
-    /// [`DiskError`] when their directory cannot be read.
+    /// [`DiskError`] if their directory cannot be read.
     pub async fn journals(&self) -> Result<Vec<u32>, DiskError> {
         file::list(&self.shared).await
     }
 
-    /// Brings everything that the journal `name` holds into the files of its logs, and leaves it empty. Before any log is
-    /// opened, and before the journal is: after a change of the number of cores, and for journals that no shard has any
-    /// more. Where there is no such journal nothing happens. A crash in the middle harms nothing, it is to be done again.
+    /// Moves all records of the journal `name` into their logs' files and leaves it empty. This is
+    /// needed after the number of cores changes, and for journals that no longer belong to a shard.
+    /// Must be called before any log or the journal is opened. Does nothing if the journal does not
+    /// exist, and can safely be repeated after a crash.
     ///
     /// # Errors
-    /// [`ChangeError`]: a log or the journal could not be written, perhaps because the disk is full. The journal goes on
-    /// holding everything, and no log that it holds something of may be opened without it.
+    /// [`ChangeError`] if a log or the journal could not be written, for example because the disk
+    /// is full. The journal keeps all records, and the logs that they belong to must not be opened
+    /// without it.
     pub async fn drain_journal(
         &self,
         name: u32,
@@ -171,25 +176,25 @@ impl<D: Disk> Storage<D> {
         Ok(done)
     }
 
-    /// Removes the journal `name`, which is [drained](Storage::drain_journal). Nothing happens where there is none.
+    /// Removes the [drained](Storage::drain_journal) journal `name`, if it exists.
     ///
     /// # Errors
-    /// [`DiskError`]; it can be called again.
+    /// [`DiskError`]; the call can be retried.
     pub async fn remove_journal(&self, name: u32) -> Result<(), DiskError> {
         file::delete(&self.shared, name).await
     }
 }
 
-/// What became of a log's part in a journal that is drained.
+/// The outcome of draining one log's runs from a journal.
 enum Brought {
     All,
-    /// All, behind what is missing.
+    /// All runs were written, after a range of missing records.
     Hole,
     Gone,
     Damaged,
 }
 
-/// Brings what the journal of `storage` holds of the log `id` into its files.
+/// Moves the journal's runs for the log `id` into its files.
 async fn bring_in<D: Disk>(
     storage: &Rc<Shared<D>>,
     id: LogId,
@@ -202,7 +207,8 @@ async fn bring_in<D: Disk>(
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
     };
-    // Nothing is appended, sealed for its age or removed here, so the topic's own settings make no difference.
+    // The topic's settings are irrelevant here, because nothing is produced, rolled by age or
+    // deleted.
     let settings = Rc::new(TopicSettings::default());
     let opened = Log::open(storage, id, settings, LeaderEpoch(0), now).await;
     let (log, _) = opened.map_err(|OpenError::Disk(error)| error)?;

@@ -1,6 +1,7 @@
-//! Carries a journal out on a disk: gathers what logs have to make durable, and writes it.
+//! The journal writer, which gathers non-durable frames from the logs and writes them to disk.
 //!
-//! **Invariant:** one write is in flight, so a write that is whole proves that the one before it was durable.
+//! **Invariant:** at most one write is in flight, so a complete write proves that its predecessor
+//! was durable.
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, Label};
 use super::file::{self, JournalPlan, Opened, position};
@@ -19,29 +20,29 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-/// The longest write: what a cloud volume counts as one operation.
+/// The maximum write size in blocks, which a cloud volume still counts as one operation.
 const MAX_WRITE_BLOCKS: u32 = 64;
 
-/// What the opening of a journal has found.
+/// The result of opening a journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalReport {
     /// Runs of frames that may not be in their logs yet.
     pub runs: usize,
-    /// Records that were acknowledged are missing from it. A log that has later ones there is latched when it is opened; of
-    /// others nobody can tell.
+    /// Whether acknowledged records are missing from the journal. A log with later records in it is
+    /// latched when opened; for other logs the loss cannot be detected.
     pub is_damaged: bool,
 }
 
-/// A run on its way.
+/// A run in a write that is in flight.
 struct Flying<D: Disk> {
     log: Weak<LogShared<D>>,
     run: JournalRun,
-    /// Its frames, in the write.
+    /// The range of its frames in the write.
     frames: Range<usize>,
     mark: Rc<Mark>,
 }
 
-/// See the module's documentation.
+/// An open journal.
 pub(crate) struct Journal<D: Disk> {
     pub(super) file: D::File,
     pub(super) label: Label,
@@ -50,17 +51,17 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) held: RefCell<Held>,
     waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     gate: Rc<Gate>,
-    /// The logs that have a part in the write in flight.
+    /// The logs that have runs in the write in flight.
     pub(super) flying: RefCell<Vec<LogId>>,
     landed: Rc<Watch>,
-    /// Counters, and nothing else.
+    /// The counter fields of the statistics. The other fields are unused.
     done: Cell<JournalStats>,
-    /// A write failed: nothing is written any more.
+    /// Whether a write has failed, which disables the journal.
     pub(super) has_failed: Cell<bool>,
 }
 
 impl<D: Disk> Journal<D> {
-    /// Opens the journal `name`, or makes it.
+    /// Opens the journal `name`, creating it if necessary.
     pub(crate) async fn open(
         storage: &Shared<D>,
         name: u32,
@@ -86,7 +87,8 @@ impl<D: Disk> Journal<D> {
         Ok(opened.map(|opened| Self::new(opened, 0)))
     }
 
-    /// Goes on with what was found, in a start epoch that is later than that, and `epoch` or later.
+    /// Resumes from the recovered state, with a start epoch that is later than the recovered one
+    /// and at least `epoch`.
     fn new(opened: Opened<D>, epoch: u32) -> (Self, JournalReport) {
         let Opened { file, label, found } = opened;
         let runs = found.writes.iter().map(|write| write.runs.len());
@@ -110,13 +112,14 @@ impl<D: Disk> Journal<D> {
         (journal, report)
     }
 
-    /// The log `id` is in this life, and has all below `in_log` in its files.
+    /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
     pub(crate) fn opened(&self, id: LogId, life: u32, in_log: Offset) -> Rc<Mark> {
         self.held.borrow_mut().opened(id, life, in_log)
     }
 
-    /// Waits until no write is in flight that has something of the log `id`. Whether that was open before in this life of
-    /// the broker: then a write that failed may have left frames of it, whose offsets it would give to others.
+    /// Waits until no write in flight contains runs of the log `id`. Returns whether the log was
+    /// opened before in this broker run. If so, a failed write may have left frames whose offsets
+    /// the log would otherwise reuse.
     pub(crate) async fn quiesced(&self, id: LogId) -> bool {
         while self.flying.borrow().contains(&id) {
             self.landed.changed().await;
@@ -124,17 +127,18 @@ impl<D: Disk> Journal<D> {
         self.held.borrow().was_opened(id)
     }
 
-    /// The runs of the log `id` stay where they are until that is dropped. Not before the log is [settled](Journal::settled).
+    /// Prevents the runs of the log `id` from being moved until the guard is dropped. Call
+    /// `quiesced` first.
     pub(crate) fn reading(&self, id: LogId) -> Reading {
         self.held.borrow_mut().reading(id)
     }
 
-    /// Whether there is anything of a log, in whatever life.
+    /// Whether the log has needed runs from any life.
     pub(crate) fn has(&self, id: LogId) -> bool {
         self.held.borrow().has(id)
     }
 
-    /// All logs that need something.
+    /// Returns all logs that have needed runs.
     pub(super) fn logs(&self) -> Vec<LogId> {
         self.held.borrow().logs()
     }
@@ -145,17 +149,17 @@ impl<D: Disk> Journal<D> {
         held.in_oldest_chunk(self.label.shape, count)
     }
 
-    /// The log `id` is gone for good. One that comes to have its place is another.
+    /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(crate) fn forget(&self, id: LogId) {
         self.held.borrow_mut().forget(id);
     }
 
-    /// The runs of a log in this life, by their offsets.
+    /// Returns the runs of a log in `life`, sorted by offset.
     pub(crate) fn runs_of(&self, id: LogId, life: u32) -> Vec<FoundRun> {
         self.held.borrow().runs_of(id, life)
     }
 
-    /// Numbers about it.
+    /// Returns the journal's statistics.
     pub(super) fn stats(&self) -> JournalStats {
         let mut held = self.held.borrow_mut();
         let ring = self.ring.borrow();
@@ -170,7 +174,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Bytes of the file: a page, and where they are in it.
+    /// Reads a byte range of the file. Returns a page and the range's location in it.
     pub(crate) async fn read(
         &self,
         bytes: &Range<u64>,
@@ -185,7 +189,8 @@ impl<D: Disk> Journal<D> {
         ))
     }
 
-    /// Lets the log have what it has to make durable in the next write. `false`: it writes for itself.
+    /// Queues the log's non-durable frames for the next write. Returns `false` if the log must
+    /// write them itself.
     pub(crate) fn join(&self, log: &Log<D>) -> bool {
         let Some(blocks) = log.journal_blocks() else {
             return false;
@@ -199,12 +204,12 @@ impl<D: Disk> Journal<D> {
         can
     }
 
-    /// Whether nothing is written any more.
+    /// Whether a failed write has disabled the journal.
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.get()
     }
 
-    /// Writes until no log waits. Whoever has to write for itself after all is woken.
+    /// Writes until no log is waiting. Wakes any log that must write its frames itself after all.
     pub(crate) async fn write(
         &self,
         storage: &Shared<D>,
@@ -215,12 +220,12 @@ impl<D: Disk> Journal<D> {
         let (mut carried, mut last_len) = (0, 0);
         while self.first_waiting().is_some() {
             pause(last_len).await;
-            // Logs may have been closed meanwhile, or have written for themselves.
+            // During the pause, logs may have been closed or have written their frames themselves.
             let Some(least) = self.first_waiting() else {
                 break;
             };
             let Some(write) = self.gather(least, storage, now) else {
-                // Once around, and no further.
+                // Carry runs for at most one lap.
                 carried += 1;
                 if carried <= self.label.shape.chunks && self.carry(least, storage, now).await {
                     continue;
@@ -237,7 +242,8 @@ impl<D: Disk> Journal<D> {
             self.flying.replace(logs.collect());
             let written = self.file.write_at(&write.page, position(write.block));
             if let Err(error) = written.await {
-                // The frames go to their logs as they are: the write may be whole on the disk.
+                // The logs must write these frames unchanged, because the failed write may be
+                // complete on disk.
                 self.fail(&error);
                 write.runs.iter().for_each(|flying| wake(&flying.log));
                 break;
@@ -251,13 +257,13 @@ impl<D: Disk> Journal<D> {
         waiting.iter().for_each(leave_line);
     }
 
-    /// No write is in flight.
+    /// Records that no write is in flight, and wakes the waiters.
     pub(super) fn land(&self) {
         self.flying.take();
         self.landed.notify();
     }
 
-    /// The write is durable.
+    /// Records a gathered write as durable.
     fn keep(&self, write: &Write<D>) {
         let start = position(write.block);
         let runs = write.runs.iter().map(|flying| {
@@ -268,7 +274,8 @@ impl<D: Disk> Journal<D> {
         self.wrote(write.block, write.blocks, write.tail, runs.collect());
     }
 
-    /// The write at `block`, of so many blocks, is durable with these runs, and so is the tail that it states.
+    /// Records that a write of `blocks` blocks at `block` is durable, along with its runs and
+    /// `tail`.
     pub(super) fn wrote(&self, block: u32, blocks: u32, tail: u64, runs: Vec<HeldRun>) {
         let (mut ring, mut held) = (self.ring.borrow_mut(), self.held.borrow_mut());
         if ring.wrote(block, blocks, tail) {
@@ -284,7 +291,7 @@ impl<D: Disk> Journal<D> {
         held.add(ring.serial() - 1, block, runs);
     }
 
-    /// So many bytes were written again.
+    /// Counts rewritten bytes.
     pub(super) fn count_carried(&self, bytes: usize) {
         let done = self.done.get();
         self.done.set(JournalStats {
@@ -333,7 +340,8 @@ impl<D: Disk> Journal<D> {
         self.has_failed.set(true);
     }
 
-    /// The next write, for a log that needs `least` blocks and others. `None`: there is no room.
+    /// Builds the next write from the waiting logs, the first of which needs `least` blocks.
+    /// Returns `None` if there is no space.
     fn gather(&self, least: u32, storage: &Shared<D>, now: Timestamp) -> Option<Write<D>> {
         let (oldest, next) = self.next(least);
         let (block, room) = match next {
@@ -362,7 +370,7 @@ impl<D: Disk> Journal<D> {
         })
     }
 
-    /// Adds runs of the logs that wait, as many as `room` bytes hold in all.
+    /// Appends runs from the waiting logs until `bytes` would exceed `room`.
     fn fill(&self, bytes: &mut Vec<u8>, room: usize) -> Vec<Flying<D>> {
         let (mut runs, mut unfinished) = (Vec::new(), Vec::new());
         while bytes.len() + 2 * HEADER_LEN < room {
@@ -392,7 +400,7 @@ impl<D: Disk> Journal<D> {
                 bytes.truncate(at);
             }
             if log.has_volatile() {
-                // The rest of it, or all, goes with a later write.
+                // Its remaining frames go into a later write.
                 unfinished.push(waiting);
             }
         }
@@ -400,14 +408,14 @@ impl<D: Disk> Journal<D> {
         runs
     }
 
-    /// Blocks that the first log needs which waits and can have a part in a write.
+    /// Returns the blocks needed by the first waiting log that can join a write.
     fn first_waiting(&self) -> Option<u32> {
         loop {
             let first = self.waiting.borrow().front()?.clone();
             let log = first.upgrade().map(Log::from_shared);
             match log.and_then(|log| log.journal_blocks()) {
                 Some(blocks) if blocks <= self.most_blocks() => return Some(blocks),
-                // By now it has more than a write holds, or it writes for itself.
+                // The log now has more than one write can hold, or writes its frames itself.
                 _ => {
                     self.waiting.borrow_mut().pop_front();
                     leave_line(&first);
@@ -416,8 +424,9 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Where the oldest write stands that is needed, and what can be done next for a log that needs so many blocks. There
-    /// is always room left for what is needed of the chunk that comes next, should it have to be carried.
+    /// Returns the location of the oldest needed write, and the placement of a write of `blocks`
+    /// blocks. Space is always reserved for the needed runs of the next chunk, in case they must be
+    /// carried.
     fn next(&self, blocks: u32) -> (Option<(u64, u32)>, Next) {
         let (mut held, ring, shape) =
             (self.held.borrow_mut(), self.ring.borrow(), self.label.shape);
@@ -434,13 +443,13 @@ impl<D: Disk> Journal<D> {
         (oldest, next)
     }
 
-    /// The most blocks that a write can have in any chunk.
+    /// The maximum size of a write in blocks.
     fn most_blocks(&self) -> u32 {
         self.label.shape.most_blocks().min(MAX_WRITE_BLOCKS)
     }
 }
 
-/// A write that is ready.
+/// A write that is ready to be submitted.
 struct Write<D: Disk> {
     block: u32,
     blocks: u32,
@@ -451,8 +460,9 @@ struct Write<D: Disk> {
 }
 
 impl<D: Disk> Write<D> {
-    /// The logs learn that their runs are on their way. Their tails keep the page, so they share its `memory` by the lengths of their
-    /// runs: one small record keeps a whole block.
+    /// Notifies the logs that their runs are being written. Their tail caches retain the page, so
+    /// its `memory` is divided among them in proportion to run length: even one small record
+    /// retains a whole block.
     fn begins(&self, memory: usize) {
         let all: usize = self.runs.iter().map(|flying| flying.frames.len()).sum();
         for (log, flying) in self.logs() {
@@ -461,7 +471,7 @@ impl<D: Disk> Write<D> {
         }
     }
 
-    /// The logs learn that their runs are durable.
+    /// Notifies the logs that their runs are durable.
     fn arrived(&self) {
         for (log, flying) in self.logs() {
             log.journaled(&flying.run);
@@ -475,7 +485,8 @@ impl<D: Disk> Write<D> {
     }
 }
 
-/// The log stands in line no longer. If it has something left to make durable it has to do that for itself, and is told.
+/// Removes a log from the journal's queue. If it still has non-durable frames, wakes it to write
+/// them itself.
 fn leave_line<D: Disk>(log: &Weak<LogShared<D>>) {
     if let Some(log) = log.upgrade().map(Log::from_shared) {
         log.wait_in_line(false);

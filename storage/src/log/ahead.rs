@@ -1,4 +1,4 @@
-//! Read-ahead: a sequential reader finds what comes next in memory, or on its way.
+//! Read-ahead, so that a sequential reader finds its next data in memory or already loading.
 
 use super::Log;
 use super::load::{Place, STRETCH_LEN};
@@ -8,17 +8,16 @@ use crate::storage::Spawner;
 use millrace_model::Offset;
 use std::rc::Rc;
 
-/// The least that is read ahead of a sequential reader: what a stream takes at once when it has room again, and as
-/// much once more, which the device reads while that is on its way.
+/// The minimum read-ahead window: twice what a stream consumes at once when it resumes, so that the
+/// device reads the second half while the first is sent.
 const LEAST_AHEAD: usize = 8 * STRETCH_LEN;
 
-/// The most that is read ahead of one reader: twice what one response of a Fetch takes when it
-/// is large.
+/// The maximum read-ahead window per reader: twice the size of a large Fetch response.
 const MOST_AHEAD: usize = 8 << 20;
 
 impl<D: Disk> Log<D> {
-    /// Loads in the background what stands behind `next`, if the read of `len` bytes that ended
-    /// there was one of a sequence. A reader gets twice as much ahead as it reads at a time.
+    /// Loads the data after `next` in the background, if the read of `len` bytes that ended there
+    /// was sequential. The window is twice the read size.
     pub(super) fn read_ahead(&self, from: Offset, next: Offset, len: usize) {
         let is_sequential = self.shared.state.borrow_mut().note_read(from, next);
         let Some(spawner) = self.shared.storage.spawner.borrow().clone() else {
@@ -38,8 +37,8 @@ impl<D: Disk> Log<D> {
                 return self.index_ahead(spawner, next);
             };
             if !cache.is_at_hand(place.key, place.span.end) {
-                // A whole stretch even where the window ends before: the device is then asked
-                // seldom for much, not often for little.
+                // Read a whole stretch even if it extends past the window, so that the device gets
+                // few large reads instead of many small ones.
                 place = self.extended(place, STRETCH_LEN);
                 let Some(leave) = cache.reserve_ahead(place.len()) else {
                     return;
@@ -60,21 +59,22 @@ impl<D: Disk> Log<D> {
     }
 
     async fn load_ahead(&self, place: Place, leave: Ahead, loading: Loading<D>) {
-        // What fails here is met again, and reported, by the reader itself.
+        // Errors are ignored here; the reader encounters and reports them itself.
         if let Ok(Some(stretch)) = self.load(&place).await {
             stretch.ahead.set(Some(leave));
             loading.done(Rc::new(stretch));
         }
     }
 
-    /// Loads the index of the segment with `next`, one at a time.
+    /// Loads the index of the segment that contains `next` in the background. At most one such load
+    /// runs at a time.
     fn index_ahead(&self, spawner: &Spawner, next: Offset) {
         if self.shared.index_comes.replace(true) {
             return;
         }
         let log = self.clone();
         spawner(Box::pin(async move {
-            // As above.
+            // The reader reports any error itself.
             let _ = log.ensure_index(next).await;
             log.shared.index_comes.set(false);
         }));

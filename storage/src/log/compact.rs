@@ -1,8 +1,10 @@
-//! Compaction by key: when, and one pass of it. What stays is decided in [`crate::compaction`]; here it is read
-//! and written, beside the appends and reads that go on. How segments are replaced is in `replace`.
+//! Schedules and runs compaction passes. [`crate::compaction`] decides which records to retain;
+//! this module reads and writes them, concurrently with appends and reads. `replace` swaps in the
+//! new segments.
 //!
-//! **Invariant:** the oldest segments are rewritten first. So when a record goes, whatever it replaced is gone, and the mark of
-//! a deletion outlives all that it deletes.
+//! **Invariant:** the oldest segments are rewritten first. When a record is removed, everything
+//! that it superseded is therefore already gone, and a tombstone outlives all records that it
+//! deletes.
 
 use super::Log;
 use super::state::State;
@@ -22,18 +24,19 @@ use millrace_model::batch::FILTER_LIMIT;
 use millrace_model::{Compression, Decompressor, Frame, FrameFilter, Offset, Timestamp};
 use std::sync::Arc;
 
-/// Frames of so many bytes are worked on before others have a turn.
+/// The pass yields after processing this many bytes of frames.
 const BYTES_AT_A_TIME: usize = 64 << 10;
 
-/// The longest compressed frame that the shard itself works on: a tenth of a millisecond to read, and some to compress again.
+/// The largest compressed frame that is processed on the shard's thread. It takes about 0.1 ms to
+/// read and a few times that to recompress.
 const COMPRESSED_HERE: usize = 16 << 10;
 
-/// Why a pass ends early. What it has done until then counts.
+/// The reason why a pass ends early. Work completed until then is kept.
 pub(super) enum Halt {
     Disk(DiskError),
-    /// Something stored does not hold: in which segment, where, and what.
+    /// Stored data is corrupt: the segment, the position and the reason.
     Damaged(Offset, Position, String),
-    /// Somebody else changes the log, or has changed the segments that were to be rewritten.
+    /// Another task is changing the log, or has changed the segments that were to be rewritten.
     BrokenOff,
 }
 
@@ -43,7 +46,7 @@ impl From<DiskError> for Halt {
     }
 }
 
-/// What a pass works with.
+/// The state of a compaction pass.
 pub(super) struct Work {
     pub(super) sieve: Tool<Sieve>,
     pub(super) covered_to: Offset,
@@ -53,10 +56,10 @@ pub(super) struct Work {
     pub(super) aborted: Arc<Aborted>,
 }
 
-/// Something that works on one frame after the other, and may be lent to another thread for that.
+/// A frame processor that can be moved to another thread for individual frames.
 pub(super) struct Tool<T> {
     tool: Option<T>,
-    /// Bytes of frames since others last had a turn.
+    /// Bytes of frames processed since the last yield.
     worked: usize,
 }
 
@@ -68,25 +71,25 @@ impl<T> Tool<T> {
         }
     }
 
-    /// The tool, while no frame is worked on.
+    /// Returns the processor. Must not be called while a frame is being processed.
     pub(super) fn at_rest(&mut self) -> &mut T {
         self.tool.as_mut().expect("it was given back")
     }
 }
 
-/// Where the newest records stand of what was read so far.
+/// Builds the key map from the frames read so far.
 struct Survey {
     newest: NewestOffsets,
     scratch: Decompressor,
-    /// What lies below is clean.
+    /// The first dirty offset.
     from: Offset,
-    /// Records that are noted together.
+    /// Records buffered for a batched insertion.
     few: Vec<(KeyHash, Offset)>,
     aborted: Arc<Aborted>,
 }
 
 impl<D: Disk> Log<D> {
-    /// What a compaction would do now; `None` when none is due. Cheap.
+    /// Returns the urgency of compacting now, or `None` if no compaction is due. This is cheap.
     #[must_use]
     pub fn compaction_due(&self, now: Timestamp) -> Option<Due> {
         let mut state = self.shared.state.borrow_mut();
@@ -97,15 +100,16 @@ impl<D: Disk> Log<D> {
         scope.is_due(&state.settings).then_some(scope.due)
     }
 
-    /// One pass: finds the newest record of each key in as much of the dirty part as `memory` bytes hold, then
-    /// rewrites every sealed segment below its end, so that only these are left. Appends and reads go on. Damage ends it, as does
-    /// whatever else changes the log's segments; then less is done, and perhaps nothing.
+    /// Runs one compaction pass. It builds a key map for as much of the dirty part as fits in
+    /// `memory` bytes, then rewrites every sealed segment up to that point so that only the latest
+    /// record per key remains. Appends and reads continue. Corrupt data or another change to the
+    /// log's segments ends the pass early.
     ///
-    /// It gives way often, and goes on as soon as it is polled again: whoever drives it decides how much of
-    /// the processor it gets. It must be driven to its end, for which there is [`Log::stop_compaction`].
+    /// The future yields often and resumes whenever it is polled, so the caller controls its CPU
+    /// share. It must be driven to completion; use [`Log::stop_compaction`] to end it early.
     ///
     /// # Errors
-    /// [`DiskError`]: the log is as good as before, in part compacted.
+    /// [`DiskError`]; the log remains valid and may be partly compacted.
     pub async fn compact(&self, now: Timestamp, memory: usize) -> Result<Compacted, DiskError> {
         let _alone = self.shared.compaction.enter().await;
         let mut done = Compacted::default();
@@ -123,13 +127,14 @@ impl<D: Disk> Log<D> {
         Ok(done)
     }
 
-    /// Breaks off a compaction that is under way and lets none begin any more: for a log that is about to be closed.
+    /// Aborts any running compaction and prevents new ones, before the log is closed.
     pub async fn stop_compaction(&self) {
         self.shared.breaks_off.set(self.shared.breaks_off.get() + 1);
         drop(self.shared.compaction.enter().await);
     }
 
-    /// The same for as long as the result is held. To be asked for before any other gate.
+    /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
+    /// before any other gate.
     pub(super) async fn without_compaction(&self) -> Pass {
         let breaks_off = &self.shared.breaks_off;
         breaks_off.set(breaks_off.get() + 1);
@@ -138,7 +143,7 @@ impl<D: Disk> Log<D> {
         alone
     }
 
-    /// When it is time to ask again whether a compaction is due, if nothing else happens.
+    /// Returns when to check again whether compaction is due, if nothing else changes.
     pub(super) fn next_compaction_look(&self, state: &State<D>) -> Option<Timestamp> {
         let compacts = state.settings.cleanup_policy.compacts();
         let facts = state.segments.iter().map(Segment::compaction_facts);
@@ -203,7 +208,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The aborted transactions of which there is something in these segments.
+    /// Returns the aborted transactions that overlap these segments.
     async fn aborted_in(
         &self,
         segments: &[Segment],
@@ -222,8 +227,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Notes where the newest records stand of the dirty part, or of as much as `memory` bytes hold. Returns the
-    /// end of that.
+    /// Builds the key map for as much of the dirty part as fits in `memory` bytes. Returns it with
+    /// the end offset of the covered range.
     async fn find_newest(
         &self,
         scope: &Scope,
@@ -252,8 +257,8 @@ impl<D: Disk> Log<D> {
         Ok((survey.newest, end))
     }
 
-    /// Works on a frame: here, or beside the shard if that may take long. Lets others run from time to time, and
-    /// sees whether it may go on.
+    /// Processes a frame, on another thread if that may be slow. Yields periodically and checks
+    /// whether the pass may continue.
     pub(super) async fn work_on<T: Send + 'static, R: Send + 'static>(
         &self,
         frame: &Frame<'_>,
@@ -292,7 +297,7 @@ impl<D: Disk> Log<D> {
         Ok(Walk::new(file, self.shared.id.checksum_seed(), segment))
     }
 
-    /// State of the log at the end of a sealed segment, from its footer.
+    /// Reads the log's state at the end of a sealed segment from its footer.
     pub(super) async fn closing_of(&self, segment: &Segment) -> Result<Closing, Halt> {
         let Stage::Sealed {
             footer_at,
@@ -317,7 +322,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What may be compacted: nothing above the last stable offset, for nobody knows yet which of those records count.
+/// Returns the compactable segments. They end at or below the last stable offset, because later
+/// records may still be aborted.
 fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
     let facts = state.segments.iter().map(Segment::compaction_facts);
@@ -326,8 +332,8 @@ fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
 }
 
 impl Survey {
-    /// Notes the records of a frame. Returns the offset of the first that found no room. A batch that cannot be read has
-    /// no keys.
+    /// Adds a frame's records to the key map. Returns the offset of the first record that did not
+    /// fit. An unreadable batch contributes no keys.
     fn note(&mut self, frame: &Frame<'_>) -> Option<Offset> {
         let is_control = frame.batch().header().attributes.is_control();
         if frame.next_offset() <= self.from || is_control || self.aborted.has(frame) {

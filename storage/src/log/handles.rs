@@ -1,4 +1,4 @@
-//! The files of a log's segments, and by which key what is known of them is kept.
+//! Opens a log's segment files and computes their cache keys.
 
 use super::Log;
 use crate::disk::{Disk, DiskError};
@@ -22,7 +22,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The key of the segment that begins at `base`. One that was given up before it was written had no other.
+    /// Returns the key of the segment at `base`. A segment that was abandoned before it was written
+    /// has version 0.
     pub(super) fn key(&self, base: Offset) -> SegmentKey {
         let state = self.shared.state.borrow();
         SegmentKey {
@@ -32,7 +33,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The file of a segment that nobody replaces or removes meanwhile: the caller is behind the gate for it.
+    /// Opens a segment's file. The caller must hold the gate that prevents the segment from being
+    /// replaced or removed.
     pub(super) async fn file(&self, base: Offset, how: Use) -> Result<Rc<D::File>, DiskError> {
         let storage = &self.shared.storage;
         storage
@@ -41,8 +43,9 @@ impl<D: Disk> Log<D> {
             .await
     }
 
-    /// The file of a segment as it was when it had this key, for a reader. `None` when it has been removed or
-    /// replaced: what the reader knows of it is out of date. Who has the file open already reads on in it.
+    /// Opens the segment version identified by `key` for reading. Returns `None` if it has been
+    /// removed or replaced, in which case the reader's metadata is stale. Readers that already have
+    /// the file open can continue.
     pub(super) async fn file_as(&self, key: SegmentKey) -> Result<Option<Rc<D::File>>, DiskError> {
         let storage = &self.shared.storage;
         if let Some(file) = storage.files.find(key, Use::Read) {
@@ -52,8 +55,8 @@ impl<D: Disk> Log<D> {
             .files
             .open(&storage.disk, key, Use::Read, &self.path(key.base))
             .await;
-        // It may be on its way out, or another file on its way in. Then the log start, or the segment, tells
-        // so afterwards.
+        // The file may be in the middle of being removed or replaced. Wait until the log start
+        // offset or the segment list reflects the outcome.
         let is_missing = opened.as_ref().is_err_and(DiskError::is_not_found);
         while self.shared.state.borrow().is_in_doubt(key.base, is_missing) {
             self.changed().await;
@@ -65,7 +68,7 @@ impl<D: Disk> Log<D> {
         Ok(None)
     }
 
-    /// Whether the segment is there as it was when it had this key.
+    /// Whether `key` identifies the current version of an existing segment.
     pub(super) fn is_current(&self, key: SegmentKey) -> bool {
         let state = self.shared.state.borrow();
         let segment = state.segment(key.base);

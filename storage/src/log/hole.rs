@@ -1,8 +1,9 @@
-//! Records that are missing between a log and what a journal holds of it, where that journal is about to go: the log's own
-//! files tell of them from then on, as if they had been damaged there.
+//! Preserves a gap between a log's end and its journal records when the journal is about to be
+//! removed. The gap is recorded in the log's own files as ordinary damage.
 //!
-//! Behind the end stand zeros, and then a write whose header vouches for what is missing, with the frames from the journal. So
-//! the log is refused at its end however it is opened, and to skip the damage brings those frames back.
+//! The log's end is followed by zeros and then by a write that contains the journal's frames and
+//! whose header confirms the missing records as durable. Every later recovery therefore detects
+//! damage at that point, and skipping the damage restores those frames.
 
 use super::Log;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
@@ -11,10 +12,12 @@ use crate::frames::Run;
 use millrace_model::{Offset, WriteHeader};
 
 impl<D: Disk> Log<D> {
-    /// Puts what the journal holds behind the missing records into the log's files. `false` if the log is damaged otherwise.
+    /// Writes the journal's frames after the gap into the log's files. Returns `false` if the log
+    /// has other damage instead.
     ///
     /// # Errors
-    /// [`DiskError`]: it can be done again when the log is opened the next time, with the journal.
+    /// [`DiskError`]; the operation can be repeated the next time the log is opened with the
+    /// journal.
     pub(crate) async fn keep_hole(&self) -> Result<bool, DiskError> {
         let _alone = self.shared.device.enter().await;
         let latch = {
@@ -50,7 +53,7 @@ impl<D: Disk> Log<D> {
         Ok(true)
     }
 
-    /// What follows the log's end, from the start of a device block on.
+    /// Builds the block-aligned bytes to write after the log's end.
     async fn behind_hole(&self) -> Result<Vec<u8>, DiskError> {
         let (seed, stated, mut next) = {
             let state = self.shared.state.borrow();
@@ -69,7 +72,7 @@ impl<D: Disk> Log<D> {
             let part = whole.part(page.as_ref(), next, Offset(u64::MAX), usize::MAX, true);
             let Some(part) = part else { continue };
             if part.base > next {
-                // Room for what skips it.
+                // Leave space for the filler that will skip the gap.
                 bytes.resize(bytes.len().next_multiple_of(BLOCK_LEN) + BLOCK_LEN, 0);
             }
             let header = WriteHeader {

@@ -1,10 +1,11 @@
-//! What a log has to do with the journal that all logs of a shard share: it gives frames to it, and gets them back
-//! after a crash.
+//! A log's use of the shard's journal: handing frames to it, and replaying them after a crash.
 //!
-//! The frames wait in the append buffer until they are written to the log itself, as if there was no journal.
+//! The frames stay in the append buffer until they are written to the log itself, just as without a
+//! journal.
 //!
-//! **Invariant:** what was given to the journal is never taken back in a life of the log: the write may be whole on the disk.
-//! **Invariant:** a run begins where everything before it is durable.
+//! **Invariant:** frames handed to the journal are never rolled back within one life of the log,
+//! because the write may be complete on disk.
+//! **Invariant:** everything before the start of a run is durable.
 
 use super::Log;
 use super::recover::write_lost_file;
@@ -25,15 +26,16 @@ use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// Headers of a write and of a run, which a log's frames need besides their own length.
+/// The overhead of one write header and one run header.
 const HEADERS_LEN: usize = 2 * FRAME_HEADER_LEN;
 
 impl<D: Disk> Log<D> {
-    /// From now on the log can [join](Log::join_journal) the journal of its storage. Durable when it returns. Nothing
-    /// happens where there is no journal, or the log can already.
+    /// Enables the log to [join](Log::join_journal) its storage's journal. The change is durable on
+    /// return. Does nothing if there is no journal or the log is already enabled.
     ///
     /// # Errors
-    /// [`ChangeError`]: read-only, or the disk failed. The log goes on without a journal.
+    /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
+    /// journal.
     pub async fn use_journal(&self) -> Result<(), ChangeError> {
         let _alone = self.shared.changes.enter().await;
         self.is_read_only()?;
@@ -44,7 +46,7 @@ impl<D: Disk> Log<D> {
         if life != 0 {
             let mut state = self.shared.state.borrow_mut();
             if state.mark.is_none() {
-                // The journal was made after the log was opened, so it holds nothing of it.
+                // The journal was created after the log was opened, so it has no runs of this log.
                 let in_log = state.appender.in_log();
                 state.mark = Some(journal.opened(self.shared.id, life, in_log));
             }
@@ -58,7 +60,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Makes another life of the log durable. What the journal holds of earlier ones is void from now on.
+    /// Durably starts a new life of the log, which invalidates the journal's runs from earlier
+    /// lives.
     async fn begin_life(&self, life: u32) -> Result<(), DiskError> {
         let file = {
             let state = self.shared.state.borrow();
@@ -81,23 +84,24 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Asks that what is not durable goes with the next write of the journal, which is to be carried out then:
-    /// [`Storage::write_journal`](crate::Storage::write_journal). `false`: the log has to write for itself. It may have to all
-    /// the same; then [`Log::changed`] resolves.
+    /// Queues the non-durable frames for the journal's next write, which the caller must then start
+    /// with [`Storage::write_journal`](crate::Storage::write_journal). Returns `false` if the log
+    /// must write them itself. That can also become necessary later, in which case [`Log::changed`]
+    /// resolves.
     #[must_use]
     pub fn join_journal(&self) -> bool {
         let journal = self.shared.storage.journal();
         journal.is_some_and(|journal| journal.join(self))
     }
 
-    /// Whether there is something that could go by the journal.
+    /// Whether the log has frames that the journal could take.
     #[must_use]
     pub fn can_join_journal(&self) -> bool {
         self.shared.storage.journal().is_some() && self.shared.state.borrow().may_use_journal()
     }
 
-    /// Whether what is not durable is on its way into the journal, or waits for that. When not any more, [`Log::changed`]
-    /// resolves.
+    /// Whether the non-durable frames are queued for the journal or being written to it.
+    /// [`Log::changed`] resolves when this ends.
     #[must_use]
     pub fn awaits_journal(&self) -> bool {
         let has_failed = || {
@@ -111,7 +115,7 @@ impl<D: Disk> Log<D> {
         self.has_volatile() && (self.shared.waits.get() || is_flying && !has_failed())
     }
 
-    /// Stands in the journal's line from now on, or not any more. Returns whether it did before.
+    /// Sets whether the log is in the journal's queue, and returns the previous value.
     pub(crate) fn wait_in_line(&self, waits: bool) -> bool {
         self.shared.waits.replace(waits)
     }
@@ -122,15 +126,15 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().appender.volatile_bytes()
     }
 
-    /// Whether something is accepted that is not durable.
+    /// Whether any accepted frames are not yet durable.
     #[must_use]
     pub fn has_volatile(&self) -> bool {
         let state = self.shared.state.borrow();
         state.appender.durable() < state.appender.accepted().offset
     }
 
-    /// Blocks of a journal's write that hold all that the log has to make durable. `None`: it has nothing that a
-    /// journal could take.
+    /// Returns the size in blocks of a journal write with all non-durable frames, or `None` if
+    /// there are none that the journal can take.
     pub(crate) fn journal_blocks(&self) -> Option<u32> {
         let state = self.shared.state.borrow();
         let len = HEADERS_LEN + state.appender.volatile_bytes();
@@ -138,7 +142,7 @@ impl<D: Disk> Log<D> {
         state.may_use_journal().then_some(blocks)
     }
 
-    /// Copies frames that are not durable behind `out`, up to `room` bytes. `None`: not one fits.
+    /// Appends up to `room` bytes of non-durable frames to `out`. Returns `None` if no frame fits.
     pub(crate) fn give_to_journal(
         &self,
         room: usize,
@@ -158,8 +162,10 @@ impl<D: Disk> Log<D> {
         (base < next).then_some((run, mark))
     }
 
-    /// A run is being written, the frames of which stand there in `page`. That cannot lack space, and if it fails they go to
-    /// the log as they are: other replicas may have them from now on. `memory` is the run's share of what the page keeps.
+    /// Notifies the log that a run, whose frames are at `range` in `page`, is being written.
+    /// Followers may fetch the frames from now on, because the write cannot run out of space and,
+    /// if it fails, they are written to the log unchanged. `memory` is the run's share of the
+    /// page's memory.
     pub(crate) fn journaling(
         &self,
         run: &JournalRun,
@@ -172,12 +178,12 @@ impl<D: Disk> Log<D> {
         self.begins_surely(run.next);
     }
 
-    /// A run is durable.
+    /// Notifies the log that a run is durable.
     pub(crate) fn journaled(&self, run: &JournalRun) {
         {
             let mut state = self.shared.state.borrow_mut();
             if state.life != run.life {
-                // The log's end was taken away meanwhile.
+                // The log was truncated in the meantime.
                 return;
             }
             state.journaled(run.next);
@@ -185,11 +191,12 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
     }
 
-    /// Brings back what the journal holds of the log and its own files do not. Nothing is written for that, unless records
-    /// are missing before those: then the log is latched, or, if it `skips` damage, says that they are lost and goes on.
+    /// Replays the journal's records that are not in the log's own files. If records are missing
+    /// before them, the log is latched or, with `skips`, records them as lost and continues.
+    /// Nothing else is written.
     ///
     /// # Errors
-    /// [`DiskError`]: the journal cannot be read.
+    /// [`DiskError`] if the journal cannot be read.
     pub(super) async fn replay(&self, skips: bool) -> Result<(), DiskError> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
@@ -199,7 +206,8 @@ impl<D: Disk> Log<D> {
         let _reading = journal.reading(id);
         let has_lost_life = self.shared.state.borrow().has_lost_life;
         if has_lost_life && !self.is_latched() && journal.has(id) {
-            // Whether that follows what is in the files cannot be told. It stays where it is.
+            // Without the life, it is unknown whether the runs continue the log. Leave them in the
+            // journal.
             let end = self.accepted_end();
             self.misses(
                 end,
@@ -215,7 +223,7 @@ impl<D: Disk> Log<D> {
             if run.next <= end {
                 continue;
             }
-            // It vouches for nothing above its own first record.
+            // A run proves durability only up to its first record.
             if run.base > end {
                 if is_planted(Planted::JournalHolesPassed) {
                     continue;
@@ -257,7 +265,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// As [`Log::replay`], for a log that is being opened, and that nobody else has yet.
+    /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
     pub(super) async fn replay_at_open(&self) -> Result<(), DiskError> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
@@ -271,7 +279,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The records from the log's end up to `to` are lost: a frame without records stands for them.
+    /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
     async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
         let (seed, mut lost, place) = {
             let state = self.shared.state.borrow();
@@ -280,7 +288,7 @@ impl<D: Disk> Log<D> {
         };
         let from = place.offset;
         let skipped = self.shared.state.borrow().clock;
-        // A skip that a crash has interrupted.
+        // Drop any entry left by a skip that a crash interrupted.
         lost.retain(|known| known.to <= from || to <= known.from);
         lost.push(Lost {
             from,
@@ -310,13 +318,14 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Begins another life when all that the journal holds of this one is in the log's files. The caller holds the device gate.
+    /// Flushes the log so that the journal is no longer needed, then starts a new life. The caller
+    /// must hold the device gate.
     pub(super) async fn begin_next_life(&self) -> Result<(), DiskError> {
         self.write_all().await?;
         self.begin_life(self.next_life()).await
     }
 
-    /// Makes all durable in the log's files. The caller holds the device gate.
+    /// Makes all frames durable in the log's files. The caller must hold the device gate.
     pub(super) async fn write_all(&self) -> Result<(), DiskError> {
         self.drain().await;
         if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
@@ -336,7 +345,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Lets readers at the tail have frames that are not in the log's files, as far as they have none for them.
+    /// Adds frames that are not in the log's files to the tail cache, unless it already has them.
     fn show(&self, page: &D::Page, memory: usize, frames: Run) {
         let storage = &self.shared.storage;
         let end = self.shared.tail.borrow().end();
@@ -346,7 +355,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Records that were acknowledged are missing at the log's end.
+    /// Latches the log because acknowledged records are missing at its end.
     fn misses(&self, offset: Offset, reason: &str) {
         let mut state = self.shared.state.borrow_mut();
         let place = state.appender.accepted().clone();
@@ -361,22 +370,23 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> State<D> {
-    /// Whether there is something that a journal can take.
+    /// Whether the log has frames that the journal can take.
     fn may_use_journal(&self) -> bool {
         let is_alone = !self.settings.write_caching && !self.writes_in_bulk;
-        // Behind the end of what was written there may be remains of a write that failed, which a recovery would take first.
+        // A failed write may have left data after the written end, which recovery would use in
+        // preference to the journal.
         let is_sound = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
         self.mark.is_some() && self.life != 0 && is_alone && is_sound && self.appender.may_give()
     }
 
-    /// Everything below `end` is durable in the journal.
+    /// Records that everything below `end` is durable in the journal.
     fn journaled(&mut self, end: Offset) {
         self.appender.advance_durable(end);
         self.producers.confirm_below(self.appender.durable());
         self.commit_again();
     }
 
-    /// Takes frames back that are durable in the journal, from the log's end on.
+    /// Appends the frames of a durable journal run, starting at the log end.
     fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
         let end = self.appender.accepted().offset;
         let checked = ReplicaRun::check(run.log, vec![Bytes::copy_from_slice(bytes)])?;

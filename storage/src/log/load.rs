@@ -1,5 +1,5 @@
-//! Brings into memory what a read misses: the index of a segment, and stretches of blocks, each
-//! header and each batch of which is checked once, here.
+//! Loads segment indexes and stretches of blocks on a cache miss. Each header and batch is
+//! validated once, during the load.
 
 use super::Log;
 use crate::ReadError;
@@ -18,17 +18,17 @@ use std::rc::Rc;
 
 use super::state::State;
 
-/// Bytes that one read brings at most, unless a single block is longer: enough that a device is
-/// at its full speed with two or three under way, little enough that many readers have room.
+/// The maximum size of one read, unless a single block is larger. Two or three such reads saturate
+/// a device, and many readers still fit in the cache.
 pub(super) const STRETCH_LEN: usize = 512 << 10;
 
-/// The part of the cache that one stretch may fill, as a divisor.
+/// One stretch may use at most the cache size divided by this.
 const STRETCHES_IN_CACHE: usize = 8;
 
-/// Blocks that are not in memory, and where they stand.
+/// The location of consecutive blocks to load.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
-    /// The first of them.
+    /// The first block.
     pub(super) key: BlockKey,
     pub(super) blocks: usize,
     /// From the start of the first to the end of the last.
@@ -40,15 +40,15 @@ impl Place {
         self.span.end.since(self.span.start)
     }
 
-    /// Behind the number of its last block.
+    /// Returns the number of the block after the last one.
     pub(super) const fn end(&self) -> usize {
         self.key.number + self.blocks
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Where the block with `offset` stands, if the index of its segment is in memory and the
-    /// block is on the device.
+    /// Locates the block that contains `offset`, if its segment's index is in memory and the block
+    /// has been written.
     pub(super) fn place(&self, offset: Offset) -> Option<Place> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
@@ -66,8 +66,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// `place` and the blocks behind it, up to `bytes` and as far as they are neither in memory
-    /// nor coming.
+    /// Extends `place` with the following blocks, up to `bytes`, stopping at one that is cached or
+    /// loading.
     pub(super) fn extended(&self, mut place: Place, bytes: usize) -> Place {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
         let Some(segment) = state.segment(place.key.segment.base) else {
@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
         place
     }
 
-    /// The first offset behind some blocks.
+    /// Returns the first offset after these blocks.
     pub(super) fn behind(&self, place: &Place) -> Option<Offset> {
         let state = self.shared.state.borrow();
         let segment = state.segment(place.key.segment.base)?;
@@ -105,8 +105,8 @@ impl<D: Disk> Log<D> {
         Some(next.map_or(segment.end, |block| block.base))
     }
 
-    /// Blocks that begin with the one that holds `offset`, which is on the device; when they are
-    /// not in memory, as many as hold about `bytes`.
+    /// Returns a stretch that contains `offset`, which must have been written. On a cache miss,
+    /// loads about `bytes` bytes.
     pub(super) async fn load_at(
         &self,
         offset: Offset,
@@ -126,7 +126,7 @@ impl<D: Disk> Log<D> {
                 LoadOrWait::Wait(changed) => changed.await,
                 LoadOrWait::Load(loading) => {
                     let loaded = match self.load(&place).await {
-                        // What is behind the block may be damaged without any harm to it.
+                        // The damage may be in a later block and not affect the requested one.
                         Err(_) if place.blocks > 1 => self.load(&block).await,
                         loaded => loaded,
                     };
@@ -134,7 +134,7 @@ impl<D: Disk> Log<D> {
                         Err(_) if self.log_start() > offset => return Err(self.gone(offset)),
                         loaded => loaded?,
                     };
-                    // The segment was replaced meanwhile: its blocks are elsewhere.
+                    // The segment was replaced in the meantime, so its blocks have moved.
                     let Some(stretch) = stretch.map(Rc::new) else {
                         continue;
                     };
@@ -145,15 +145,15 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The log was shortened at one of its ends, and `offset` is not in it any more.
+    /// Returns the error for an `offset` that truncation or retention has removed.
     fn gone(&self, offset: Offset) -> ReadError {
         let state = self.shared.state.borrow();
         let (start, end) = (state.log_start, state.ack_end());
         ReadError::OutOfRange { offset, start, end }
     }
 
-    /// Reads blocks and checks every header and every batch in them. `None` when their segment is not as it was when
-    /// they were found.
+    /// Reads blocks and validates every header and batch in them. Returns `None` if the segment has
+    /// changed since they were located.
     pub(super) async fn load(&self, place: &Place) -> Result<Option<Stretch<D>>, ReadError> {
         let (base, span) = (place.key.segment.base, place.span);
         let at = span.start.block_floor();
@@ -177,7 +177,8 @@ impl<D: Disk> Log<D> {
         }))
     }
 
-    /// The frame that begins at `from`, in a block that does not hold as a whole. Nothing of it goes into the cache.
+    /// Reads the frame that starts at `from` from a block that is damaged elsewhere. The result is
+    /// not cached.
     pub(super) async fn load_beside_damage(&self, from: Offset) -> Option<(D::Page, Run)> {
         let Place { key, span, .. } = self.place(from)?;
         let at = span.start.block_floor();
@@ -202,7 +203,8 @@ impl<D: Disk> Log<D> {
         self.is_current(key.segment).then_some((page, run))
     }
 
-    /// Whether a truncation has changed the segment's file under a reader, who then finds no damage. Waits for one that is under way.
+    /// Whether a truncation changed the segment's file during the read, which explains an apparent
+    /// corruption. Waits for a truncation in progress.
     async fn was_cut(&self, key: SegmentKey) -> bool {
         while self.shared.state.borrow().is_being_cut() {
             self.changed().await;
@@ -244,7 +246,7 @@ impl<D: Disk> Log<D> {
 
     fn damaged(&self, base: Offset, position: Position, stop: &Stop) -> ReadError {
         let (log, path) = (self.name(), self.path(base));
-        // Each reader comes here, again and again.
+        // Log only once, because every read of this data fails here.
         if self.suspect(base) {
             tracing::error!(%log, path = %path.display(), %position, %stop, "stored data is damaged");
         }
@@ -255,11 +257,11 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Brings the index of the segment with `offset` into memory.
+    /// Loads the index of the segment that contains `offset`.
     pub(super) async fn ensure_index(&self, offset: Offset) -> Result<(), ReadError> {
         while let Some(segment) = self.without_index(offset) {
             let index = self.read_index(&segment).await?;
-            // If the segment was replaced meanwhile, the new one has another.
+            // If the segment was replaced in the meantime, this index is stale.
             if self.is_current(self.key_of(&segment))
                 && let Some(segment) = self.shared.state.borrow_mut().segment_mut(segment.base)
             {
@@ -269,14 +271,14 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The segment with `offset`, if its index must be read.
+    /// Returns the segment that contains `offset` if its index is not loaded.
     fn without_index(&self, offset: Offset) -> Option<Segment> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
         (segment.is_sealed() && segment.index.is_none()).then(|| segment.clone())
     }
 
-    /// The index in a sealed segment's footer. `None` when the segment is not as it was.
+    /// Reads the index from a sealed segment's footer. Returns `None` if the segment has changed.
     async fn read_index(&self, segment: &Segment) -> Result<Option<Index>, ReadError> {
         let Stage::Sealed {
             footer_at,
@@ -301,8 +303,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The index of a sealed segment whose footer does not hold. Its trailer does, so what
-    /// is missing is damage; the blocks before it can be read all the same.
+    /// Rebuilds the index of a sealed segment with a corrupt footer by scanning it. The trailer is
+    /// valid, so missing data is damage; the blocks before it remain readable.
     async fn scan_index(
         &self,
         file: &D::File,
@@ -332,7 +334,8 @@ impl<D: Disk> Log<D> {
                 Ok(transactions.map(|transactions| index.with_transactions(transactions)))
             }
             false => {
-                // One that began earlier may go on behind it: whoever asks looks there.
+                // An earlier transaction may still be open at the segment's end, so lookups must
+                // continue in the next segment.
                 index.transactions.close(Some(Offset::ZERO));
                 Ok(Some(index))
             }
@@ -340,7 +343,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// The end of what of a segment's data is on the device.
+/// Returns the end of the segment's data that has been written to the device.
 fn written_part<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
     let written = state.appender.written();
     match segment.base == written.segment {

@@ -1,7 +1,7 @@
-//! What happens from time to time: the log start moves, segments age and go, cached writes
-//! are flushed, idle memory is released.
+//! Periodic log maintenance: advancing the log start offset, rolling and deleting segments,
+//! flushing cached writes and releasing idle memory.
 //!
-//! A round of retention ([`Log::maintain`]) comes when the broker says so, all else when it is due
+//! The broker decides when retention runs ([`Log::maintain`]). Everything else runs when it is due
 //! ([`Log::maintain_due`]).
 
 use super::{Log, Maintained};
@@ -16,29 +16,29 @@ use crate::segment::{Segment, Stage};
 use crate::start_file::{Deleted, StartFile};
 use millrace_model::{Offset, Timestamp};
 
-/// A log that was not used for so long gives back its pages at the tail, its indexes and its
-/// open files. Long beside the cost of opening a file again, short beside a person's patience.
+/// After this idle time, a log releases its tail pages, indexes and open files. The time is long
+/// relative to the cost of reopening a file, but short enough for an operator to observe.
 const IDLE_AFTER_MS: u64 = 5_000;
 
-/// What a maintenance looks at.
+/// The scope of a maintenance run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
-    /// What is due, whatever the retention.
+    /// Only due work, without retention.
     Due,
-    /// Age and size, too.
+    /// Due work, and retention by time and size.
     Retention,
 }
 
 impl<D: Disk> Log<D> {
-    /// Does what is due at `now`, as [`Log::maintain_due`], and removes segments that retention no longer keeps, for
-    /// their age or for the size of the log.
+    /// Does the work of [`Log::maintain_due`], and deletes segments that exceed the time or size
+    /// retention limits.
     pub async fn maintain(&self, now: Timestamp) -> Maintained {
         self.maintain_with(now, Round::Retention).await
     }
 
-    /// Does what is due at `now`: flushes cached writes, seals a segment that is too old, removes what lies below the
-    /// log start, releases the memory of an idle log, and tries a full disk again. Cheap when nothing is due. Appends
-    /// go on meanwhile.
+    /// Does the work that is due at `now`: flushes cached writes, seals a segment that is too old,
+    /// deletes data below the log start offset, releases an idle log's memory, and retries after a
+    /// full disk. This is cheap when nothing is due, and does not block appends.
     pub async fn maintain_due(&self, now: Timestamp) -> Maintained {
         self.maintain_with(now, Round::Due).await
     }
@@ -61,24 +61,26 @@ impl<D: Disk> Log<D> {
         }
         self.remove_expired(round, &mut done).await;
         if self.is_idle() {
-            // A failure latches the log and says so.
+            // A failure latches the log and is reported there.
             let _ = self.vouch().await;
         }
-        // Again: it may have been used meanwhile.
+        // Check again, because the log may have been used during the await.
         if self.is_idle() {
             done.released = self.release();
         }
         done
     }
 
-    /// Whether a segment was sealed since the last maintenance while the log had more than its retention keeps. A round of
-    /// retention would remove that, and the next segment take over a file of it: for a broker that is short of space.
+    /// Whether a segment was sealed since the last maintenance while the log exceeded its retention
+    /// limits. A broker that is short of space can then run retention early, so that the next
+    /// segment reuses a deleted file.
     #[must_use]
     pub fn is_outgrown(&self) -> bool {
         self.shared.state.borrow().is_outgrown
     }
 
-    /// From when on a round of retention will find something to remove if the log is not written to. `None`: never.
+    /// Returns when retention will next have something to delete if the log receives no writes, or
+    /// `None` for never.
     #[must_use]
     pub fn retention_due(&self) -> Option<Timestamp> {
         let expired = self.expired();
@@ -90,8 +92,8 @@ impl<D: Disk> Log<D> {
         oldest.and_then(|oldest| retention::due(oldest.facts(), &state.settings))
     }
 
-    /// When [`Log::maintain_due`] has something to do because of time, or [`Log::compaction_due`] may have another answer, if
-    /// nothing else happens. `None` while the log is idle or read-only.
+    /// Returns when [`Log::maintain_due`] next has time-based work or [`Log::compaction_due`] may
+    /// change, if nothing else happens. Returns `None` while the log is idle or read-only.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let state = self.shared.state.borrow();
@@ -123,18 +125,18 @@ impl<D: Disk> Log<D> {
             .min()
     }
 
-    /// Moves the log start up to `to`, at most to the end of what is acknowledged. Durable when it returns.
-    /// Segments that are wholly below go at once. Returns the log start, which is above `to`
-    /// if it was before.
+    /// Durably advances the log start offset to `to`, which must not exceed the acknowledged end.
+    /// Segments entirely below it are deleted immediately. Returns the log start offset, which may
+    /// already have been above `to`.
     ///
     /// # Errors
-    /// [`ChangeError`]: above that end, read-only, or the disk failed.
+    /// [`ChangeError`] if `to` is out of range, the log is read-only, or the disk failed.
     pub async fn set_log_start(&self, to: Offset) -> Result<Offset, ChangeError> {
         let is_hasty = is_planted(Planted::StartAboveLog);
         let is_acknowledged =
             to <= self.ack_end() && !is_hasty && !is_planted(Planted::CachedNotDeleted);
         if self.in_log_end() < to && is_acknowledged {
-            // Acknowledged, and not in the segment that is to begin there.
+            // The new start is acknowledged but not yet durable in the log's own files.
             self.flush().await?;
         }
         let _alone = self.shared.changes.enter().await;
@@ -156,7 +158,8 @@ impl<D: Disk> Log<D> {
         self.move_start(to, 0).await?;
         let below = self.removable(Round::Due).segments;
         if below > 0 {
-            // The start is moved; what cannot be removed now goes with the next segment.
+            // The start has moved. Segments that cannot be deleted now are deleted with the next
+            // one.
             if let Err(error) = self.remove_oldest(below).await {
                 tracing::warn!(log = %self.name(), %error, "segments below the log start stay");
             }
@@ -177,8 +180,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Removes what retention no longer keeps. A failure harms nothing: the log start may
-    /// have moved, files stay for now.
+    /// Deletes expired segments. A failure is harmless: the log start offset may have advanced, and
+    /// the files remain for now.
     async fn remove_expired(&self, round: Round, done: &mut Maintained) {
         let is_early = self.shared.state.borrow().removes_later();
         if is_early {
@@ -191,7 +194,7 @@ impl<D: Disk> Log<D> {
         let _alone = self.shared.changes.enter().await;
         let (expired, start) = (self.removable(round), self.log_start());
         if expired.segments == 0 || self.is_read_only().is_err() {
-            // Whoever was behind the gate has removed them, or the whole log.
+            // The previous holder of the gate has removed them, or the whole log.
             return;
         }
         match self.remove_oldest(expired.segments).await {
@@ -241,13 +244,13 @@ impl<D: Disk> Log<D> {
         aged.is_some_and(|aged| aged || self.removable(round).seal_last)
     }
 
-    /// Seals the last segment because of its age. The next one is made when it is needed.
+    /// Seals the active segment because of its age. The next segment is created when it is needed.
     async fn seal_if_due(&self, round: Round, done: &mut Maintained) -> Result<(), DiskError> {
         if !self.is_seal_due(round) || self.shared.state.borrow().appender.has_pending() {
             return Ok(());
         }
         self.sync_written().await?;
-        // A frame may have been accepted while that was under way.
+        // A frame may have been accepted during the sync.
         let base = {
             let mut state = self.shared.state.borrow_mut();
             if state.appender.has_pending() {
@@ -263,7 +266,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// What goes in such a round.
+    /// Returns the segments that this kind of round deletes.
     fn removable(&self, round: Round) -> Expired {
         if round == Round::Retention {
             return self.expired();
@@ -283,18 +286,20 @@ impl<D: Disk> Log<D> {
         retention::expired(facts, &state.settings, bounds, state.clock)
     }
 
-    /// Removes the `count` oldest segments, which are sealed: first the log start moves,
-    /// durably, then they are out of the list, then their files go. On a full disk, where
-    /// nothing can be written but much removed, the first segment that stays tells the start.
-    /// Returns how many are gone.
+    /// Deletes the `count` oldest segments, which must be sealed, and returns how many were
+    /// deleted. The log start offset is advanced durably first, then the segments are unlisted,
+    /// then their files are removed. On a full disk the start cannot be written, so the first
+    /// remaining segment defines it.
     async fn remove_oldest(&self, count: usize) -> Result<usize, DiskError> {
-        // Or they would seem to be the oldest at the next opening.
+        // Otherwise, leftovers from compaction would appear to be the oldest segments at the next
+        // open.
         self.remove_merged().await?;
         let start = {
             let state = self.shared.state.borrow();
             state.segments[count - 1].end.max(state.log_start)
         };
-        // A segment without a file tells nothing: the log would be opened where it was last noted to start.
+        // A segment without a file cannot define the start: the log would reopen at its last
+        // recorded start offset.
         let unnoted = {
             let state = self.shared.state.borrow();
             let tells = state.segments.get(count).is_some_and(|next| next.has_file);
@@ -319,10 +324,10 @@ impl<D: Disk> Log<D> {
         Ok(count)
     }
 
-    /// Removes the `count` oldest segments without a note of the new log start. It is shown
-    /// when the removal is durable, for a crash before that brings the old one back. Readers
-    /// who miss the file meanwhile wait, see [`Log::file`]. If it cannot be made durable,
-    /// nobody knows where the log starts until it is opened again.
+    /// Deletes the `count` oldest segments without recording the new log start offset. The new
+    /// start is published only once the deletion is durable, because a crash before then restores
+    /// the old one. Readers that find the file missing wait; see [`Log::file`]. If the deletion
+    /// cannot be made durable, the start is unknown until the log is reopened.
     async fn remove_unnoted(&self, count: usize) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         for _ in 0..count {
@@ -345,8 +350,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Writes the log-start file for a log that begins at `to` and loses its `count` oldest
-    /// segments, then moves the start.
+    /// Writes the log-start file for a log that starts at `to` without its `count` oldest segments,
+    /// then advances the start.
     async fn move_start(&self, to: Offset, count: usize) -> Result<(), DiskError> {
         let known = self.shared.state.borrow().deleted.clone();
         let deleted = match count {
@@ -374,7 +379,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// State at the end of the sealed segment at place `n`, from its footer.
+    /// Reads the log's state at the end of the sealed segment at index `n` from its footer.
     async fn state_after(&self, n: usize) -> Result<Deleted, DiskError> {
         let (base, end, footer_at, footer_len) = {
             let state = self.shared.state.borrow();
@@ -417,7 +422,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Gives back what only a log in use needs.
+    /// Releases the resources that only an active log needs.
     fn release(&self) -> usize {
         let mut state = self.shared.state.borrow_mut();
         let sealed = state
@@ -432,15 +437,15 @@ impl<D: Disk> Log<D> {
             .storage
             .files
             .close_log(self.shared.number.get());
-        // Where there is memory to spare, readers may still come for what was written lately.
+        // If memory is plentiful, keep the recent pages for readers that may still want them.
         match self.shared.storage.tails.is_grown() {
             true => released,
             false => released + self.shared.tail.borrow_mut().release(),
         }
     }
 
-    /// Whether nobody used the log for [`IDLE_AFTER_MS`]. Reads bring no clock, so one counts
-    /// as if it came now.
+    /// Whether the log has been unused for [`IDLE_AFTER_MS`]. Reads carry no timestamp, so any read
+    /// since the last check counts as happening now.
     fn is_idle(&self) -> bool {
         let mut state = self.shared.state.borrow_mut();
         if std::mem::take(&mut state.was_read) {

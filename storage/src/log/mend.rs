@@ -1,7 +1,9 @@
-//! What is done about damage to records that were acknowledged. Until then the log serves what lies before it.
+//! Repairs damage to acknowledged records. Until the repair, the log serves only the data before
+//! the damage.
 //!
-//! Where no other replica has them, they are [skipped](Log::skip_damage); where one has, the log is
-//! [cut](Log::cut_damage) before them and copies them anew. Who decides is the caller, who knows of replicas.
+//! If no other replica has the records, they are [skipped](Log::skip_damage). Otherwise the log is
+//! [cut](Log::cut_damage) before them and replicates them again. The caller decides, because it
+//! knows about the other replicas.
 
 use super::Log;
 use super::recover::Mending;
@@ -13,14 +15,14 @@ use crate::{ChangeError, Latch};
 use millrace_model::Offset;
 
 impl<D: Disk> Log<D> {
-    /// Whether damage was found, at the opening or by a reader, about which nothing was done yet.
+    /// Whether recovery or a reader has found damage that has not been repaired yet.
     #[must_use]
     pub fn has_damage(&self) -> bool {
         let state = self.shared.state.borrow();
         !state.suspects.is_empty() || matches!(state.latch, Some(Latch::Damaged { .. }))
     }
 
-    /// Which records were skipped and are not below the log start, by their offsets.
+    /// Returns the skipped ranges that extend above the log start offset, in offset order.
     #[must_use]
     pub fn lost(&self) -> Vec<Lost> {
         let state = self.shared.state.borrow();
@@ -30,7 +32,7 @@ impl<D: Disk> Log<D> {
             .collect()
     }
 
-    /// The records with `offset` among them that were skipped.
+    /// Returns the skipped range that contains `offset`.
     #[must_use]
     pub fn lost_at(&self, offset: Offset) -> Option<Lost> {
         let state = self.shared.state.borrow();
@@ -39,15 +41,16 @@ impl<D: Disk> Log<D> {
             .copied()
     }
 
-    /// Skips what is damaged: what stands before and behind it is one log again, which takes appends. `suspects` are
-    /// segments, by their first offsets, that are looked through besides those in which damage is known. Returns what
-    /// was lost by it.
+    /// Skips the damaged data, so that the log is contiguous again and accepts appends. `suspects`
+    /// are the base offsets of segments to scan in addition to those with known damage. Returns the
+    /// newly lost ranges.
     ///
     /// # Errors
-    /// [`ChangeError`]: read-only after an I/O error, or the disk failed, which latches the log.
-    /// On a full disk nothing is changed.
+    /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
+    /// latches the log. On a full disk nothing is changed.
     pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<Lost>, ChangeError> {
-        // Or damage to the last write would be taken for one that a crash has torn. A log that is latched says so below.
+        // Otherwise, damage to the last write would look like a torn write. A latched log is
+        // reported below.
         let _ = self.vouch().await;
         let _alone = (
             self.without_compaction().await,
@@ -74,7 +77,8 @@ impl<D: Disk> Log<D> {
         let mut mended = self.recover_anew(Some(mending)).await;
         drop(unprepared);
         if mended.is_ok() && !self.is_latched() && self.life() != 0 {
-            // What a journal holds of the log, wherever, does not follow what is in it now.
+            // Invalidate the log's runs in any journal, because they do not continue the repaired
+            // log.
             let end = self.accepted_end();
             self.shared.state.borrow_mut().truncating = Some(end);
             mended = self.begin_next_life().await;
@@ -85,10 +89,11 @@ impl<D: Disk> Log<D> {
         Ok(lost)
     }
 
-    /// Takes away the first segment that is damaged and all behind it, for a log that copies them from another replica.
+    /// Removes the first damaged segment and all later ones, so that the log can replicate them
+    /// from another replica.
     ///
     /// # Errors
-    /// As [`Log::skip_damage`].
+    /// Same as [`Log::skip_damage`].
     pub async fn cut_damage(&self) -> Result<(), ChangeError> {
         let _alone = (
             self.without_compaction().await,
@@ -109,7 +114,7 @@ impl<D: Disk> Log<D> {
                     deleted: state.deleted.clone(),
                     life: self.next_life(),
                 },
-                // Nothing is left of it.
+                // No data remains.
                 false => StartFile {
                     log_start: to,
                     truncate_to: Some(Offset::ZERO),
@@ -125,7 +130,7 @@ impl<D: Disk> Log<D> {
         self.end_mending(cut)
     }
 
-    /// Notes that a segment is damaged. Whether that is news.
+    /// Marks a segment as damaged. Returns whether it was not marked before.
     pub(super) fn suspect(&self, base: Offset) -> bool {
         let mut state = self.shared.state.borrow_mut();
         let is_news = state.segment(base).is_some() && !state.suspects.contains(&base);
@@ -137,7 +142,7 @@ impl<D: Disk> Log<D> {
         is_news
     }
 
-    /// Where the first segment begins in which damage is known.
+    /// Returns the base offset of the first segment with known damage.
     fn first_damaged(&self) -> Option<Offset> {
         let state = self.shared.state.borrow();
         let latched = match &state.latch {
@@ -147,7 +152,8 @@ impl<D: Disk> Log<D> {
         state.suspects.iter().copied().chain(latched).min()
     }
 
-    /// Writes what waits, and refuses appends from here on, as well as reads from where `until` has it of the log's end.
+    /// Writes the pending frames, then rejects appends, and reads at or above the offset that
+    /// `until` computes from the log end.
     async fn begin_mending(&self, until: impl FnOnce(Offset) -> Offset) -> Result<(), ChangeError> {
         self.drain().await;
         {
@@ -175,7 +181,7 @@ impl<D: Disk> Log<D> {
                 self.fail(&error.to_string());
             }
         })?;
-        // What could not be mended stays as it was found.
+        // Damage that could not be repaired keeps the log latched.
         self.latched().map_or(Ok(()), |latch| Err(latch.into()))
     }
 }

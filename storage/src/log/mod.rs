@@ -1,33 +1,35 @@
-//! One partition's log: the shell that carries out on a disk what the machines decide.
+//! A partition's log: the I/O layer that executes the state machines' decisions on a disk.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `state` | the synchronous steps and the cursors |
-//! | `sent` | what a producer sent |
-//! | `write` | the writer: one write in flight, group commit, failures |
-//! | `prepare` | zeroes or reserves space ahead of the writes, beside them |
-//! | `seal` | ends one segment and begins the next |
-//! | `read` | reads from the tail, the cache and the files |
-//! | `handles` | the segments' files, and the keys by which what is known of them is kept |
-//! | `load` | brings indexes and stretches of blocks into memory |
+//! | `state` | synchronous state changes and cursors |
+//! | `sent` | a producer's input |
+//! | `write` | the writer: one write in flight, group commit, failure handling |
+//! | `prepare` | zeroes or reserves space ahead of the writes, concurrently |
+//! | `seal` | seals one segment and starts the next |
+//! | `read` | reads from the tail cache, the read cache and the files |
+//! | `handles` | segment files and their cache keys |
+//! | `load` | loads indexes and stretches of blocks |
 //! | `ahead` | read-ahead |
-//! | `recover` | opens a log: what is there, what is torn, what is damaged |
-//! | `repair` | cuts files, and makes footers again |
-//! | `maintain` | log start, retention, flushes, idle memory |
-//! | `compact` | compaction by key: one pass |
-//! | `replace` | puts a new segment in the place of old ones |
-//! | `walk` | reads a segment from end to end |
-//! | `truncate` | takes the end of the log away, or all of it |
-//! | `mend` | what is done about damage |
+//! | `recover` | opens a log and detects torn writes and damage |
+//! | `repair` | truncates files and rebuilds footers |
+//! | `maintain` | log start offset, retention, flushes, idle memory |
+//! | `compact` | one compaction pass |
+//! | `replace` | replaces old segments with a compacted one |
+//! | `walk` | reads a whole segment sequentially |
+//! | `truncate` | truncates the log or empties it |
+//! | `mend` | repairs damage |
 //! | `transactions` | transactional appends, markers, the last stable offset |
-//! | `journal` | gives frames to the shard's journal, and gets them back |
-//! | `hole` | keeps what a journal holds behind missing records |
-//! | `replica` | takes over a leader's frames, begins epochs |
+//! | `journal` | hands frames to the shard's journal and replays them |
+//! | `hole` | preserves journal records that follow missing ones |
+//! | `replica` | appends a leader's frames and starts epochs |
 //!
 //! **Invariant:** no borrow of the state is held across an await.
-//! **Invariant:** what is known of a segment (its index, an open file, blocks in the cache) goes by a key that changes when it is replaced.
-//! **Invariant:** whoever writes frames to segments holds the `device` gate; whoever changes which
-//! segments there are at the old end, or the log-start file, holds the `changes` gate. The `compaction` gate is entered before these.
+//! **Invariant:** cached data for a segment (its index, open files, blocks) uses a key that changes
+//! when the segment is replaced.
+//! **Invariant:** a task that writes frames to segments holds the `device` gate. A task that
+//! changes the older segments or the log-start file holds the `changes` gate. The `compaction` gate
+//! is acquired before both.
 
 mod ahead;
 mod compact;
@@ -70,7 +72,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 
-/// Where an accepted frame stands.
+/// The result of an accepted append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of its first record.
@@ -79,9 +81,9 @@ pub struct Appended {
     pub next_offset: Offset,
     /// The broker's clock at the append.
     pub append_timestamp: Timestamp,
-    /// Whether an earlier append had put it there.
+    /// Whether the batch duplicates an earlier append, which these offsets refer to.
     pub duplicate: bool,
-    /// What its producer stamped on it, if that is idempotent.
+    /// The producer's stamp, if the producer is idempotent.
     pub producer: Option<ProducerStamp>,
 }
 
@@ -90,7 +92,7 @@ pub struct Appended {
 pub struct FrameRun<D: Disk> {
     /// The page that holds them.
     pub page: D::Page,
-    /// Where in the page.
+    /// Their byte range in the page.
     pub range: Range<usize>,
     /// Offset of the first record.
     pub base: Offset,
@@ -111,7 +113,7 @@ impl<D: Disk> FrameRun<D> {
         largest.unwrap_or(Timestamp::NONE)
     }
 
-    /// Where in [`FrameRun::as_bytes`] the record batches lie, one in each frame.
+    /// Iterates over the ranges of the record batches in [`FrameRun::as_bytes`], one per frame.
     pub fn batches(&self) -> impl Iterator<Item = Range<usize>> {
         crate::frames::batches(self.as_bytes())
     }
@@ -127,16 +129,17 @@ impl<D: Disk> std::fmt::Debug for FrameRun<D> {
     }
 }
 
-/// What [`Log::maintain`] has done.
+/// The result of [`Log::maintain`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Maintained {
     /// Segments sealed because of their age.
     pub sealed: usize,
     /// Segments removed by retention.
     pub removed: usize,
-    /// Offsets that went with them: as many records, less those that a compaction had taken before.
+    /// The number of offsets deleted with them, including offsets that compaction had already
+    /// emptied.
     pub records: u64,
-    /// Why they went.
+    /// The reason for the deletion.
     pub why: Why,
     /// Whether data was flushed.
     pub flushed: bool,
@@ -144,31 +147,30 @@ pub struct Maintained {
     pub released: usize,
 }
 
-/// Numbers about a log.
+/// Log statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStats {
     /// Segments, the active one included.
     pub segments: usize,
-    /// Bytes of all segments, as far as they hold data.
+    /// Bytes of data in all segments.
     pub disk_bytes: u64,
     /// Bytes of memory in append buffers, tail pages and indexes.
     pub memory_bytes: usize,
     /// Idempotent producers remembered.
     pub producers: usize,
-    /// The leader epoch that frames get which are appended here.
+    /// The leader epoch assigned to newly appended frames.
     pub epoch: LeaderEpoch,
 }
 
-/// What the clones of a [`Log`] share.
+/// The state shared by all clones of a [`Log`].
 pub(crate) struct LogShared<D: Disk> {
     storage: Rc<Shared<D>>,
     id: LogId,
-    /// How people call it.
+    /// The name used in log messages.
     name: RefCell<Rc<str>>,
-    /// Tells this opening of the log from others in the caches, and what was read before a
-    /// truncation from what is read after it.
+    /// The log's instance number in cache keys. It changes when the log is reopened or truncated.
     number: Cell<u64>,
-    /// An index is being read ahead.
+    /// Whether an index is being read ahead.
     index_comes: Cell<bool>,
     dir: PathBuf,
     state: RefCell<State<D>>,
@@ -178,11 +180,11 @@ pub(crate) struct LogShared<D: Disk> {
     ahead: Rc<Gate>,
     changes: Rc<Gate>,
     compaction: Rc<Gate>,
-    /// So many want no compaction to go on.
+    /// The number of tasks that want compaction to stop.
     breaks_off: Cell<usize>,
     /// See [`Log::keep_tombstones_from`].
     tombstones_from: Cell<Offset>,
-    /// It stands in the line of the journal's next write.
+    /// Whether the log is queued for the journal's next write.
     waits: Cell<bool>,
 }
 
@@ -198,7 +200,7 @@ impl<D: Disk> Drop for LogShared<D> {
 }
 
 impl<D: Disk> LogShared<D> {
-    /// The log has no spare files any more.
+    /// Drops the log's spare files from the shard's accounting.
     fn forget_spares(&self) {
         let spares: u64 = self
             .state
@@ -264,23 +266,23 @@ impl<D: Disk> Log<D> {
         Ok((log, report))
     }
 
-    /// Appends one whole frame as a producer sent it: header, batch, padding, in as many
-    /// chunks as the network brought. Checks it, consults producer state, assigns offset and
-    /// epoch. A refusal leaves no trace. A batch of a transaction is refused: for that there is
-    /// [`Log::append_transactional`].
+    /// Appends one complete frame (header, batch, padding) from a producer, given in any number of
+    /// chunks. Validates it, checks the producer state, and assigns the offset and epoch. A
+    /// rejected frame leaves the log unchanged. Transactional batches are rejected; use
+    /// [`Log::append_transactional`] for those.
     ///
     /// # Errors
-    /// [`AppendError`], whose code tells the producer.
+    /// [`AppendError`], whose code is returned to the producer.
     pub fn append(&self, now: Timestamp, chunks: &[Bytes]) -> Result<Appended, AppendError> {
         self.append_sent(now, Sent::Frame(chunks), Terms::Plain)
     }
 
-    /// As [`Log::append`], for one whole record batch without a frame, as Kafka's clients send it.
-    /// The frame is made around it in the append buffer: the batch is copied once, and passed
-    /// over once for its CRC.
+    /// Like [`Log::append`], for one record batch without a frame, as Kafka clients send it. The
+    /// frame is built around it in the append buffer, so the batch is copied once and read once for
+    /// its CRC.
     ///
     /// # Errors
-    /// [`AppendError`], whose code tells the producer.
+    /// [`AppendError`], whose code is returned to the producer.
     pub fn append_batch(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
         self.append_sent(now, Sent::Batch(batch), Terms::Plain)
     }
@@ -298,7 +300,7 @@ impl<D: Disk> Log<D> {
         appended
     }
 
-    /// Appends, and tells who waits if that is acknowledged at once.
+    /// Runs an append, and wakes the waiters if it is acknowledged immediately.
     fn appending(
         &self,
         append: impl FnOnce(&mut State<D>) -> Result<Appended, AppendError>,
@@ -315,14 +317,15 @@ impl<D: Disk> Log<D> {
         Ok(appended)
     }
 
-    /// Whether the log can tell that an idempotent producer's batch which begins so is in its turn: it
-    /// follows the last, or repeats one that is remembered. Of a producer that it does not know it cannot.
+    /// Whether an idempotent batch with this stamp is known to be in sequence: it follows the
+    /// producer's last batch or duplicates a remembered one. Returns `false` for an unknown
+    /// producer.
     #[must_use]
     pub fn is_in_turn(&self, stamp: &ProducerStamp) -> bool {
         self.shared.state.borrow().producers.is_in_turn(stamp)
     }
 
-    /// Whether there is something to write and nobody is writing. Then it is time to spawn
+    /// Whether frames are pending and no task is writing. If so, the caller should spawn
     /// [`Log::write_pending`].
     #[must_use]
     pub fn wants_writer(&self) -> bool {
@@ -336,13 +339,13 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().log_start
     }
 
-    /// Everything below is durable.
+    /// Returns the offset below which all records are durable.
     #[must_use]
     pub fn durable_end(&self) -> Offset {
         self.shared.state.borrow().appender.durable()
     }
 
-    /// Everything below is durable in the log's own files.
+    /// Returns the offset below which all records are durable in the log's own files.
     fn in_log_end(&self) -> Offset {
         self.shared.state.borrow().appender.in_log()
     }
@@ -353,27 +356,28 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().appender.accepted().offset
     }
 
-    /// End of what may be acknowledged: [`Log::durable_end`], or with `write.caching` the
-    /// accepted end.
+    /// Returns the offset below which records may be acknowledged: [`Log::durable_end`], or the
+    /// accepted end with `write.caching`.
     #[must_use]
     pub fn ack_end(&self) -> Offset {
         self.shared.state.borrow().ack_end()
     }
 
-    /// End of what a consumer can read; never above [`Log::ack_end`].
+    /// Returns the end of the readable records, which never exceeds [`Log::ack_end`].
     #[must_use]
     pub fn readable_end(&self) -> Offset {
         self.shared.state.borrow().readable_end()
     }
 
-    /// End of what is in files: durable, or with `write.caching` on its way there.
+    /// Returns the end of the records written to files. With `write.caching` they may not be
+    /// durable yet.
     #[must_use]
     pub fn written_end(&self) -> Offset {
         self.shared.state.borrow().appender.written().offset
     }
 
-    /// Whether a frame of this length would not be refused for what waits to be written. When
-    /// not, [`Log::changed`] resolves once it is time to ask again.
+    /// Whether a frame of this length is within the limit on pending bytes. If not,
+    /// [`Log::changed`] resolves when the caller should check again.
     #[must_use]
     pub fn has_room(&self, len: usize) -> bool {
         let state = self.shared.state.borrow();
@@ -387,7 +391,7 @@ impl<D: Disk> Log<D> {
         self.shared.watch.changed()
     }
 
-    /// Resolves when somebody waits for [`Log::changed`].
+    /// Resolves when a task waits for [`Log::changed`].
     pub fn awaited(&self) -> impl Future<Output = ()> + use<D> {
         self.shared.watch.awaited()
     }
@@ -398,20 +402,20 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().appender.pending_bytes()
     }
 
-    /// Why the log takes no appends, if so.
+    /// Returns the reason why the log rejects appends, if it does.
     #[must_use]
     pub fn latched(&self) -> Option<Latch> {
         self.shared.state.borrow().latch.clone()
     }
 
-    /// Whether the log is read-only, for good or until there is space.
+    /// Whether the log is read-only, either permanently or until space is available.
     #[must_use]
     pub fn is_latched(&self) -> bool {
         self.shared.state.borrow().latch.is_some()
     }
 
-    /// What is wrong with the log, for a person: why it [takes no appends](Log::latched), where a disk is full until a
-    /// write has succeeded again, or what of it was damaged since it was opened.
+    /// Returns the log's problem for operators: why it [takes no appends](Log::latched), or damage
+    /// found since it was opened. A full disk is reported until a write succeeds again.
     #[must_use]
     pub fn trouble(&self) -> Option<Trouble> {
         let state = self.shared.state.borrow();
@@ -426,7 +430,7 @@ impl<D: Disk> Log<D> {
         lost.copied().map(Trouble::Lost)
     }
 
-    /// Whether [`Log::trouble`] has something to tell.
+    /// Whether [`Log::trouble`] would report a problem.
     #[must_use]
     pub fn is_in_trouble(&self) -> bool {
         let state = self.shared.state.borrow();
@@ -442,7 +446,8 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().full_told
     }
 
-    /// There seems to be space again: the next append is tried at once. If that fails the log says so anew.
+    /// Signals that space may be available again, so that the next append is attempted immediately.
+    /// If it fails, the log reports a full disk again.
     pub fn space_is_back(&self) {
         let mut state = self.shared.state.borrow_mut();
         state.full_told = false;
@@ -453,7 +458,7 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
     }
 
-    /// The largest epoch with data that is not above `epoch`, and where its data ends.
+    /// Returns the largest epoch with data that is not above `epoch`, and its end offset.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let state = self.shared.state.borrow();
@@ -462,14 +467,14 @@ impl<D: Disk> Log<D> {
             .end_offset_for(epoch, state.appender.accepted().offset)
     }
 
-    /// The idempotent producers that are remembered, by id.
+    /// Returns the known idempotent producers, sorted by id.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.shared.state.borrow().producers.active().collect()
     }
 
-    /// The largest timestamp of what is accepted and not removed. It may be that of a record that
-    /// cannot be read: not yet, or not any more.
+    /// Returns the largest timestamp in the log's segments. It may belong to a record that is not
+    /// yet or no longer readable.
     #[must_use]
     pub fn max_timestamp(&self) -> Timestamp {
         let state = self.shared.state.borrow();
@@ -477,7 +482,7 @@ impl<D: Disk> Log<D> {
         largest.max().unwrap_or(Timestamp::NONE)
     }
 
-    /// The topic's settings have changed.
+    /// Applies changed topic settings.
     pub fn apply_settings(&self, settings: Rc<TopicSettings>) {
         {
             let mut state = self.shared.state.borrow_mut();
@@ -488,7 +493,7 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
     }
 
-    /// The topic's settings, as the log knows them.
+    /// Returns the topic settings that the log currently uses.
     #[must_use]
     pub fn settings(&self) -> Rc<TopicSettings> {
         Rc::clone(&self.shared.state.borrow().settings)
@@ -500,7 +505,7 @@ impl<D: Disk> Log<D> {
         self.shared.id
     }
 
-    /// From now on the log is called so in what it says to people, instead of by its id.
+    /// Sets the name that log messages use instead of the id.
     pub fn set_name(&self, name: &Rc<str>) {
         self.shared.name.replace(Rc::clone(name));
     }
@@ -509,7 +514,7 @@ impl<D: Disk> Log<D> {
         Rc::clone(&self.shared.name.borrow())
     }
 
-    /// Numbers about the log.
+    /// Returns the log's statistics.
     #[must_use]
     pub fn stats(&self) -> LogStats {
         let state = self.shared.state.borrow();
@@ -534,8 +539,8 @@ impl<D: Disk> Log<D> {
         Rc::downgrade(&self.shared)
     }
 
-    /// The log is about to be removed: latches it and waits until nobody touches its files. A write that
-    /// is on its way comes to its end.
+    /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
+    /// flight completes.
     pub(crate) async fn retire(&self) -> (Pass, Pass, Pass, Pass) {
         self.shut("the log is removed");
         let alone = (
@@ -556,13 +561,14 @@ impl<D: Disk> Log<D> {
         alone
     }
 
-    /// Latches the log for good. The caller holds the device gate.
+    /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
         self.shared.state.borrow_mut().shut(reason);
         self.take_back();
     }
 
-    /// Latches the log for good, whoever writes to it: that write is not lost, what waits behind it is.
+    /// Latches the log permanently without holding the device gate. A write in flight completes,
+    /// and the frames queued after it are dropped.
     fn shut(&self, reason: &str) {
         self.shared.state.borrow_mut().shut(reason);
         match self.shared.device.is_taken() {
@@ -571,13 +577,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Takes back what was not written. Nobody writes.
+    /// Rolls back the unwritten frames. No write may be in flight.
     fn take_back(&self) {
         self.shared.state.borrow_mut().take_back_unacknowledged();
         self.after_taking_back();
     }
 
-    /// The tail follows what the state has taken back, and whoever waits is told.
+    /// Truncates the tail cache after a rollback and wakes the waiters.
     fn after_taking_back(&self) {
         let end = self.shared.state.borrow().appender.submitted();
         self.shared.tail.borrow_mut().truncate(end);

@@ -1,9 +1,9 @@
-//! Prepares space in the segment that is written to, beside its writes. What and when is decided by
-//! [`Space`](crate::space::Space).
+//! Preallocates space in the active segment, concurrently with its writes.
+//! [`Space`](crate::space::Space) decides what to prepare and when.
 //!
-//! **Invariant:** whoever prepares holds the `ahead` gate, and so does whoever makes, seals, cuts or
-//! removes the file of a segment. The gate is entered after the `device` gate, never before it by
-//! somebody who then waits for that one.
+//! **Invariant:** a task holds the `ahead` gate while it prepares space, and while it creates,
+//! seals, truncates or removes a segment file. A task that needs both gates acquires the `device`
+//! gate first.
 
 use super::Log;
 use crate::disk::{Disk, DiskError, File};
@@ -15,15 +15,15 @@ use millrace_model::Offset;
 use std::cell::Cell;
 
 impl<D: Disk> Log<D> {
-    /// Whether space should be prepared and nobody does. Then it is time to spawn
-    /// [`Log::prepare_space`]. A log for which nobody does writes more slowly, that is all.
+    /// Whether space should be prepared and no task is doing so. If so, the caller should spawn
+    /// [`Log::prepare_space`]. Skipping it only makes writes slower.
     #[must_use]
     pub fn wants_space(&self) -> bool {
         !self.shared.ahead.is_taken() && self.planned().is_some()
     }
 
-    /// Prepares space for writes to come, if it is due. Runs beside [`Log::write_pending`].
-    /// A write that needs the very blocks that are being prepared waits for it, no other.
+    /// Prepares space for future writes, if due. Runs concurrently with [`Log::write_pending`]; a
+    /// write waits only if it needs the blocks being prepared.
     pub async fn prepare_space(&self) {
         let _alone = self.shared.ahead.enter().await;
         let Some((base, plan)) = self.planned() else {
@@ -33,15 +33,15 @@ impl<D: Disk> Log<D> {
         let prepared = self.prepare(base, plan).await;
         let files = &self.shared.storage.files;
         if self.writing() != Use::WriteOnSync && files.are_many() {
-            // The writes have a handle of their own; with a second one for each log, a shard with
-            // many would close and open files all the time.
+            // The writes use a separate handle. Keeping two per log would thrash the file cache on
+            // a shard with many logs.
             files.close_use(self.key(base), Use::WriteOnSync);
         }
         let mut state = self.shared.state.borrow_mut();
         match prepared {
             Ok(()) => state.space.prepared(plan),
             Err(error) => {
-                // The writes themselves will tell if it matters: none relies on this.
+                // No write depends on preparation, and a real problem will surface in the writes.
                 state.space.pause();
                 if !error.is_full() {
                     tracing::warn!(log = %self.name(), %error, "space could not be prepared");
@@ -68,14 +68,14 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Waits for the end of a preparation, and lets none begin until the log is busy again: an executor
-    /// that ends must not leave one behind.
+    /// Waits for any preparation to finish and prevents more until the log is busy again, so that
+    /// none is left running when the executor stops.
     pub(super) async fn rest(&self) {
         let _alone = self.shared.ahead.enter().await;
         self.shared.state.borrow_mut().space.rest();
     }
 
-    /// The open segment and what to prepare in it.
+    /// Returns the active segment and the preparation that is due in it.
     fn planned(&self) -> Option<(Offset, Prepare)> {
         let state = self.shared.state.borrow();
         let base = state.appender.written().segment;
@@ -85,23 +85,23 @@ impl<D: Disk> Log<D> {
             return None;
         }
         let plan = state.space.plan(state.settings.segment_bytes)?;
-        // Logs that are written at the same pace would otherwise zero at the same moment, each time.
+        // Take turns, or logs written at the same rate would always zero at the same moment.
         let can_wait = matches!(plan, Prepare::Zero { .. }) && !state.space.is_short();
         let is_turn = !can_wait || self.shared.storage.zeroing.get() == 0;
         is_turn.then_some((base, plan))
     }
 
     async fn prepare(&self, base: Offset, plan: Prepare) -> Result<(), DiskError> {
-        // Nothing of it needs to be durable before a write that uses it is.
+        // The preparation need not be durable until a write that uses the space is.
         let file = self.file(base, Use::WriteOnSync).await?;
         let length = match plan {
             Prepare::Allocate { to, .. } => Some(to),
             Prepare::Zero { length, .. } => length,
         };
         if let Some(length) = length {
-            // A write beyond the file's length excludes all others, and the kernel leaves it to a
-            // thread that waits for it. With its length and its blocks known, neither is so.
-            // The blocks first: who opens the file again takes them to be there for all of its length.
+            // An extending write takes an exclusive lock, and the kernel hands it to a blocking
+            // thread. Setting the length and allocating the blocks in advance avoids both. Allocate
+            // first, because on reopening, the whole file length is assumed to be allocated.
             file.allocate(length.0).await?;
             file.truncate(length.0).await?;
         }
@@ -118,8 +118,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Takes the place of a write that is about to begin, after the preparation if it is in the way. Whether
-    /// the disk has its blocks already.
+    /// Claims the range for a write that is about to start, waiting for any overlapping
+    /// preparation. Returns whether its blocks are already allocated.
     pub(super) async fn claim(&self, at: Position, len: usize) -> bool {
         while self.shared.state.borrow().space.is_preparing(at, len) {
             drop(self.shared.ahead.enter().await);
@@ -128,7 +128,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Counts a log among those that write zeros, until it is dropped.
+/// Counts a log as writing zeros until the guard is dropped.
 struct ZeroingGuard<'a>(&'a Cell<u32>);
 
 impl<'a> ZeroingGuard<'a> {

@@ -1,4 +1,4 @@
-//! Reads: from the pages at the tail, from the cache, from files.
+//! Reads from the tail cache, the read cache and the segment files.
 
 use super::state::State;
 use super::{FrameRun, Log};
@@ -10,14 +10,14 @@ use millrace_model::{Decompressor, EMPTY_FRAME_LEN, EmptyFrame, Frame, Offset, T
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The most that one compressed batch may become when its timestamps are looked for: as
-/// much as a frame can hold uncompressed. A batch beyond it is found by its header alone.
+/// The decompression limit for a lookup by timestamp, equal to the maximum frame size. A larger
+/// batch is matched by its header alone.
 const DECOMPRESSED_LIMIT: usize = millrace_model::MAX_FRAME_LEN;
 
-/// Bytes of one step of a search by timestamp.
+/// The read size for a lookup by timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
 
-/// Some frames that are read at once.
+/// An index block: a group of frames that is read as a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
     /// The offset of its first record.
@@ -27,13 +27,13 @@ pub struct Block {
 }
 
 impl<D: Disk> Log<D> {
-    /// Whole frames, the first of which holds `from`, up to `max_bytes` but at least one, none
-    /// with a record at or above `below` or [`Log::readable_end`]. Empty when `from` is the
-    /// end. Does not wait for a device when the first frame is in memory. A frame that compaction has left without
-    /// records begins at `from`.
+    /// Reads whole frames, starting with the one that contains `from`: at least one frame, and
+    /// otherwise at most `max_bytes`. No frame has a record at or above `below` or
+    /// [`Log::readable_end`]. The result is empty if `from` is the end. Does no I/O if the first
+    /// frame is in memory. A first frame that compaction has emptied is trimmed to start at `from`.
     ///
     /// # Errors
-    /// [`ReadError`]: out of range, damaged, or the disk failed.
+    /// [`ReadError`] if `from` is out of range, the data is damaged, or the disk failed.
     pub async fn read(
         &self,
         from: Offset,
@@ -41,17 +41,18 @@ impl<D: Disk> Log<D> {
         below: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let range = |state: &State<D>| state.log_start..state.range_end();
-        // Who reads on past lost records is to learn of them first.
+        // Stop at the boundary of a lost range, so that the reader learns of the loss before
+        // reading past it.
         let bound = self.shared.state.borrow().next_lost(from).min(below);
         let mut runs = self.read_up_to(range, (from, max_bytes, bound)).await?;
         if runs.is_empty() && bound < below {
-            // Compaction has made one frame of what was lost and of what stands before it.
+            // Compaction has merged the lost range and the preceding offsets into one frame.
             runs = self.read_up_to(range, (from, max_bytes, below)).await?;
         }
         Ok(self.beginning_at(from, runs))
     }
 
-    /// Reads within a range. The first frame is as it is stored.
+    /// Reads within `range`, without trimming the first frame.
     pub(super) async fn read_up_to(
         &self,
         range: impl Fn(&State<D>) -> Range<Offset>,
@@ -63,7 +64,7 @@ impl<D: Disk> Log<D> {
         }
         self.shared.state.borrow_mut().was_read = true;
         match self.read_below(from, max_bytes, readable).await {
-            // What was read may have been removed meanwhile.
+            // The data may have been removed during the read.
             Err(error) => match from >= self.check_range(&range, from)? {
                 true => Ok(Vec::new()),
                 false => Err(error),
@@ -96,7 +97,7 @@ impl<D: Disk> Log<D> {
         Ok(runs)
     }
 
-    /// The frame that begins at `from` in a damaged block, if it is whole.
+    /// Reads the frame that starts at `from` in a damaged block, if the frame itself is intact.
     pub(super) async fn read_beside_damage(
         &self,
         from: Offset,
@@ -110,8 +111,8 @@ impl<D: Disk> Log<D> {
         Some(runs)
     }
 
-    /// Estimates the stored bytes of `range` without reading the device. Never too low: it counts whole blocks, and whole segments
-    /// where their index is not in memory.
+    /// Returns an upper bound on the stored size of `range`, without I/O. It counts whole blocks,
+    /// or whole segments if their index is not in memory.
     #[must_use]
     pub fn estimate_len(&self, range: Range<Offset>) -> u64 {
         if range.is_empty() {
@@ -131,11 +132,11 @@ impl<D: Disk> Log<D> {
         lens.sum()
     }
 
-    /// The block that holds the record before `end`, for who reads backwards: `None` at the log start. Reading from its base to
-    /// `end` brings all that it has.
+    /// Returns the block that contains the record before `end`, for reading backwards, or `None` at
+    /// the log start. Reading from its base to `end` returns the block's records up to there.
     ///
     /// # Errors
-    /// [`ReadError`]: the index is damaged, or the disk failed.
+    /// [`ReadError`] if the index is damaged or the disk failed.
     pub async fn block_before(&self, end: Offset) -> Result<Option<Block>, ReadError> {
         let start = self.log_start();
         let last = match end.0.checked_sub(1).map(Offset) {
@@ -159,10 +160,11 @@ impl<D: Disk> Log<D> {
         }))
     }
 
-    /// The first record with a timestamp of at least `timestamp`, and its timestamp.
+    /// Returns the offset and timestamp of the first record with a timestamp of at least
+    /// `timestamp`.
     ///
     /// # Errors
-    /// [`ReadError`]: damaged, or the disk failed.
+    /// [`ReadError`] if the data is damaged or the disk failed.
     pub async fn find_timestamp(
         &self,
         timestamp: Timestamp,
@@ -172,7 +174,7 @@ impl<D: Disk> Log<D> {
         while let Some(block) = self.next_with_timestamp(from, timestamp).await? {
             from = from.max(block);
             let runs = match self.read(from, SEARCH_READ_LEN, Offset(u64::MAX)).await {
-                // The log was shortened at one of its ends meanwhile.
+                // Retention or truncation has shortened the log in the meantime.
                 Err(ReadError::OutOfRange { start, .. }) if from < start => {
                     from = start;
                     continue;
@@ -194,7 +196,7 @@ impl<D: Disk> Log<D> {
         Ok(None)
     }
 
-    /// The end of what can be read, if `from` is in range.
+    /// Checks that `from` is in range and returns the readable end.
     fn check_range(
         &self,
         range: impl Fn(&State<D>) -> Range<Offset>,
@@ -228,7 +230,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Adds what is in memory from `from` on, without a gap.
+    /// Appends the contiguous cached frames from `from` on to `runs`.
     fn collect(
         &self,
         mut from: Offset,
@@ -250,8 +252,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Adds frames to others that end at `from`. Where compaction has made one empty frame of several, what was read
-    /// before may end inside of it.
+    /// Appends frames to `runs`, which end at `from`. If compaction has merged several frames into
+    /// one empty frame, `from` may lie inside it.
     fn push(&self, runs: &mut Vec<FrameRun<D>>, from: Offset, page: D::Page, part: Run) {
         let run = FrameRun {
             page,
@@ -265,7 +267,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The same frames, from `from` on if the first has no records.
+    /// Trims the first frame to start at `from` if it has no records.
     pub(super) fn beginning_at(&self, from: Offset, runs: Vec<FrameRun<D>>) -> Vec<FrameRun<D>> {
         let is_lost = || self.lost_at(from).is_some();
         if runs
@@ -280,16 +282,19 @@ impl<D: Disk> Log<D> {
         first.chain(runs).collect()
     }
 
-    /// A run from `from` on: what is left of its first frame, if that has no records and so can be cut, and the rest.
+    /// If a run's first frame is empty, splits the run into that frame, trimmed to `from`, and the
+    /// rest.
     fn cut_to(&self, from: Offset, mut run: FrameRun<D>) -> [Option<FrameRun<D>>; 2] {
         if frames::first_has_records(run.as_bytes()) {
-            // Nearly all do, and to make a frame of one takes the time of its checksum.
+            // This is the common case, and it avoids the checksum that parsing the frame would
+            // cost.
             return [Some(run), None];
         }
         let seed = self.shared.id.checksum_seed();
         let cut = match run.base < from {
             true => EmptyFrame::cut_stored(run.as_bytes(), from, seed),
-            // What was skipped may have more bytes than clients expect of a frame without records.
+            // Re-encode the frame, because a filler may be larger than clients expect of an empty
+            // batch.
             false => Frame::check_stored(run.as_bytes(), seed).map(|frame| {
                 let is_empty = frame.header().record_count == 0;
                 is_empty.then(|| EmptyFrame::of(&frame))
@@ -356,7 +361,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The first offset at or behind `from` of a block that may hold `timestamp` or later.
+    /// Returns the base offset of the first block, from the one that contains `from`, that may have
+    /// a timestamp of at least `timestamp`.
     async fn next_with_timestamp(
         &self,
         mut from: Offset,
@@ -385,7 +391,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The first record of a frame at or behind `from` with `timestamp` or later.
+    /// Returns the frame's first record at or after `from` with a timestamp of at least
+    /// `timestamp`.
     fn first_in_frame(
         &self,
         frame: &[u8],
@@ -409,7 +416,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Bytes that may still be added.
+/// Returns how many bytes may still be added to `runs`.
 fn left<D: Disk>(max_bytes: usize, runs: &[FrameRun<D>]) -> usize {
     max_bytes.saturating_sub(len_of(runs))
 }

@@ -1,9 +1,9 @@
-//! Opens a log: finds out what is there, cuts what was torn, refuses what is damaged.
+//! Log recovery: finds the segments, truncates torn writes, and latches the log if it is damaged.
 //!
-//! Sealed segments are known by their trailers. The last one is scanned, and so is every
-//! other whose trailer or, where state depends on it, footer does not hold. What to do about
-//! a scan's end is decided in [`crate::recovery`]; here it is done. A log that is damaged is
-//! not written to at all.
+//! Sealed segments are read from their trailers. The last segment is scanned, as is any other with
+//! an invalid trailer, or with an invalid footer that the log's state depends on.
+//! [`crate::recovery`] decides what to do where a scan stops, and this module does it. A damaged
+//! log is never written to.
 
 mod files;
 mod mend;
@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// State of the log at some offset.
+/// The leader epochs and producer state at some offset.
 type ReplayState = (LeaderEpochs, Producers);
 
 struct Recovery<'a, D: Disk> {
@@ -43,27 +43,28 @@ struct Recovery<'a, D: Disk> {
     now: Timestamp,
     start: StartFile,
     segments: VecDeque<Segment>,
-    /// Names to remove once nothing is in doubt.
+    /// Files to remove once the log is known to be undamaged.
     obsolete: Vec<PathBuf>,
     log_start_seen: Offset,
     damage: Option<Latch>,
-    /// Whether there is a log-start file that can be read, and whether its copies agree.
+    /// Whether the two copies in the log-start file agree. `None` if the file is missing or
+    /// unreadable.
     start_agrees: Option<bool>,
-    /// There is a log-start file, and it cannot be read.
+    /// Whether the log-start file exists but is unreadable.
     has_lost_start: bool,
     last_file_len: u64,
-    /// Where the last write with a sound frame begins, in the segment scanned last.
+    /// The start of the last write with a valid frame in the most recently scanned segment.
     sound_write: (Offset, Position),
-    /// What to skip, instead of refusing the log for it.
+    /// If set, damage is skipped instead of latching the log.
     mending: Option<Mending>,
-    /// What was skipped.
+    /// The skipped ranges.
     lost: Vec<Lost>,
     has_lost_file: bool,
     report: RecoveryReport,
 }
 
-/// Opens the log in `dir`, which is made if it is missing. Damage to what was acknowledged is skipped if `mending` says
-/// so; else the log ends before it.
+/// Recovers the log in `dir`, creating the directory if necessary. Damage to acknowledged data is
+/// skipped if `mending` is set; otherwise the log ends before it.
 pub(crate) async fn recover<D: Disk>(
     storage: &Rc<Shared<D>>,
     dir: &Path,
@@ -127,7 +128,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// The state at the end of the log. Scans what has to be scanned for it.
+    /// Rebuilds the state at the log end, scanning segments as necessary.
     async fn replay(&mut self) -> Result<ReplayState, DiskError> {
         let mut footers = self.needed_footers().await?;
         let mut state = Some(self.state_at_first()?);
@@ -147,8 +148,8 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(state.expect("needed_footers has seen to it"))
     }
 
-    /// States at the ends of those sealed segments after which a scan, or the log's end,
-    /// follows. One whose footer does not hold is scanned itself.
+    /// Reads the state from the footer of each sealed segment that precedes a scan or the log end.
+    /// A segment with an invalid footer is marked to be scanned itself.
     async fn needed_footers(&mut self) -> Result<BTreeMap<usize, ReplayState>, DiskError> {
         let (mut footers, mut needed) = (BTreeMap::new(), true);
         for n in (0..self.segments.len()).rev() {
@@ -190,7 +191,7 @@ impl<D: Disk> Recovery<'_, D> {
         }))
     }
 
-    /// The state before the first segment, as the log-start file keeps it.
+    /// Returns the state before the first segment, from the log-start file.
     fn state_at_first(&mut self) -> Result<ReplayState, DiskError> {
         let first = self.segments.front().map(|segment| segment.base);
         let Some(deleted) = &self.start.deleted else {
@@ -203,7 +204,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok((deleted.epochs.clone(), producers))
     }
 
-    /// Scans the segment at place `n`, and acts on what is found.
+    /// Scans the segment at index `n` and acts on the result.
     async fn scan_segment(
         &mut self,
         n: usize,
@@ -319,7 +320,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// Makes the footer of a segment again that has lost it.
+    /// Rebuilds a segment's missing or damaged footer.
     async fn reseal(
         &mut self,
         n: usize,
@@ -346,7 +347,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// Acknowledged data is damaged: the log ends before it, and is not written to.
+    /// Handles damage to acknowledged data: the log ends before it and becomes read-only.
     fn refuse(&mut self, n: usize, offset: Offset, position: Position, reason: &str) {
         let file = segment_name(self.segments[n].base);
         self.note(format!(
@@ -386,7 +387,7 @@ impl<D: Disk> Recovery<'_, D> {
             log_start,
             deleted: self.start.deleted,
             life: self.start.life,
-            // Who skips damage goes on without what cannot be told.
+            // When damage is being skipped, continue without knowing the life.
             has_lost_life: self.has_lost_start && self.mending.is_none(),
             latch: self.damage,
             lost: self.lost,
@@ -399,7 +400,8 @@ impl<D: Disk> Recovery<'_, D> {
         Ok((recovered, self.report))
     }
 
-    /// A log whose last records were lost below its start goes on at the start.
+    /// Drops all segments if they end below the log start offset, so that the log continues at its
+    /// start.
     fn drop_all_below(&mut self, log_start: Offset) {
         let end = self.segments.back().map_or(log_start, |last| last.end);
         if end < log_start {
@@ -412,7 +414,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    /// Makes durable what a killed process may have left in flight, and removes leftovers.
+    /// Syncs data that a killed process may have left unsynced, and removes leftover files.
     async fn tidy_up(&mut self) -> Result<(), DiskError> {
         if let Some(last) = self.segments.back() {
             self.open(last.base, OpenMode::Write(Durability::OnSync))
@@ -427,9 +429,9 @@ impl<D: Disk> Recovery<'_, D> {
         self.repair_start_file().await
     }
 
-    /// Takes a truncation back that is done, and sees to it that no copy of the log-start file
-    /// brings one back, by rot or because the process that wrote the other copy was killed
-    /// before that was durable.
+    /// Clears a completed truncation from the log-start file and makes both copies durable.
+    /// Otherwise a stale copy could repeat the truncation, if the other copy rots or its writer was
+    /// killed before syncing it.
     async fn repair_start_file(&mut self) -> Result<(), DiskError> {
         let is_done = self.start.truncate_to.take().is_some();
         match self.start_agrees {
@@ -447,7 +449,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    /// Where the log goes on, and the content of that block before it.
+    /// Returns the append position and the contents of its device block up to that position.
     async fn end(&self) -> Result<(Place, Vec<u8>), DiskError> {
         let deleted = self.start.deleted.as_ref().map_or(Offset::ZERO, |d| d.end);
         let Some(last) = self.segments.back() else {

@@ -1,4 +1,5 @@
-//! What recovery and a full disk do to files: scan them, cut them, replace small ones.
+//! File operations for recovery and for a full disk: scanning, truncating and replacing small
+//! files.
 
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::Damage;
@@ -12,31 +13,32 @@ use millrace_model::{
 };
 use std::path::Path;
 
-/// Bytes of one read of a scan: large enough for the device's full speed.
+/// The read size of a scan, large enough for full device throughput.
 const SCAN_READ_LEN: usize = 1 << 20;
 
-/// A read of at most `most` bytes where `left` are in the file: a small log takes a small buffer.
+/// Returns a read size of at most `most` for the `left` remaining bytes, so that a small log uses a
+/// small buffer.
 fn read_len(most: usize, left: u64) -> usize {
     let left = usize::try_from(left).unwrap_or(most);
     left.clamp(1, most).next_multiple_of(BLOCK_LEN)
 }
 
-/// How a scan of a segment ended.
+/// The result of scanning a segment.
 pub(crate) struct Scanned {
-    /// Stands behind the last valid item.
+    /// The scanner, positioned after the last valid item.
     pub(crate) scanner: Scanner,
     pub(crate) stop: Stop,
-    /// Whether it ended at the limit that it was given.
+    /// Whether the scan stopped at the given limit.
     pub(crate) limited: bool,
     pub(crate) file_len: u64,
 }
 
-/// A header that stands somewhere in a segment.
+/// A valid header found by searching a segment.
 struct Candidate {
     base: Offset,
     next: Offset,
     epoch: LeaderEpoch,
-    /// Of its frame; 0 for a write header.
+    /// The frame's length, or 0 for a write header.
     len: usize,
 }
 
@@ -61,8 +63,8 @@ impl Candidate {
 }
 
 impl<D: Disk> Shared<D> {
-    /// Walks over the items of a segment file from its start until something does not
-    /// continue the log, or a frame reaches above `limit`.
+    /// Visits the items of a segment file from its start, until one does not continue the log or a
+    /// frame extends above `limit`.
     pub(crate) async fn scan(
         &self,
         file: &D::File,
@@ -108,7 +110,7 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Looks at all that follows `from` in a file.
+    /// Examines the rest of the file after `from`.
     pub(crate) async fn look_beyond(
         &self,
         file: &D::File,
@@ -133,8 +135,9 @@ impl<D: Disk> Shared<D> {
         Ok(beyond)
     }
 
-    /// The first item behind a place where a scan stopped with which the log can go on, and its offset. `least` is the
-    /// epoch of the log there. Nothing of the log lies at or above `end`, if that is known.
+    /// Finds the first item after a stopped scan that can continue the log, and returns its
+    /// position and offset. `least` is the log's epoch where the scan stopped. `end`, if known, is
+    /// an upper bound on the offsets.
     pub(crate) async fn find_next(
         &self,
         file: &D::File,
@@ -171,7 +174,8 @@ impl<D: Disk> Shared<D> {
         Ok(None)
     }
 
-    /// Whether the frame of `len` bytes that begins there holds. A write header has none, and was checked.
+    /// Whether the frame of `len` bytes at `at` is valid. A length of 0 means a write header, which
+    /// is already validated.
     async fn is_whole(
         &self,
         file: &D::File,
@@ -189,7 +193,7 @@ impl<D: Disk> Shared<D> {
         Ok(Frame::check_stored(frame, seed).is_ok())
     }
 
-    /// The content of the device block that holds `end`, up to it.
+    /// Reads the device block that contains `end`, up to `end`.
     pub(crate) async fn tail_of(
         &self,
         file: &D::File,
@@ -204,8 +208,8 @@ impl<D: Disk> Shared<D> {
         Ok(tail)
     }
 
-    /// Ends a segment file at `end`: zeros in the rest of the last block, `tail` before them,
-    /// nothing behind. Durable.
+    /// Durably truncates a segment file at `end`. The last block is rewritten as `tail` followed by
+    /// zeros.
     pub(crate) async fn cut(
         &self,
         file: &D::File,
@@ -220,7 +224,7 @@ impl<D: Disk> Shared<D> {
         file.sync().await
     }
 
-    /// Replaces the log-start file, durably and at once.
+    /// Replaces the log-start file atomically and durably.
     pub(crate) async fn replace_start_file(
         &self,
         dir: &Path,
@@ -231,8 +235,8 @@ impl<D: Disk> Shared<D> {
         self.install_start_file(dir).await
     }
 
-    /// Writes the next log-start file beside the present one. As long as it is not
-    /// installed, nothing is changed.
+    /// Writes the new log-start file under a temporary name. It has no effect until it is
+    /// installed.
     pub(crate) async fn prepare_start_file(
         &self,
         dir: &Path,
@@ -253,16 +257,16 @@ impl<D: Disk> Shared<D> {
         file.sync().await
     }
 
-    /// Puts the prepared log-start file in the place of the present one. Either may be there
-    /// after an error.
+    /// Renames the prepared log-start file over the current one. After an error, either may be in
+    /// place.
     pub(crate) async fn install_start_file(&self, dir: &Path) -> Result<(), DiskError> {
         let new = dir.join(NEW_START_FILE);
         self.disk.rename(&new, &dir.join(START_FILE)).await?;
         self.disk.sync_dir(dir).await
     }
 
-    /// Writes the log-start file where it stands, one copy after the other, which takes no
-    /// space: for content of the same length, where the old content does no harm.
+    /// Overwrites the log-start file in place, one copy at a time, which needs no free space. The
+    /// new content must have the same length, and the old content must be harmless.
     pub(crate) async fn overwrite_start_file(
         &self,
         dir: &Path,

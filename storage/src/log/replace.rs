@@ -1,5 +1,5 @@
-//! Puts a new segment in the place of old ones, without a moment in which a crash or a reader would find
-//! neither. The order of the steps is what the crash argument in `storage/FORMAT.md` rests on.
+//! Replaces old segments with a new one, such that a crash or a reader always finds one or the
+//! other. The crash-safety argument in `storage/FORMAT.md` depends on the order of these steps.
 
 use super::Log;
 use super::compact::{Halt, Work};
@@ -14,12 +14,12 @@ use millrace_model::Offset;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Bytes of one write.
+/// The write size in bytes.
 const WRITE_LEN: usize = 1 << 20;
 
 impl<D: Disk> Log<D> {
-    /// Makes one segment out of what stays of the first of `sources` and of as many behind it as fit into
-    /// `segment.bytes` with it. Returns how many.
+    /// Compacts the first of `sources`, and as many following ones as fit in `segment.bytes`, into
+    /// one segment. Returns the number of sources used.
     pub(super) async fn rewrite(
         &self,
         sources: &[Segment],
@@ -28,7 +28,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<usize, Halt> {
         let name = self.shared.dir.join(clean_name(sources[0].base));
         let disk = &self.shared.storage.disk;
-        // What an earlier attempt has left behind.
+        // Remove any leftover from an earlier attempt.
         match disk.remove_file(&name).await {
             Err(error) if !error.is_not_found() => return Err(error.into()),
             _ => {}
@@ -46,7 +46,7 @@ impl<D: Disk> Log<D> {
         let (count, segment, removed) = match written {
             Ok(written) => written,
             Err(halt) => {
-                // If it cannot be removed either, the next pass or the next opening does it.
+                // If the removal also fails, the next pass or recovery removes the file.
                 let _ = disk.remove_file(&name).await;
                 return Err(halt);
             }
@@ -59,8 +59,8 @@ impl<D: Disk> Log<D> {
         Ok(count)
     }
 
-    /// Writes the new segment, sealed and durable. Returns how many of `sources` are in it, the segment, and how
-    /// many records are not.
+    /// Writes, seals and syncs the new segment. Returns the number of sources used, the segment,
+    /// and the number of removed records.
     async fn write_new(
         &self,
         file: &D::File,
@@ -83,8 +83,8 @@ impl<D: Disk> Log<D> {
                 break;
             }
             read += source.data_end.0;
-            // To go on with if more stays of it than was expected. What was written for it until then is
-            // written over, or cut off.
+            // Save a checkpoint in case this source retains more than expected. Data already
+            // written for it is then overwritten or truncated.
             let before = || (rewriter.clone(), work.sieve.at_rest().unfinished.clone());
             let without = (count > 0).then(before);
             let mut walk = self.walk(source).await?;
@@ -139,10 +139,10 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Puts `new`, whose file is durable, in the place of `sources`.
+    /// Replaces `sources` with `new`, whose file must be durable.
     async fn replace(&self, sources: &[Segment], new: Segment, work: &Work) -> Result<(), Halt> {
         let _alone = self.shared.changes.enter().await;
-        // Retention may have taken the first ones.
+        // Retention may have deleted the first sources.
         if !sources
             .iter()
             .all(|source| self.is_current(self.key_of(source)))
@@ -171,16 +171,17 @@ impl<D: Disk> Log<D> {
                 state.merged.extend(merged);
             }
         }
-        // Readers who wait for the file go on.
+        // Wake the readers that are waiting for the file.
         self.shared.watch.notify();
         renamed?;
-        // Who reads from here on is spared what is gone.
+        // Later reads must not return the removed records from the caches.
         self.shared.tail.borrow_mut().forget_below(end);
         for source in sources {
             storage.files.close(self.key_of(source));
             storage.cache.forget_segment(self.key_of(source));
         }
-        // Before anything newer is rewritten: what that loses is not to come back.
+        // Sync before newer segments are rewritten, so that a crash cannot restore records that
+        // their tombstones deleted.
         storage.disk.sync_dir(&self.shared.dir).await?;
         if let Err(error) = self.remove_merged().await {
             let log = self.name();
@@ -189,8 +190,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Removes the files of segments that others have taken in, once these have their names for good. The caller
-    /// holds the `changes` gate.
+    /// Removes the files of merged segments, after making the compacted segments' names durable.
+    /// The caller must hold the `changes` gate.
     pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         if self.shared.state.borrow().merged.is_empty() {
@@ -212,7 +213,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// How long a segment becomes that has `written` bytes of `read` ones and takes in `more`, if as large a part of these stays.
+/// Estimates a segment's size after `more` input bytes, if they are retained at the same ratio as
+/// `written` to `read`.
 fn expected_len(written: u64, read: u64, more: u64) -> u64 {
     let stays = u128::from(written) * u128::from(more) / u128::from(read.max(1));
     written + u64::try_from(stays).expect("what is written of a file is hardly more than it")

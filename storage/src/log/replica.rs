@@ -1,5 +1,5 @@
-//! What a log does as one of several replicas: it takes over its leader's frames as they are, and
-//! begins the epochs in which it leads itself. What takes its end away is in `truncate`.
+//! Log operations for replication: appending a leader's frames unchanged, and starting leader
+//! epochs. Truncation is in `truncate`.
 
 use super::state::State;
 use super::{FrameRun, Log};
@@ -8,30 +8,31 @@ use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::{ChangeError, ReadError};
 use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
 
-/// Where a log begins and ends.
+/// A log's start and end offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnds {
-    /// Where what is stored begins, in whole frames: at the log start, or below it where records were deleted from the
-    /// middle of a segment. A replica that starts anew copies from here.
+    /// The first stored offset, at a frame boundary. It is below the log start offset if records
+    /// were deleted from the middle of a segment. A follower that starts from scratch fetches from
+    /// here.
     pub stored: Offset,
     /// [`Log::log_start`].
     pub start: Offset,
     /// [`Log::ack_end`].
     pub acknowledged: Offset,
-    /// End of what other replicas may be sent: the acknowledged end or, where the log was told to
-    /// [stream its writes](Log::stream_writes), beyond that the end of what is being written and cannot lack
-    /// space, to the log or to its journal. If a write to the log fails all the same, it is read-only from then on; after
-    /// one to the journal the same records go to the log.
+    /// The end of the data that may be sent to followers. This is the acknowledged end or, if the
+    /// log is set to [stream its writes](Log::stream_writes), the end of any log or journal write
+    /// in flight that cannot run out of space. If such a log write fails anyway, the log becomes
+    /// read-only. If a journal write fails, the same records are written to the log.
     pub streamable: Offset,
     /// [`Log::accepted_end`].
     pub accepted: Offset,
 }
 
 impl<D: Disk> Log<D> {
-    /// A leadership begins: what is appended from here on is of this epoch.
+    /// Starts a leader epoch, which is assigned to all later appends.
     ///
     /// # Errors
-    /// [`ChangeError::Epoch`]: the log has records of a later epoch. Nothing is changed.
+    /// [`ChangeError::Epoch`] if the log has records of a later epoch. Nothing is changed.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), ChangeError> {
         let mut state = self.shared.state.borrow_mut();
         match state.epochs.latest() {
@@ -43,13 +44,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Appends frames of a leader as they are: offsets, epochs and checksums stay. They must begin at
-    /// [`Log::accepted_end`], and their epochs must not fall. Producer state and epochs follow
-    /// as they did on the leader.
+    /// Appends a leader's frames with their offsets, epochs and checksums unchanged. They must
+    /// start at [`Log::accepted_end`], and their epochs must not decrease. Producer state and the
+    /// epoch cache are updated as on the leader.
     ///
     /// # Errors
-    /// [`ReplicaError`]. The frame that is refused and those behind it leave no trace; those before it
-    /// are appended, which [`Log::accepted_end`] tells.
+    /// [`ReplicaError`]. The frames before the rejected one are appended, as [`Log::accepted_end`]
+    /// shows; the rest have no effect.
     pub fn append_replica(&self, now: Timestamp, run: &ReplicaRun) -> Result<(), ReplicaError> {
         let (appended, acknowledged) = {
             let mut state = self.shared.state.borrow_mut();
@@ -63,7 +64,7 @@ impl<D: Disk> Log<D> {
         appended
     }
 
-    /// Where it begins and ends.
+    /// Returns the log's start and end offsets.
     #[must_use]
     pub fn ends(&self) -> LogEnds {
         let state = self.shared.state.borrow();
@@ -76,18 +77,19 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Whether other replicas are sent what is being written, before it is durable here. A log that others copy
-    /// must never give an offset to another record in the same epoch, so a write that was sent cannot be taken back as a full
-    /// disk would have it.
+    /// Sets whether followers may fetch frames that are being written, before they are durable
+    /// here. A replicated log must never reuse an offset within an epoch, so a write that was sent
+    /// cannot be rolled back, even on a full disk.
     pub fn stream_writes(&self, streams: bool) {
         self.shared.state.borrow_mut().streams_writes = streams;
     }
 
-    /// As [`Log::read`], for another replica: from [`LogEnds::stored`] up to [`LogEnds::streamable`]. Whole frames are handed out
-    /// also from a block that has damage: a replica is refused only where it lacks the damaged frame itself.
+    /// Like [`Log::read`], for a follower: the range is [`LogEnds::stored`] to
+    /// [`LogEnds::streamable`]. Intact frames are returned even from a damaged block, so the read
+    /// fails only if the follower needs the damaged frame itself.
     ///
     /// # Errors
-    /// As [`Log::read`].
+    /// Same as [`Log::read`].
     pub async fn read_for_replica(
         &self,
         from: Offset,
@@ -106,32 +108,35 @@ impl<D: Disk> Log<D> {
         Ok(self.beginning_at(from, runs))
     }
 
-    /// The leader epochs of its records.
+    /// Returns the log's leader epoch cache.
     #[must_use]
     pub fn leader_epochs(&self) -> LeaderEpochs {
         self.shared.state.borrow().epochs.clone()
     }
 
-    /// From now on retention removes nothing at or above `offset`: what is not committed is not old.
+    /// Prevents retention from deleting records at or above `offset`, so that uncommitted records
+    /// never expire.
     pub fn keep_from(&self, offset: Offset) {
         self.shared.state.borrow_mut().keep_from = offset;
     }
 
-    /// From now on compaction rewrites nothing at or above `offset`. What is not committed may be taken back, and
-    /// whatever it replaced would be missing. What is committed stays so: transactions whose marker lies below it are over.
+    /// Limits compaction to offsets below `offset`, the committed end. An uncommitted record may be
+    /// truncated, and the record that it superseded would then be missing. Transactions with a
+    /// marker below `offset` are also completed.
     pub fn compact_below(&self, offset: Offset) {
         let mut state = self.shared.state.borrow_mut();
         state.compact_below = offset;
         state.commit(offset);
     }
 
-    /// From now on compaction keeps tombstones and transaction markers at or above `offset`: another replica still has to copy them.
-    /// A pass that began with a higher bound is abandoned.
+    /// Makes compaction keep tombstones and transaction markers at or above `offset`, because
+    /// another replica still has to copy them. A pass that began with a higher bound is abandoned.
     pub fn keep_tombstones_from(&self, offset: Offset) {
         self.shared.tombstones_from.set(offset);
     }
 
-    /// An offset from which on compaction has removed nothing, here or in the log from which this one was copied.
+    /// Returns an offset at and above which compaction has removed nothing, here or on the replica
+    /// that this log was copied from.
     #[must_use]
     pub fn compacted_end(&self) -> Offset {
         let state = self.shared.state.borrow();
@@ -145,8 +150,8 @@ impl<D: Disk> Log<D> {
         ends.chain(replacing).max().unwrap_or_default()
     }
 
-    /// Wakes who waits for [`Log::changed`]: something that is not the log's own, but decides what of
-    /// it may be seen, has changed.
+    /// Wakes the tasks that wait for [`Log::changed`], after an external change that affects which
+    /// records are visible.
     pub fn notify(&self) {
         self.shared.watch.notify();
     }

@@ -1,5 +1,5 @@
-//! Ends a segment and begins the next. The order of the steps is what the crash argument in
-//! `storage/FORMAT.md` rests on.
+//! Seals a segment and starts the next. The crash-safety argument in `storage/FORMAT.md` depends on
+//! the order of these steps.
 
 use super::Log;
 use super::state::Spare;
@@ -14,7 +14,7 @@ use crate::space::Space;
 use millrace_model::{Offset, Timestamp};
 use std::path::Path;
 
-/// The two parts of a segment's end, and where they go.
+/// A segment's encoded footer and trailer, and their position.
 pub(super) struct SegmentEnd {
     footer_at: Position,
     footer_len: u32,
@@ -90,8 +90,8 @@ impl SegmentEnd {
 }
 
 impl<D: Disk> Log<D> {
-    /// Brings the files to where a write to the segment `base` can follow: all segments
-    /// before it sealed, its own file there. The caller holds the device gate.
+    /// Prepares for a write to the segment `base` by sealing all earlier segments and creating its
+    /// file. The caller must hold the device gate.
     pub(super) async fn roll_to(&self, base: Offset) -> Result<(), DiskError> {
         while let Some(closed) = self.first_closed_before(base) {
             self.seal(closed).await?;
@@ -155,13 +155,13 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Makes the file of the segment `base`: a spare one if there is one, else a new one.
+    /// Creates the file for the segment `base`, reusing a spare file if there is one.
     async fn make_file(&self, base: Offset) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         let path = self.path(base);
         let _unprepared = self.shared.ahead.enter().await;
-        // A write that found the disk full may have left a file of this name, and it open:
-        // what is written to that handle would go with the file that is replaced here.
+        // A write that failed on a full disk may have left a file of this name open. Data written
+        // to that handle would be lost when the file is replaced.
         storage.files.close(self.key(base));
         let spare = self.shared.state.borrow_mut().spares.pop();
         let len = match spare {
@@ -185,7 +185,7 @@ impl<D: Disk> Log<D> {
         Ok(spare.len)
     }
 
-    /// Keeps the file of a removed segment to be written again, or removes it.
+    /// Keeps a deleted segment's file for reuse, or removes it.
     pub(super) async fn recycle(&self, segment: &Segment) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         let in_use = storage.files.close(self.key_of(segment));
@@ -214,15 +214,15 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// The name of a file that was the segment `base`.
+/// Returns the spare file name for the former segment `base`.
 fn spare_name(base: Offset) -> String {
     segment_name(base).replace(".log", SPARE_SUFFIX)
 }
 
-/// How the names of spare files end.
+/// The suffix of spare files.
 pub(super) const SPARE_SUFFIX: &str = ".free";
 
-/// Makes an empty file, also where a failed attempt has left one.
+/// Creates an empty file, truncating any file left by a failed attempt.
 async fn create_empty<D: Disk>(disk: &D, path: &Path) -> Result<u64, DiskError> {
     match disk
         .open(path, OpenMode::CreateNew(Durability::OnSync))

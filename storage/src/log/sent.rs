@@ -1,4 +1,4 @@
-//! What a producer sent, on its way into the append buffer.
+//! A producer's input, before it is copied into the append buffer.
 
 use crate::producers::Guard;
 use bytes::Bytes;
@@ -7,21 +7,22 @@ use millrace_model::{
     frame_len_for,
 };
 
-/// What a producer sent, in as many chunks as the network brought.
+/// A producer's input, in the chunks received from the network.
 #[derive(Clone, Copy)]
 pub(crate) enum Sent<'a> {
     /// A whole frame: header, batch, padding.
     Frame(&'a [Bytes]),
-    /// A record batch alone. Its frame is made around it, in the append buffer.
+    /// A bare record batch. Its frame is built around it in the append buffer.
     Batch(&'a [Bytes]),
 }
 
-/// Whether it may belong to a transaction.
+/// Whether the batch may be transactional.
 #[derive(Clone, Copy)]
 pub(crate) enum Terms {
-    /// It must not.
+    /// Transactional batches are rejected.
     Plain,
-    /// It may. One that opens a transaction needs the guard with which the coordinator was asked.
+    /// Transactional batches are accepted. One that opens a transaction needs the guard used for
+    /// verification with the coordinator.
     InTransaction(Option<Guard>),
 }
 
@@ -42,7 +43,8 @@ impl Terms {
 }
 
 impl Sent<'_> {
-    /// Bytes of the frame. One that is over [`MAX_FRAME_LEN`](millrace_model::MAX_FRAME_LEN) is never accepted.
+    /// Returns the frame's size. A frame above [`MAX_FRAME_LEN`](millrace_model::MAX_FRAME_LEN) is
+    /// never accepted.
     pub(crate) fn frame_len(self) -> usize {
         match self {
             Self::Frame(chunks) => len_of(chunks),
@@ -50,7 +52,7 @@ impl Sent<'_> {
         }
     }
 
-    /// Copies it into `room`, which has the frame's length, and checks it there.
+    /// Copies the input into `room`, which must have the frame's length, and validates it there.
     pub(crate) fn check<'r>(
         self,
         room: &'r mut [u8],
@@ -73,13 +75,12 @@ impl Sent<'_> {
     }
 }
 
-/// Bytes of all chunks.
+/// Returns the total size of the chunks.
 fn len_of(chunks: &[Bytes]) -> usize {
     chunks.iter().map(Bytes::len).sum()
 }
 
-/// Copies the chunks one after the other into `room`, which is long enough for all, and returns
-/// their length.
+/// Copies the chunks into `room`, which must be large enough, and returns their total size.
 fn gather(room: &mut [u8], chunks: &[Bytes]) -> usize {
     let mut at = 0;
     for chunk in chunks {

@@ -1,5 +1,5 @@
-//! The state of a log and its synchronous steps: accept a frame, take back what failed, and
-//! the cursors that others read. Pure but for memory.
+//! A log's state and its synchronous operations: accepting frames, rolling back failed ones, and
+//! maintaining the cursors. Does no I/O.
 
 use super::sent::{Sent, Terms};
 use crate::appender::{Appender, Stated};
@@ -24,18 +24,18 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// While the disk is full, one append in this many milliseconds is let through, to see
-/// whether space has returned: often enough that nobody waits for it, seldom enough that the
-/// failing writes do not keep the device busy.
+/// While the disk is full, one append per this many milliseconds is admitted to test for free
+/// space. The interval is short enough not to delay recovery and long enough that failing writes do
+/// not load the device.
 const FULL_PROBE_MS: i64 = 25;
 
-/// After a failure to remove segments it is tried again so much later.
+/// The delay before retrying a failed segment deletion.
 const REMOVE_AGAIN_MS: i64 = 10_000;
 
-/// Ends of reads that are remembered, to recognise sequential readers.
+/// The number of read end offsets remembered to detect sequential readers.
 const READERS: usize = 8;
 
-/// A spare file: its former base offset, which is its name, and its length.
+/// A spare file, named after its former base offset.
 pub(crate) struct Spare {
     pub(crate) name: String,
     pub(crate) len: u64,
@@ -59,68 +59,72 @@ pub(crate) struct State<D: Disk> {
     pub(crate) deleted: Option<Deleted>,
     /// See [`StartFile::life`](crate::start_file::StartFile::life).
     pub(crate) life: u32,
-    /// Tells the journal what of the log it need not keep.
+    /// Reports the log's progress to the journal, so that it can release runs.
     pub(crate) mark: Option<Rc<Mark>>,
-    /// Nobody can tell the life, for the log-start file is damaged.
+    /// Whether the life is unknown because the log-start file is damaged.
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,
-    /// It is latched because records are missing before those that the journal holds, and its own files do not tell.
+    /// Whether the log is latched because of a gap before its journal records that its own files do
+    /// not show.
     pub(crate) has_hole: bool,
-    /// Segments in which readers found damage, by their first offsets. Nothing was done about it yet.
+    /// Base offsets of segments in which readers found damage that is not repaired yet.
     pub(crate) suspects: Vec<Offset>,
     /// Records that were damaged and are skipped.
     pub(crate) lost: Vec<Lost>,
     /// The clock when the log was opened.
     opened: Timestamp,
-    /// The disk was full; what a failed write left behind must be cut before the next one.
+    /// Whether a write failed on a full disk, so that its remains must be truncated before the next
+    /// write.
     pub(crate) needs_repair: bool,
     probe_at: Timestamp,
-    /// The log has said that the disk is full, and not yet that it no longer is.
+    /// Whether a full disk was reported and has not cleared since.
     pub(crate) full_told: bool,
-    /// The log is being truncated to here: no frame is accepted, none is read above.
+    /// The target of a truncation in progress. Appends are rejected, and reads stop at this offset.
     pub(crate) truncating: Option<Offset>,
-    /// Files of the oldest segments are being removed, and the log start will follow.
+    /// Whether the oldest segment files are being removed before the log start offset is updated.
     pub(crate) removing: bool,
     /// The segments in this range are being replaced by another.
     pub(crate) replacing: Option<Range<Offset>>,
-    /// Files whose frames another segment has by now, still to be removed.
+    /// Segments that were merged into another and whose files are not removed yet.
     pub(crate) merged: Vec<Offset>,
     /// Retention removes nothing at or above this.
     pub(crate) keep_from: Offset,
     /// Compaction rewrites nothing at or above this.
     pub(crate) compact_below: Offset,
-    /// All below that is durable is committed, as far as the log was told.
+    /// The committed end as last reported to the log. It takes effect up to the durable end.
     committed: Offset,
-    /// Retention has something to remove since a segment was sealed. Removed at once, its file becomes the next segment's.
+    /// Whether retention has had something to delete since a segment was sealed. Deleting it
+    /// promptly lets the next segment reuse its file.
     pub(crate) is_outgrown: bool,
-    /// Segments could not be removed; time to try again.
+    /// The time to retry a failed segment deletion.
     pub(crate) remove_again_at: Timestamp,
-    /// What was acknowledged under `write.caching` stays acknowledged.
+    /// A lower bound on the acknowledged end, so that it does not fall when `write.caching` is
+    /// turned off.
     pub(crate) acked_floor: Offset,
     /// See [`crate::Log::stream_writes`].
     pub(crate) streams_writes: bool,
     /// See [`crate::Log::write_in_bulk`].
     pub(crate) writes_in_bulk: bool,
-    /// End of what was given to writes that cannot lack space, to the log or to a journal.
+    /// The end of the frames in log or journal writes that cannot run out of space.
     pub(crate) sure_end: Offset,
-    /// Writes that no sync has followed yet, and since when, as callers tell the time.
+    /// The size of the unsynced writes and, below, the caller's time of the oldest.
     pub(crate) unsynced_bytes: u64,
     pub(crate) unsynced_since: Option<Timestamp>,
     pub(crate) space: Space,
     pub(crate) spares: Vec<Spare>,
-    /// The latest time that a caller has told.
+    /// The latest time that any caller has passed in. It never decreases.
     pub(crate) clock: Timestamp,
-    /// The time that a caller told last. It falls when somebody sets the clock.
+    /// The time most recently passed in. It decreases if the system clock is set back.
     pub(crate) told: Timestamp,
-    /// Since when the log may hold pages, indexes or files that an idle one gives back: its
-    /// last use. `None` while it holds none.
+    /// The time of last use, while the log may hold pages, indexes or files that it releases when
+    /// idle. `None` once they are released.
     pub(crate) in_use_since: Option<Timestamp>,
-    /// Whether it was read since [`Log::maintain`](super::Log::maintain) last looked.
+    /// Whether the log was read since the last check by [`Log::maintain`](super::Log::maintain).
     pub(crate) was_read: bool,
     read_ends: VecDeque<Offset>,
 }
 
-/// What recovery brings.
+/// The result of recovery.
 pub(crate) struct Recovered<D: Disk> {
     pub(crate) appender: Appender<D>,
     pub(crate) segments: VecDeque<Segment>,
@@ -200,7 +204,7 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Goes on with what recovery has left after a truncation.
+    /// Adopts the recovered state after a truncation.
     pub(crate) fn replace(&mut self, recovered: Recovered<D>) {
         self.truncating = None;
         self.acked_floor = recovered.appender.durable();
@@ -223,7 +227,7 @@ impl<D: Disk> State<D> {
             self.latch = recovered.latch;
         }
         self.space = recovered.space;
-        // Recovery has cut away what a failed write left.
+        // Recovery has truncated the remains of any failed write.
         self.needs_repair = false;
         (self.unsynced_bytes, self.unsynced_since) = (0, None);
     }
@@ -254,7 +258,7 @@ impl<D: Disk> State<D> {
         accepted
     }
 
-    /// Whether a frame of this length may be looked at now.
+    /// Checks whether the log can currently accept a frame of this length.
     pub(super) fn admit(&self, len: usize) -> Result<(), AppendError> {
         match &self.latch {
             Some(Latch::Full) if self.told >= self.probe_at => {}
@@ -273,13 +277,14 @@ impl<D: Disk> State<D> {
         Ok(())
     }
 
-    /// Whether so much more may wait to be written. A frame may always wait alone.
+    /// Whether `len` more bytes fit within the pending limit. A single pending frame is always
+    /// allowed.
     pub(crate) fn has_room(&self, len: usize) -> bool {
         let pending = self.appender.pending_bytes();
         pending == 0 || pending + len <= self.pending_limit
     }
 
-    /// Checks a frame without accepting it. `Some` if it is in the log already.
+    /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.
     fn judge(
         &mut self,
         len: usize,
@@ -307,13 +312,14 @@ impl<D: Disk> State<D> {
         last.end > last.base && (end.0 > self.settings.segment_bytes || self.is_aged(last))
     }
 
-    /// Whether a segment is as old as an open one may become.
+    /// Whether a segment has reached the maximum age of an active segment.
     pub(crate) fn is_aged(&self, segment: &Segment) -> bool {
         let age = self.clock.0.saturating_sub(segment.created.0);
         u64::try_from(age).is_ok_and(|age| age >= self.segment_age_ms())
     }
 
-    /// How old an open segment may become: `segment.ms`, or less when its records have to be compacted earlier.
+    /// Returns the maximum age of the active segment: `segment.ms`, or the maximum compaction lag
+    /// if that is lower and the topic is compacted.
     pub(crate) fn segment_age_ms(&self) -> u64 {
         let settings = &self.settings;
         match settings.cleanup_policy.compacts() {
@@ -322,7 +328,7 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Adds no more to the last segment: the next frame goes to a new one.
+    /// Closes the active segment, so that the next frame starts a new one.
     pub(crate) fn close_segment(&mut self) {
         self.appender.begin_segment();
         let Some(last) = self
@@ -335,7 +341,7 @@ impl<D: Disk> State<D> {
         last.close(Closing::new(&self.epochs, &self.producers));
     }
 
-    /// Copies the frame behind what is accepted, checks it there, and gives it its place.
+    /// Copies the frame into the append buffer, validates it there, and assigns its offset.
     fn accept(
         &mut self,
         len: usize,
@@ -381,7 +387,7 @@ impl<D: Disk> State<D> {
         Ok(())
     }
 
-    /// Accepts a frame of a leader as it is, if it goes on where the log ends.
+    /// Accepts a leader's frame unchanged if it starts at the log end.
     pub(super) fn accept_replica(
         &mut self,
         len: usize,
@@ -400,7 +406,7 @@ impl<D: Disk> State<D> {
         Ok(())
     }
 
-    /// Copies a leader's frame behind what is accepted and checks it there.
+    /// Copies a leader's frame into the append buffer and validates it there.
     fn stage_replica(
         &mut self,
         len: usize,
@@ -423,7 +429,7 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Accepts the frame that is staged.
+    /// Accepts the staged frame.
     pub(super) fn take(&mut self, frame: &FrameSummary) {
         let place = self.appender.accepted().segment;
         let placed = self.appender.commit(frame.len, frame.next);
@@ -447,8 +453,8 @@ impl<D: Disk> State<D> {
         self.unsynced_since.get_or_insert(self.told);
     }
 
-    /// The disk is full: takes back what nobody was told of, and refuses appends for a while.
-    /// What was acknowledged from memory is kept, to be written when space returns.
+    /// Handles a full disk: rolls back unacknowledged frames and rejects appends for a while.
+    /// Frames acknowledged from memory are kept and written when space is available.
     pub(crate) fn on_full(&mut self) {
         self.needs_repair = true;
         if matches!(self.latch, None | Some(Latch::Full)) {
@@ -458,7 +464,7 @@ impl<D: Disk> State<D> {
         self.take_back_unacknowledged();
     }
 
-    /// The log takes nothing more, for good.
+    /// Latches the log permanently.
     pub(crate) fn shut(&mut self, reason: &str) {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Failed(reason.into()));
@@ -468,16 +474,17 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Whether something waits that will not be written any more.
+    /// Whether there are pending frames that will never be written.
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self.latch, Some(Latch::Failed(_))) && self.appender.has_pending()
     }
 
-    /// Forgets what is accepted and not written, unless it was acknowledged from memory. Nobody writes.
+    /// Rolls back the unwritten frames, unless some were acknowledged from memory or handed to the
+    /// journal. No write may be in flight.
     pub(crate) fn take_back_unacknowledged(&mut self) {
         let (written, given) = (self.appender.written().offset, self.appender.given());
         let was_given = given > written && !is_planted(Planted::JournaledTakenBack);
-        // Other replicas may go on having what is not taken back.
+        // Frames that are not rolled back remain available to followers.
         self.sure_end = match was_given {
             true => self.sure_end.min(given),
             false => Offset::ZERO,
@@ -505,7 +512,7 @@ impl<D: Disk> State<D> {
         self.producer_share.set(self.producers.len());
     }
 
-    /// Forgets producers that were silent for `producer.id.expiration.ms`.
+    /// Removes producers that have been inactive for `producer.id.expiration.ms`.
     pub(crate) fn expire_producers(&mut self) {
         let expiration_ms = self.producer_share.expiration_ms();
         self.producers.expire(self.clock, expiration_ms);
@@ -513,8 +520,8 @@ impl<D: Disk> State<D> {
         self.producer_share.set(self.producers.len());
     }
 
-    /// It is `now`. The log's own clock stands still while the caller's is behind it, and nothing that is to be
-    /// flushed or tried again waits for that.
+    /// Advances the time to `now`. If the caller's clock goes backwards, the log's clock holds
+    /// still, but pending flushes and retries are not delayed.
     pub(crate) fn pass_to(&mut self, now: Timestamp) {
         if now < self.told {
             self.probe_at = self.probe_at.min(later(now, FULL_PROBE_MS));
@@ -525,22 +532,22 @@ impl<D: Disk> State<D> {
         self.clock = self.clock.max(now);
     }
 
-    /// Segments could not be removed: they stay for a while.
+    /// Postpones segment deletion after a failure.
     pub(crate) fn remove_later(&mut self) {
         self.remove_again_at = later(self.told, REMOVE_AGAIN_MS);
     }
 
-    /// Whether it is too early to try that again.
+    /// Whether segment deletion is still postponed.
     pub(crate) fn removes_later(&self) -> bool {
         self.told < self.remove_again_at
     }
 
-    /// Whether what waits since the disk was full is to be tried now.
+    /// Whether it is time to retry the writes that are pending on a full disk.
     pub(crate) fn is_retry_due(&self) -> bool {
         self.retry_at().is_some_and(|at| at <= self.told)
     }
 
-    /// Time to try again to write what was acknowledged while the disk was full.
+    /// Returns when to retry writing acknowledged frames after a full disk.
     pub(crate) fn retry_at(&self) -> Option<Timestamp> {
         let waiting = self.latch == Some(Latch::Full) && self.appender.has_pending();
         waiting.then_some(self.probe_at)
@@ -551,7 +558,8 @@ impl<D: Disk> State<D> {
         self.latch = None;
     }
 
-    /// The write in flight is done. `durable` tells whether it is durable in the log by that.
+    /// Completes the write in flight. `durable` is whether the write itself made the frames durable
+    /// in the log.
     pub(crate) fn written(&mut self, durable: bool) {
         let write = self.appender.complete();
         self.space
@@ -567,7 +575,7 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Everything below `end` is durable in the log's files.
+    /// Records that everything below `end` is durable in the log's files.
     pub(crate) fn synced(&mut self, end: Offset) {
         self.appender.advance_in_log(end);
         self.producers.confirm_below(self.appender.durable());
@@ -582,18 +590,18 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// More is durable: of that, what is committed.
+    /// Reapplies the committed end after the durable end has advanced.
     pub(super) fn commit_again(&mut self) {
         self.commit(self.committed);
     }
 
-    /// All below `end` is committed, as far as it is durable here. Cheap where there are no transactions.
+    /// Commits everything below `end` that is durable here. This is cheap without transactions.
     pub(crate) fn commit(&mut self, end: Offset) {
         self.committed = end;
         self.producers.commit(end.min(self.appender.durable()));
     }
 
-    /// Whether as much is unsynced as `flush.bytes` and `flush.messages` allow.
+    /// Whether the unsynced data has reached `flush.bytes` or `flush.messages`.
     pub(crate) fn has_enough_to_flush(&self) -> bool {
         let (written, in_log) = (self.appender.written().offset, self.appender.in_log());
         let records = written.0.saturating_sub(in_log.0);
@@ -634,25 +642,25 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Whether replicas may have been sent what would be taken back if it could not be written.
+    /// Whether followers may have received frames that a failed write would roll back.
     pub(crate) fn has_streamed(&self) -> bool {
         let stays = self.appender.written().offset.max(self.appender.given());
         self.streamable_end() > self.ack_end().max(stays)
     }
 
-    /// Where what is stored begins: at the log start, or below it where records were deleted from the middle of a
-    /// segment. Other replicas copy from here, in whole frames.
+    /// Returns the first stored offset, from which followers can copy whole frames. It is below the
+    /// log start offset if records were deleted from the middle of a segment.
     pub(crate) fn stored_start(&self) -> Offset {
         let first = self.segments.front().map(|first| first.base);
         first.map_or(self.log_start, |base| base.min(self.log_start))
     }
 
-    /// Whether records were lost in this life of the log, and retention has not come to them.
+    /// Whether `lost` was skipped since the log was opened and has not been deleted by retention.
     pub(crate) fn tells_of(&self, lost: &Lost) -> bool {
         lost.skipped >= self.opened && lost.to > self.log_start
     }
 
-    /// The offsets next to `from` at which skipped records begin or end.
+    /// Returns the next offset after `from` at which a lost range starts or ends.
     pub(crate) fn next_lost(&self, from: Offset) -> Offset {
         let bounds = self.lost.iter().flat_map(|lost| [lost.from, lost.to]);
         bounds
@@ -661,17 +669,17 @@ impl<D: Disk> State<D> {
             .unwrap_or(Offset(u64::MAX))
     }
 
-    /// No offset above it is in range for a reader.
+    /// Returns the highest offset that is in range for a consumer.
     pub(crate) fn range_end(&self) -> Offset {
         self.ack_end().min(self.truncating())
     }
 
-    /// The same for one that reads for another replica.
+    /// Returns the highest offset that is in range for a follower.
     pub(crate) fn streamable_range_end(&self) -> Offset {
         self.streamable_end().min(self.truncating())
     }
 
-    /// Whether a truncation is under way, and will end.
+    /// Whether a truncation is in progress and can still complete.
     pub(crate) fn is_being_cut(&self) -> bool {
         self.truncating.is_some() && matches!(self.latch, None | Some(Latch::Full))
     }
@@ -680,8 +688,8 @@ impl<D: Disk> State<D> {
         self.truncating.unwrap_or(Offset(u64::MAX))
     }
 
-    /// Whether a reader cannot tell yet if the file of the segment that begins at `base` is the one that it knows,
-    /// or why it `is_missing`.
+    /// Whether a reader must wait because the file of the segment at `base` is being replaced, or
+    /// `is_missing` during a deletion.
     pub(crate) fn is_in_doubt(&self, base: Offset, is_missing: bool) -> bool {
         let is_replaced = self
             .replacing
@@ -690,7 +698,7 @@ impl<D: Disk> State<D> {
         is_replaced || (is_missing && self.removing)
     }
 
-    /// Puts `new` in the place of the segments with its offsets.
+    /// Replaces the segments that cover the offsets of `new` with it.
     pub(crate) fn replace_segments(&mut self, new: Segment) {
         let first = self.segments.partition_point(|s| s.base < new.base);
         let behind = self.segments.partition_point(|s| s.base < new.end);
@@ -718,7 +726,7 @@ impl<D: Disk> State<D> {
             .filter(|s| offset < s.end)
     }
 
-    /// Notes a read of `from..to`; tells whether it goes on where another one ended.
+    /// Records a read of `from..to`. Returns whether it continues an earlier read.
     pub(crate) fn note_read(&mut self, from: Offset, to: Offset) -> bool {
         let known = self.read_ends.iter().position(|&end| end == from);
         if let Some(at) = known {
@@ -731,12 +739,13 @@ impl<D: Disk> State<D> {
     }
 }
 
-/// `ms` after `time`.
+/// Returns `time` plus `ms`, saturating.
 fn later(time: Timestamp, ms: i64) -> Timestamp {
     Timestamp(time.0.saturating_add(ms))
 }
 
-/// The place of a frame that an idempotent producer repeats. Refuses a new producer for which `share` has no room.
+/// Returns the original append if the frame is a duplicate from an idempotent producer. Rejects a
+/// new producer if `share` has no room for it.
 fn recognise(
     producers: &Producers,
     share: &ProducerShare,

@@ -1,14 +1,14 @@
-//! Transactions in a partition's log: appended with the coordinator's consent, ended by its markers, and what a reader of
-//! committed records needs to know of them.
+//! Transactions in a partition's log: appends verified with the coordinator, transaction markers,
+//! and the metadata for `read_committed` consumers.
 //!
-//! | who | calls |
+//! | caller | methods |
 //! | --- | --- |
 //! | a leader with a transactional batch | [`Log::verify_transaction`], then [`Log::append_transactional`] |
 //! | a leader with a marker | [`Log::append_marker`] |
-//! | a replica that copies its leader | [`Log::append_replica`], as ever: it takes every marker |
-//! | who serves readers | [`Log::last_stable_offset`], [`Log::aborted_transactions`] |
+//! | a follower | [`Log::append_replica`], which accepts every marker |
+//! | the fetch path | [`Log::last_stable_offset`], [`Log::aborted_transactions`] |
 //!
-//! **Invariant:** markers are judged by a leader only. What stands in a log has ended its transaction.
+//! **Invariant:** only a leader validates markers. A marker in a log always ends its transaction.
 
 use super::Log;
 use super::sent::{Sent, Terms};
@@ -28,11 +28,11 @@ use millrace_model::{
 use std::ops::Range;
 
 impl<D: Disk> Log<D> {
-    /// What is to be done before a transactional batch is appended that begins so. While the coordinator is asked, its guard
-    /// stands for the question.
+    /// Returns whether a transactional batch with this stamp must be verified with the coordinator
+    /// before it is appended. If so, the result includes the guard for that verification.
     ///
     /// # Errors
-    /// [`SequenceError::Fenced`]: the producer has been seen with a later epoch.
+    /// [`SequenceError::Fenced`] if the producer has been seen with a later epoch.
     pub fn verify_transaction(
         &self,
         now: Timestamp,
@@ -45,12 +45,12 @@ impl<D: Disk> Log<D> {
         state.producers.verify(stamp, version, clock)
     }
 
-    /// As [`Log::append`], for a frame whose batch may belong to a transaction. The first one of a transaction needs the guard
-    /// with which the coordinator was asked; for others it does not matter.
+    /// Like [`Log::append`], but the batch may be transactional. A transaction's first batch needs
+    /// the guard from its verification; other batches ignore `guard`.
     ///
     /// # Errors
-    /// [`AppendError`]. [`SequenceError::NoTransaction`]: nothing is open here, and the guard is void, for a marker came
-    /// before the coordinator's answer.
+    /// [`AppendError`]. [`SequenceError::NoTransaction`] means that no transaction is open and the
+    /// guard is invalid, because a marker arrived before the coordinator's response.
     pub fn append_transactional(
         &self,
         now: Timestamp,
@@ -60,10 +60,11 @@ impl<D: Disk> Log<D> {
         self.append_sent(now, Sent::Frame(chunks), Terms::InTransaction(guard))
     }
 
-    /// As [`Log::append_transactional`], for a record batch without a frame: see [`Log::append_batch`].
+    /// Like [`Log::append_transactional`], for a record batch without a frame; see
+    /// [`Log::append_batch`].
     ///
     /// # Errors
-    /// As there.
+    /// Same as [`Log::append_transactional`].
     pub fn append_transactional_batch(
         &self,
         now: Timestamp,
@@ -73,14 +74,16 @@ impl<D: Disk> Log<D> {
         self.append_sent(now, Sent::Batch(batch), Terms::InTransaction(guard))
     }
 
-    /// Appends the marker of a coordinator, whether or not a transaction of the producer is open here: it may have
-    /// begun without a record. A repeated one changes nothing for readers.
+    /// Appends a transaction marker. The producer need not have an open transaction here, because
+    /// it may have written no records. A duplicate marker has no effect on readers.
     ///
-    /// The coordinator forgets the transaction when it is answered, so the answer waits until the marker is durable and
-    /// committed, also where other appends are acknowledged from memory: see [`Log::durable_end`] and [`Log::flush`].
+    /// The coordinator discards the transaction once it gets the response, so the caller must wait
+    /// until the marker is durable and committed, even if other appends are acknowledged from
+    /// memory. See [`Log::durable_end`] and [`Log::flush`].
     ///
     /// # Errors
-    /// [`AppendError::Marker`]: it is fenced. Any other: the log takes none for the moment, and it is to be sent again.
+    /// [`AppendError::Marker`] if the marker is fenced. Any other error is temporary, and the
+    /// marker should be resent.
     pub fn append_marker(
         &self,
         now: Timestamp,
@@ -90,10 +93,10 @@ impl<D: Disk> Log<D> {
         self.appending(|state| state.append_marker(now, marker, version))
     }
 
-    /// Whether [`Log::append_marker`] would take this marker, as far as its epochs tell.
+    /// Checks a marker's epochs as [`Log::append_marker`] would.
     ///
     /// # Errors
-    /// [`MarkerError`]: it is fenced.
+    /// [`MarkerError`] if the marker is fenced.
     pub fn check_marker(
         &self,
         marker: &TransactionMarker,
@@ -103,23 +106,24 @@ impl<D: Disk> Log<D> {
         state.producers.check_marker(marker, version)
     }
 
-    /// What the next batch of a producer is stamped with that the broker itself writes in its name.
+    /// Returns the stamp for the next batch that the broker writes on behalf of a producer.
     #[must_use]
     pub fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
         let state = self.shared.state.borrow();
         state.producers.next_stamp(id, epoch)
     }
 
-    /// Whether a batch that is stamped so may be appended in a transaction: one is open, or the guard with which the coordinator was
-    /// asked still counts.
+    /// Whether a transactional batch with this stamp may be appended: its transaction is open, or
+    /// `guard` is still valid.
     #[must_use]
     pub fn may_append_in_transaction(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
         let state = self.shared.state.borrow();
         state.producers.is_verified(stamp, guard)
     }
 
-    /// Where a reader of committed records ends if others may read up to `high_watermark`: that, or the beginning of the oldest
-    /// transaction that is open or whose marker is not below it. It is the first offset of a batch, or the high watermark.
+    /// Returns the last stable offset: the first offset of the oldest transaction that is open or
+    /// whose marker is not below `high_watermark`, capped at `high_watermark`. The result is the
+    /// first offset of a batch, or the high watermark.
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let mut state = self.shared.state.borrow_mut();
@@ -129,11 +133,11 @@ impl<D: Disk> Log<D> {
         state.last_stable_offset(high_watermark)
     }
 
-    /// The transactions that were aborted of which a reader finds records in `range`, or the marker, by their first offsets. The
-    /// range is that of the frames that the reader is given.
+    /// Returns the aborted transactions with records or a marker in `range`, sorted by first
+    /// offset. `range` must cover the frames returned to the consumer.
     ///
     /// # Errors
-    /// [`ReadError`]: damaged, or the disk failed.
+    /// [`ReadError`] if the data is damaged or the disk failed.
     pub async fn aborted_transactions(
         &self,
         range: Range<Offset>,
@@ -158,15 +162,15 @@ impl<D: Disk> Log<D> {
         Ok(found)
     }
 
-    /// `offset`, or the first one that is stored if that is above it.
+    /// Returns the greater of `offset` and the first stored offset.
     fn first_stored(&self, offset: Offset) -> Offset {
         let state = self.shared.state.borrow();
         let first = state.segments.front();
         first.map_or(offset, |first| first.base.max(offset))
     }
 
-    /// What a sealed segment tells of transactions, from its frames, for its footer does not hold. `None` when the log's
-    /// segments are not as they were.
+    /// Rebuilds a sealed segment's transaction index from its frames because its footer is damaged.
+    /// Returns `None` if the log's segments have changed.
     pub(super) async fn scan_transactions(
         &self,
         segment: &Segment,
@@ -177,7 +181,8 @@ impl<D: Disk> Log<D> {
         Ok(self.follow(segment, &mut producers).await?)
     }
 
-    /// Producer state at the start of a segment: from the last footer before it that holds, and the frames behind that.
+    /// Rebuilds the producer state at the start of a segment from the last valid footer before it
+    /// and the frames in between.
     async fn producers_before(&self, base: Offset) -> Result<Option<Producers>, DiskError> {
         let (mut at, mut between) = (base, Vec::new());
         let mut producers = loop {
@@ -210,7 +215,7 @@ impl<D: Disk> Log<D> {
         producers.unwrap_or_default()
     }
 
-    /// Producer state at the end of a segment, if its footer tells.
+    /// Reads the producer state at the end of a segment from its footer, if that is valid.
     async fn producers_after(&self, segment: &Segment) -> Result<Option<Producers>, DiskError> {
         let Stage::Sealed {
             footer_at,
@@ -229,7 +234,7 @@ impl<D: Disk> Log<D> {
         Ok(footer.and_then(|footer| footer.producers()).ok())
     }
 
-    /// Lets producer state follow the frames of a segment. Returns what these tell of transactions.
+    /// Applies a segment's frames to `producers`, and returns the segment's transaction index.
     async fn follow(
         &self,
         segment: &Segment,
@@ -288,14 +293,14 @@ impl<D: Disk> State<D> {
         })
     }
 
-    /// The same as [`Log::last_stable_offset`].
+    /// See [`Log::last_stable_offset`].
     fn last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
         let stable = self.stable_below(high_watermark);
         stable.max(self.log_start).min(high_watermark)
     }
 
-    /// Where the first transaction begins that holds the last stable offset back while all below `committed` is
-    /// committed. That, if there is none.
+    /// Commits everything below `committed`, and returns the first offset of the oldest unstable
+    /// transaction, capped at `committed`.
     pub(super) fn stable_below(&mut self, committed: Offset) -> Offset {
         let durable = self.appender.durable();
         self.producers.commit(committed.min(durable));

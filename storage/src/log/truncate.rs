@@ -1,8 +1,8 @@
-//! Takes the end of the log away, or all of it: what a follower does when its leader tells it so
-//! (KIP-101).
+//! Truncates or empties the log, as a follower does when it diverges from its leader (KIP-101).
 //!
-//! The intention is durable before anything is changed, in the log-start file; a recovery
-//! that finds it finishes the work. So recovery is also what does the work.
+//! The intent is recorded durably in the log-start file before anything changes, and recovery
+//! completes any truncation that it finds there. The truncation itself is therefore performed by
+//! running recovery.
 
 use super::Log;
 use super::recover::{Mending, recover};
@@ -13,18 +13,20 @@ use crate::start_file::{Deleted, StartFile};
 use crate::{ChangeError, Latch, ReadError};
 use millrace_model::Offset;
 
-/// The largest offset at which a log can start: the next ones still fit a record batch.
+/// The largest possible log start offset. It leaves room for the following offsets in a record
+/// batch.
 const LARGEST_START: Offset = Offset(i64::MAX as u64 - (1 << 32));
 
 impl<D: Disk> Log<D> {
-    /// Takes away every frame that reaches above `to`. What is left is durable when it
-    /// returns.
+    /// Removes every frame that extends above `to`. The remaining log is durable on return.
     ///
     /// # Errors
-    /// [`ChangeError`]: out of range, read-only, or the disk failed, which latches the log.
-    /// As long as it is not latched, or only because the disk is full, nothing is changed.
+    /// [`ChangeError`] if `to` is out of range, the log is read-only, or the disk failed, which
+    /// latches the log. Nothing has changed if the log is not latched, or is latched only by a full
+    /// disk.
     pub async fn truncate(&self, to: Offset) -> Result<(), ChangeError> {
-        // What its caller knows. A write that fails meanwhile takes back what it carried.
+        // Remember the latch that the caller saw. A write that fails in the meantime rolls back its
+        // frames.
         let before = self.latched();
         let _alone = (
             self.without_compaction().await,
@@ -46,16 +48,17 @@ impl<D: Disk> Log<D> {
                 self.end_truncating();
             }
         })?;
-        // The damage that it met on its way stays where it is.
+        // Damage found during the truncation keeps the log latched.
         self.latched().map_or(Ok(()), |latch| Err(latch.into()))
     }
 
-    /// Takes everything away and lets the log go on at `to`, which may be below its start or above
-    /// its end. Durable when it returns.
+    /// Durably removes all records and restarts the log at `to`, which may be below its start or
+    /// above its end.
     ///
     /// # Errors
-    /// [`ChangeError`]: no offset of a log, read-only, or the disk failed, which latches the log.
-    /// As long as it is not latched, or only because the disk is full, nothing is changed.
+    /// [`ChangeError`] if `to` is too large, the log is read-only, or the disk failed, which
+    /// latches the log. Nothing has changed if the log is not latched, or is latched only by a full
+    /// disk.
     pub async fn reset(&self, to: Offset) -> Result<(), ChangeError> {
         let _alone = (
             self.without_compaction().await,
@@ -71,7 +74,7 @@ impl<D: Disk> Log<D> {
                 end,
             });
         }
-        // What waits to be written goes too, so it is not written.
+        // Pending frames are discarded too, so they need not be written.
         self.shared.state.borrow_mut().truncating = Some(Offset::ZERO);
         let _unprepared = self.shared.ahead.enter().await;
         let start_file = StartFile {
@@ -91,9 +94,9 @@ impl<D: Disk> Log<D> {
         self.latched().map_or(Ok(()), |latch| Err(latch.into()))
     }
 
-    /// Truncates the log, all of which is written, if it is to be truncated. What stands
-    /// below the place is durable before the intention is: what a recovery does not find
-    /// there is damaged.
+    /// Syncs the fully written log, then performs the pending truncation, if any. Data below the
+    /// truncation point is durable before the intent is, so recovery can treat anything missing
+    /// there as damage.
     async fn truncate_written(&self) -> Result<(), DiskError> {
         if self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written()
@@ -120,8 +123,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Whether all of it is written, and nothing was taken back since the latch was `before`. On a
-    /// full disk, what was acknowledged from memory may not be written.
+    /// Checks that all frames are written and that none were rolled back since the latch was
+    /// `before`. On a full disk, frames acknowledged from memory may be unwritten.
     fn is_drained(&self, before: Option<&Latch>) -> Result<(), Latch> {
         self.is_read_only()?;
         let pending = self.shared.state.borrow().appender.has_pending();
@@ -131,7 +134,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Whether the log can be truncated to `to` now.
+    /// Checks that `to` is between the log start offset and the accepted end.
     fn check_place(&self, to: Offset) -> Result<(), ChangeError> {
         let (start, end) = (self.log_start(), self.accepted_end());
         match (start..=end).contains(&to) {
@@ -144,9 +147,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Where the frame with `to` begins: a recovery must find a frame's end at the place of
-    /// the truncation, before and after the cut. The place itself if that frame is damaged. Compaction may have made
-    /// one frame of several: then that begins before the place.
+    /// Returns the base offset of the frame that contains `to`, or `to` itself if that frame is
+    /// damaged. Recovery must find a frame boundary at the truncation point, both before and after
+    /// the cut. The result may be below `to` if compaction has merged frames.
     async fn frame_at(&self, to: Offset) -> Result<Offset, ChangeError> {
         let range = |state: &State<D>| state.log_start..state.range_end();
         match self.read_up_to(range, (to, 1, Offset(u64::MAX))).await {
@@ -156,13 +159,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The life of the log, see [`StartFile::life`].
+    /// Returns the log's life; see [`StartFile::life`].
     pub(super) fn life(&self) -> u32 {
         self.shared.state.borrow().life
     }
 
-    /// The life that begins when the log's end is taken away: durable with the intention to do so, it makes void what a
-    /// journal holds of the log. None begins where there was none.
+    /// Returns the life that starts with a truncation. It becomes durable with the intent, and
+    /// invalidates the log's runs in the journal. A log without a life keeps 0.
     pub(super) fn next_life(&self) -> u32 {
         match self.life() {
             0 => 0,
@@ -171,7 +174,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Makes the intention durable. Full, the disk leaves everything as it was.
+    /// Records the intent durably. On a full disk nothing is changed.
     pub(super) async fn intend(&self, file: &StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         let seed = self.shared.id.checksum_seed();
@@ -188,7 +191,8 @@ impl<D: Disk> Log<D> {
         self.recover_anew(None).await
     }
 
-    /// Goes on with what a recovery makes of the files, of which nobody has any open, as if the log was opened.
+    /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
+    /// files open.
     pub(super) async fn recover_anew(&self, mending: Option<Mending>) -> Result<(), DiskError> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
@@ -207,12 +211,12 @@ impl<D: Disk> Log<D> {
             .tail
             .borrow_mut()
             .written(recovered.appender.written().offset);
-        // Recovery has removed them.
+        // Recovery has removed the spare files.
         shared.forget_spares();
         {
             let mut state = shared.state.borrow_mut();
             state.replace(recovered);
-            // Nothing is accepted before what the journal holds.
+            // Reject appends until the journal has been replayed.
             state.truncating = Some(state.appender.accepted().offset);
         }
         let replayed = self.replay(is_mending).await;
@@ -220,7 +224,7 @@ impl<D: Disk> Log<D> {
         replayed
     }
 
-    /// Appends and reads go on.
+    /// Resumes appends and reads.
     pub(super) fn end_truncating(&self) {
         self.shared.state.borrow_mut().truncating = None;
         self.shared.watch.notify();

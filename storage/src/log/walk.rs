@@ -1,4 +1,4 @@
-//! Reads the frames of a sealed segment one after the other, in large pieces.
+//! Reads the frames of a sealed segment sequentially, using large reads.
 
 use super::compact::Halt;
 use crate::disk::{Disk, File};
@@ -8,10 +8,10 @@ use crate::segment::Segment;
 use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::rc::Rc;
 
-/// Bytes of one read: enough for the device's full speed.
+/// The read size, large enough for full device throughput.
 const READ_LEN: u64 = 1 << 20;
 
-/// A place in a segment.
+/// A cursor over a segment's frames.
 pub(super) struct Walk<D: Disk> {
     file: Rc<D::File>,
     seed: u32,
@@ -19,13 +19,13 @@ pub(super) struct Walk<D: Disk> {
     scanner: Scanner,
     data_end: Position,
     window: Vec<u8>,
-    /// Bytes of the window that lie behind.
+    /// The number of bytes of the window that have been consumed.
     passed: usize,
     read_to: u64,
 }
 
 impl<D: Disk> Walk<D> {
-    /// At the start of a segment that has this file.
+    /// Creates a cursor at the start of the segment.
     pub(super) fn new(file: Rc<D::File>, seed: u32, segment: &Segment) -> Self {
         Self {
             file,
@@ -39,7 +39,7 @@ impl<D: Disk> Walk<D> {
         }
     }
 
-    /// The next frame, checked; `None` behind the last.
+    /// Returns the next validated frame, or `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<Frame<'_>>, Halt> {
         let from = loop {
             if self.scanner.position() >= self.data_end {
@@ -69,7 +69,7 @@ impl<D: Disk> Walk<D> {
         self.window.drain(..self.passed);
         self.passed = 0;
         self.window.extend_from_slice(page.as_ref());
-        // A file that ends too early has no more: the next step tells so.
+        // If the file is too short, the next step reports it.
         self.read_to += left.min(READ_LEN);
         Ok(())
     }

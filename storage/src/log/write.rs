@@ -1,4 +1,5 @@
-//! The writer of a log: one write in flight, group commit by itself, failures.
+//! The log writer. One write is in flight at a time, which batches concurrent appends into a group
+//! commit. Also handles write failures.
 
 use super::Log;
 use crate::Latch;
@@ -10,26 +11,27 @@ use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
 use millrace_model::Offset;
 
-/// Most that is written between two syncs of a log that [writes in bulk](Log::write_in_bulk): several times what one write
-/// holds, and synced in a few milliseconds.
+/// The maximum bytes between two syncs of a log that [writes in bulk](Log::write_in_bulk). This
+/// covers several writes and syncs in a few milliseconds.
 const BULK_BYTES: u64 = 4 << 20;
 
 impl<D: Disk> Log<D> {
-    /// Whether what is written is made durable for many writes together: for a log that takes in a lot of which
-    /// nobody waits for any part, as that of a replica far behind its leader. The device is asked to flush its cache once for
-    /// all that came while it did so before.
+    /// Sets whether one sync covers many writes. This suits a log with high volume that no client
+    /// waits for, such as a follower far behind its leader. Each device flush then covers
+    /// everything that arrived during the previous one.
     pub fn write_in_bulk(&self, in_bulk: bool) {
         self.shared.state.borrow_mut().writes_in_bulk = in_bulk;
     }
 
-    /// Writes until nothing is pending, rolling segments on the way. Latches the log when a
-    /// write fails. Whoever calls it while another call is under way waits for that one.
+    /// Writes until nothing is pending, rolling segments as needed. A failed write latches the log.
+    /// Concurrent calls run one after another.
     pub async fn write_pending(&self) {
         let _alone = self.shared.device.enter().await;
         self.drain().await;
     }
 
-    /// As [`Log::write_pending`], but for one write, so that logs can take turns. More may be pending when it returns.
+    /// Like [`Log::write_pending`], but performs one write, so that logs can take turns. Frames may
+    /// still be pending on return.
     pub async fn write_next(&self) {
         let _alone = self.shared.device.enter().await;
         self.drain_by(1).await;
@@ -40,7 +42,7 @@ impl<D: Disk> Log<D> {
         self.drain_by(usize::MAX).await;
     }
 
-    /// Does at most so many writes.
+    /// Performs at most `most` writes.
     async fn drain_by(&self, most: usize) {
         for _ in 0..most {
             let Some(write) = self.submit() else { break };
@@ -57,12 +59,12 @@ impl<D: Disk> Log<D> {
             }
         }
         if self.shared.state.borrow().is_lost() {
-            // Somebody else shut the log meanwhile.
+            // Another task has latched the log in the meantime.
             self.take_back();
         }
     }
 
-    /// The next write, its page visible to readers at the tail.
+    /// Submits the next write and adds its page to the tail cache.
     fn submit(&self) -> Option<Write<D>> {
         let (write, caching) = {
             let mut state = self.shared.state.borrow_mut();
@@ -81,7 +83,8 @@ impl<D: Disk> Log<D> {
             base: write.base,
             next: write.next,
         };
-        // Readers have the page of a write that is tried again, and what came by a journal.
+        // The tail cache already has the frames of a retried write and frames that went through the
+        // journal.
         let is_new = end.is_none_or(|end| end < write.next);
         let frames = is_new.then_some(frames);
         if let Some(frames) = frames.and_then(|frames| frames.behind(write.page.as_ref(), end)) {
@@ -131,7 +134,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// A write up to `end` begins that cannot lack space: other replicas may have it.
+    /// Records the start of a write up to `end` that cannot run out of space, so followers may
+    /// fetch its frames.
     pub(super) fn begins_surely(&self, end: Offset) {
         let streams = {
             let mut state = self.shared.state.borrow_mut();
@@ -143,7 +147,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Syncs what was written in bulk before a write that failed for want of space: nothing else would ever do it.
+    /// Syncs earlier bulk writes after a write failed on a full disk, because nothing else would
+    /// sync them.
     async fn sync_bulk(&self) -> Result<(), DiskError> {
         let is_left = {
             let state = self.shared.state.borrow();
@@ -158,7 +163,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Syncs when as much is unsynced as may be, or nothing more waits that could be synced with it.
+    /// Syncs if the unsynced data has reached its limit or, for bulk writes, nothing more is
+    /// pending.
     async fn flush_if_full(&self) -> Result<(), DiskError> {
         let is_due = {
             let state = self.shared.state.borrow();
@@ -194,10 +200,10 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Makes all that is accepted durable, in the log's own files.
+    /// Makes all accepted frames durable in the log's own files.
     ///
     /// # Errors
-    /// [`crate::ChangeError`] when the log is latched, or by that.
+    /// [`crate::ChangeError`] if the log is latched or the flush latches it.
     pub async fn flush(&self) -> Result<(), crate::ChangeError> {
         let _alone = self.shared.device.enter().await;
         self.drain().await;
@@ -213,19 +219,19 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Flushes, and writes a header without frames that vouches for the last write: damage to
-    /// it can then be told from a torn write. For a log that is closed or falls idle; does
-    /// nothing when the last write is vouched for.
+    /// Flushes, then writes a header without frames that confirms the last write, so that recovery
+    /// can distinguish damage to it from a torn write. Used when a log is closed or becomes idle.
+    /// Writes nothing if the last write is already confirmed.
     ///
     /// # Errors
-    /// As [`Log::flush`].
+    /// Same as [`Log::flush`].
     pub async fn vouch(&self) -> Result<(), crate::ChangeError> {
         let flushed = self.flush().await;
         let _alone = self.shared.device.enter().await;
         self.rest().await;
         flushed?;
         if let Some(latch) = self.latched() {
-            // Meanwhile: the files may be another log's by now.
+            // The log was latched during the await, and its files may now belong to another log.
             return Err(latch.into());
         }
         let write = {
@@ -241,7 +247,7 @@ impl<D: Disk> Log<D> {
         Ok(vouched.inspect_err(|error| self.on_error(error))?)
     }
 
-    /// How the segment that is written to is opened.
+    /// Returns the access mode for the active segment.
     pub(super) fn writing(&self) -> Use {
         let state = self.shared.state.borrow();
         match state.settings.write_caching || state.writes_in_bulk {
@@ -250,13 +256,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A write, or what belongs to it, failed.
+    /// Handles the failure of a write or a related operation.
     pub(super) fn on_error(&self, error: &DiskError) {
         let log = self.name();
         let is_streamed = self.shared.state.borrow().has_streamed();
         if error.is_full() && (!is_streamed || is_planted(Planted::TakenBackFromReplicas)) {
             let mut state = self.shared.state.borrow_mut();
-            // Once for each time that it fills up: a probe fails many times a second.
+            // Log once each time the disk fills up, because probes fail many times per second.
             if !std::mem::replace(&mut state.full_told, true) {
                 tracing::debug!(%log, %error, "the disk is full, appends are refused for now");
             }
@@ -269,7 +275,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Cuts away what a failed write may have left behind the end of what was written.
+    /// Truncates anything that a failed write may have left after the written end.
     async fn repair_tail(&self) -> Result<(), DiskError> {
         let (place, tail, has_file) = {
             let state = self.shared.state.borrow();
@@ -279,7 +285,7 @@ impl<D: Disk> Log<D> {
                 .is_some_and(|segment| segment.has_file);
             (place, state.appender.written_tail().to_vec(), has_file)
         };
-        // What is being prepared behind the end would be prepared anew.
+        // Wait for any space preparation, because the truncation discards it.
         let _unprepared = self.shared.ahead.enter().await;
         if has_file {
             let file = self.file(place.segment, Use::WriteOnSync).await?;
@@ -294,7 +300,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Whether a failed write or damage keeps the log from changing.
+    /// Returns an error if a failed write or damage has made the log read-only.
     pub(super) fn is_read_only(&self) -> Result<(), Latch> {
         match self.latched() {
             None | Some(Latch::Full) => Ok(()),

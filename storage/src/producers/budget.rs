@@ -19,8 +19,8 @@ const MAX_PRODUCERS_OF_LOG: usize = 500_000;
 const _: () =
     assert!((2 * 192 * MAX_PRODUCERS_OF_LOG as u64) < crate::start_file::MAX_START_FILE_LEN);
 
-/// One part in this many is reserved for logs with fewer than [`FEW_PRODUCERS`], so that a flood of producers on one partition
-/// does not lock new producers out of the others.
+/// The budget divided by this is reserved for logs with fewer than [`FEW_PRODUCERS`], so that a
+/// flood of producers on one partition does not lock new producers out of the others.
 const RESERVED_PART: usize = 8;
 const FEW_PRODUCERS: usize = 100;
 
@@ -80,14 +80,14 @@ impl ProducerShare {
         share
     }
 
-    /// The log now has `held` producers.
+    /// Sets the number of producers in the log.
     pub(crate) fn set(&mut self, held: usize) {
         let used = &self.budget.used;
         used.set(used.get() - self.held + held);
         self.held = held;
     }
 
-    /// Whether a leader may add a producer to the log.
+    /// Checks whether a leader may add a producer to the log.
     pub(crate) fn admit(&self, id: ProducerId) -> Result<(), SequenceError> {
         let limit = self.budget.limit;
         let limit = match self.held < FEW_PRODUCERS {

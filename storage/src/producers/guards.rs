@@ -1,10 +1,12 @@
-//! Who waits for a coordinator before the first batch of a transaction: *guards* (KIP-890).
+//! Verification guards (KIP-890), which track producers waiting for the coordinator before a
+//! transaction's first batch.
 //!
-//! The first batch of a transaction is appended only after the coordinator has said that the partition belongs to it.
-//! Its answer may come late, when the transaction has ended here. Then the batch would open one that nobody ends. So
-//! the leader makes a guard before it asks, a marker takes the guard away, and the append needs it.
+//! A transaction's first batch is appended only after the coordinator confirms that the partition
+//! is part of it. That response may arrive after the transaction has ended here, and the batch
+//! would then open a hanging transaction. The leader therefore creates a guard before it sends the
+//! request. A marker invalidates the guard, and the append requires it.
 //!
-//! **Invariant:** a guard lives in memory only, and its number is never given twice by one log.
+//! **Invariant:** guards exist only in memory, and a log never reuses a guard number.
 
 use super::{ProducerBatch, SequenceError, is_after};
 use millrace_model::{
@@ -13,24 +15,24 @@ use millrace_model::{
 };
 use std::collections::BTreeMap;
 
-/// Guards that are kept at most. Beyond it the older half goes: whoever floods a partition with ids of
-/// producers that do not exist costs some clients a repetition, and no memory.
+/// The maximum number of guards. Beyond it, the older half is dropped, so a flood of fake producer
+/// ids costs some clients a retry but does not exhaust memory.
 const MAX_GUARDS: usize = 100_000;
 
-/// What a leader holds while it asks the coordinator about a transaction.
+/// A token that a leader holds while it verifies a transaction with the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard(u64);
 
-/// What is to be done before a transactional batch is appended.
+/// Whether a transactional batch needs verification before it is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verification {
-    /// Nothing: the transaction is open here.
+    /// No verification is needed, because the transaction is open here.
     Done,
-    /// The coordinator is to be asked. If it agrees, the batch is appended with this.
+    /// The coordinator must confirm the transaction. The batch is then appended with this guard.
     Needed(Guard),
 }
 
-/// Those who wait, by producer and epoch.
+/// The pending verifications, by producer and epoch.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     waiting: BTreeMap<(ProducerId, ProducerEpoch), Waiting>,
@@ -41,13 +43,14 @@ pub(super) struct Guards {
 struct Waiting {
     guard: Guard,
     version: TransactionFlow,
-    /// The lowest sequence that waits: what is above it is not the first of the transaction.
+    /// The lowest waiting sequence. A batch with a higher one is not the transaction's first.
     lowest: Sequence,
     since: Timestamp,
 }
 
 impl Guards {
-    /// The guard of a batch that begins so. Batches of one producer that wait together share it.
+    /// Returns the guard for a batch with this stamp. Concurrent batches of one producer share a
+    /// guard.
     pub(super) fn wait(
         &mut self,
         stamp: &ProducerStamp,
@@ -74,7 +77,8 @@ impl Guards {
         guard
     }
 
-    /// Whether a batch may open a transaction. `is_known` tells whether its producer has appended in this epoch.
+    /// Checks whether a batch may open a transaction. `is_known` is whether its producer has
+    /// appended in this epoch.
     pub(super) fn check(
         &self,
         batch: &ProducerBatch,
@@ -93,7 +97,7 @@ impl Guards {
             let waiting = waiting.lowest;
             return Err(SequenceError::Overtakes { id, first, waiting });
         }
-        // Each transaction of this version begins its sequences anew.
+        // In this version, each transaction restarts its sequence at 0.
         let begins_anew = waiting.version == TransactionFlow::Tv2 && !is_known;
         match begins_anew && first != Sequence(0) {
             true => {
@@ -104,19 +108,20 @@ impl Guards {
         }
     }
 
-    /// Whether this guard of a producer counts.
+    /// Whether `guard` is the producer's current guard.
     pub(super) fn is_valid(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
         let waiting = self.waiting.get(&(stamp.id, stamp.epoch));
         guard.is_some() && waiting.map(|waiting| waiting.guard) == guard
     }
 
-    /// The transaction is open.
+    /// Removes the guard once the transaction is open.
     pub(super) fn opened(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.waiting.remove(&(id, epoch));
     }
 
-    /// A marker takes away the guards of the transaction that it ends, and of earlier ones. At [`TransactionFlow::Tv2`] it carries
-    /// the epoch of the next transaction, whose guard stays.
+    /// Removes the guards of the transaction that a marker ends, and of earlier ones. With
+    /// [`TransactionFlow::Tv2`] the marker carries the next transaction's epoch, whose guard is
+    /// kept.
     pub(super) fn marked(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
         let id = marker.producer;
         let of_producer = (id, ProducerEpoch(i16::MIN))..=(id, marker.epoch);
@@ -128,17 +133,17 @@ impl Guards {
         }
     }
 
-    /// Nobody's guard counts any more. Numbers go on.
+    /// Invalidates all guards without resetting the numbering.
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
     }
 
-    /// Goes on after `before`, whose guards do not count any more.
+    /// Continues the numbering of `before`, whose guards become invalid.
     pub(super) fn succeed(&mut self, before: &Self) {
         self.next = self.next.max(before.next);
     }
 
-    /// Forgets those who have waited since before `oldest`.
+    /// Removes the guards created before `oldest`.
     pub(super) fn expire(&mut self, oldest: Timestamp) {
         self.waiting.retain(|_, waiting| waiting.since >= oldest);
     }

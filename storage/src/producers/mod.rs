@@ -1,20 +1,22 @@
-//! What idempotent and transactional producers have appended (KIP-98, KIP-360): their last batches, so that a
-//! repeated batch is recognised and a gap is refused, and their open transactions, which hold the last stable offset back.
+//! Producer state for idempotent and transactional producers (KIP-98, KIP-360). It holds each
+//! producer's recent batches, to detect duplicates and sequence gaps, and its open transaction,
+//! which bounds the last stable offset.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `producer` | one producer, and how its next batch is judged |
+//! | `producer` | one producer's state and the validation of its next batch |
 //! | `budget` | the memory bound that the logs of a shard share |
-//! | `guards` | who waits for a coordinator |
-//! | `unstable` | which transactions hold the last stable offset back |
-//! | `refusals` | why a batch or a marker is refused |
-//! | `snapshot` | all of it as bytes |
+//! | `guards` | pending verifications with the coordinator |
+//! | `unstable` | the transactions that bound the last stable offset |
+//! | `refusals` | errors for rejected batches and markers |
+//! | `snapshot` | the serialized form |
 //!
-//! Pure. Changes that are not durable yet can be taken back exactly: each keeps what it
-//! replaced until [`Producers::confirm_below`].
+//! This module does no I/O. Changes that are not yet durable can be rolled back exactly, because
+//! each keeps the previous state until [`Producers::confirm_below`].
 //!
-//! **Invariant:** a producer is forgotten only by [`Producers::expire`].
-//! **Invariant:** a producer whose transaction is open is never forgotten: where that begins is the last stable offset.
+//! **Invariant:** a producer is removed only by [`Producers::expire`].
+//! **Invariant:** a producer with an open transaction is never removed, because the transaction's
+//! start bounds the last stable offset.
 
 mod budget;
 mod guards;
@@ -45,27 +47,26 @@ use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use unstable::Unstable;
 
-/// Batches that are remembered for each producer: Kafka's number, which is the most that a
-/// client keeps in flight with idempotence.
+/// The number of batches remembered per producer. As in Kafka, this is the most that an idempotent
+/// client keeps in flight.
 pub const REMEMBERED_BATCHES: usize = 5;
 
-/// Sequences wrap here: from `i32::MAX` to 0.
+/// The size of the sequence space. Sequences wrap from `i32::MAX` to 0.
 const SEQUENCES: i64 = i32::MAX as i64 + 1;
 
-/// Whether a sequence comes after `earlier`, as far as numbers that wrap can tell: less than half of them
-/// lie between.
+/// Whether `sequence` comes after `earlier` by less than half of the wrapping sequence space.
 #[must_use]
 pub const fn is_after(sequence: Sequence, earlier: Sequence) -> bool {
     let distance = (sequence.0 as i64 - earlier.0 as i64).rem_euclid(SEQUENCES);
     0 < distance && distance < SEQUENCES / 2
 }
 
-/// A producer's batch as its header describes it.
+/// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
     /// The producer.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
     /// Sequence of the first record.
     pub first: Sequence,
@@ -76,7 +77,7 @@ pub struct ProducerBatch {
 }
 
 impl ProducerBatch {
-    /// What is stamped on the batch.
+    /// Returns the batch's producer stamp.
     pub(crate) fn stamp(&self) -> ProducerStamp {
         ProducerStamp {
             id: self.id,
@@ -86,35 +87,35 @@ impl ProducerBatch {
     }
 }
 
-/// What to do with a batch that is not refused.
+/// How to handle a batch that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Append it.
     Append,
-    /// It stands in the log already.
+    /// The batch is already in the log.
     Duplicate(Remembered),
 }
 
-/// A producer that a log remembers.
+/// A producer in a log's producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
     /// Its latest epoch.
     pub epoch: ProducerEpoch,
     /// The sequence of its last record.
     pub last: Option<Sequence>,
-    /// Where its last batch begins.
+    /// The base offset of its last batch.
     pub last_base: Option<Offset>,
-    /// When that was appended, or the last marker behind it, by the broker's clock.
+    /// The append time of its last batch or marker.
     pub last_appended: Timestamp,
-    /// Where its open transaction begins.
+    /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
-    /// The coordinator that has ended its last transaction, or [`CoordinatorEpoch::NONE`].
+    /// The epoch of the coordinator that ended its last transaction, or [`CoordinatorEpoch::NONE`].
     pub coordinator_epoch: CoordinatorEpoch,
 }
 
-/// What an append that is not durable yet has replaced.
+/// The producer state before an append that is not yet durable.
 #[derive(Debug)]
 struct Undo {
     base: Offset,
@@ -135,7 +136,7 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
-    /// Judges a batch against what is known. Changes nothing. Of the `guard` see [`Producers::verify`].
+    /// Validates a batch without changing any state. For `guard`, see [`Producers::verify`].
     pub(crate) fn check(
         &self,
         batch: &ProducerBatch,
@@ -162,7 +163,7 @@ impl Producers {
         Ok(Verdict::Append)
     }
 
-    /// What is to be done before a transactional batch is appended that begins so.
+    /// Returns whether a transactional batch with this stamp must be verified with the coordinator.
     pub(crate) fn verify(
         &mut self,
         stamp: &ProducerStamp,
@@ -178,7 +179,7 @@ impl Producers {
         Ok(Verification::Needed(self.guards.wait(stamp, version, now)))
     }
 
-    /// Judges a marker that a coordinator sends. Changes nothing.
+    /// Validates a coordinator's marker without changing any state.
     pub(crate) fn check_marker(
         &self,
         marker: &TransactionMarker,
@@ -212,8 +213,8 @@ impl Producers {
         }
     }
 
-    /// Whether a batch that begins so is known to be in its turn: it follows the producer's last, or is one
-    /// of those that are remembered.
+    /// Whether a batch with this stamp is known to be in sequence: it follows the producer's last
+    /// batch or duplicates a remembered one.
     pub(crate) fn is_in_turn(&self, stamp: &ProducerStamp) -> bool {
         let known = self.known.get(&stamp.id);
         let Some(known) = known.filter(|known| known.epoch == stamp.epoch) else {
@@ -227,7 +228,7 @@ impl Producers {
                 .any(|batch| batch.first == stamp.base_sequence)
     }
 
-    /// What follows on a producer's last batch of this epoch.
+    /// Returns the stamp for the producer's next batch in this epoch.
     pub(crate) fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
         let newest = self.known.get(&id).and_then(|known| known.newest(epoch));
         ProducerStamp {
@@ -237,14 +238,14 @@ impl Producers {
         }
     }
 
-    /// Whether a transaction of this producer is open, or the guard to open one counts.
+    /// Whether the producer has an open transaction, or `guard` is valid for opening one.
     pub(crate) fn is_verified(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
         let known = self.known.get(&stamp.id);
         known.is_some_and(|known| known.is_in_transaction(stamp.epoch))
             || self.guards.is_valid(stamp, guard)
     }
 
-    /// A frame was appended. Returns the transaction that was aborted by it.
+    /// Applies an appended frame. Returns the transaction that it aborts, if any.
     pub(crate) fn follow(&mut self, frame: &FrameSummary) -> Option<AbortedTransaction> {
         if let Some(batch) = &frame.producer {
             self.record(batch, frame.base, frame.next, frame.append_timestamp);
@@ -282,7 +283,8 @@ impl Producers {
         self.replace(batch.id, base, producer, previous);
     }
 
-    /// A marker was appended at `offset`, whatever a leader would make of it. Returns the transaction that it aborts.
+    /// Applies the marker appended at `offset`, without validating it. Returns the transaction that
+    /// it aborts, if any.
     fn mark(
         &mut self,
         marker: &TransactionMarker,
@@ -303,22 +305,22 @@ impl Producers {
         })
     }
 
-    /// The guards that a marker makes void. For a leader, which alone has some.
+    /// Removes the guards that a marker invalidates. Only a leader has guards.
     pub(crate) fn release(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
         self.guards.marked(marker, version);
     }
 
-    /// The guards are void: somebody else leads.
+    /// Invalidates all guards, because another broker is the leader.
     pub(crate) fn release_all(&mut self) {
         self.guards.clear();
     }
 
-    /// Takes the place of `before`, which is what the log knew before it was truncated. No guard outlives that.
+    /// Takes over from `before`, the state before a truncation. All of its guards become invalid.
     pub(crate) fn succeed(&mut self, before: &Self) {
         self.guards.succeed(&before.guards);
     }
 
-    /// Nothing below `end` will be taken back by a write that fails.
+    /// Discards the undo information below `end`, which a failed write can no longer roll back.
     pub(crate) fn confirm_below(&mut self, end: Offset) {
         while self.undo.front().is_some_and(|undo| undo.base < end) {
             self.undo.pop_front();
@@ -328,12 +330,12 @@ impl Producers {
         }
     }
 
-    /// All below `end` is committed: no truncation will take it back.
+    /// Records that everything below `end` is committed and will never be truncated.
     pub(crate) fn commit(&mut self, end: Offset) {
         self.unstable.commit(end);
     }
 
-    /// Takes back every batch at or behind `end` that was not settled.
+    /// Rolls back every unconfirmed batch at or after `end`.
     pub(crate) fn roll_back(&mut self, end: Offset) {
         while self.undo.back().is_some_and(|undo| undo.base >= end) {
             let undo = self.undo.pop_back().expect("the loop has seen it");
@@ -347,8 +349,8 @@ impl Producers {
         self.unstable.roll_back(end);
     }
 
-    /// Forgets producers that were silent for `producer.id.expiration.ms`, but for those in a transaction. Visits only those
-    /// whose entry by age is due.
+    /// Removes producers that have been inactive for `producer.id.expiration.ms` and have no open
+    /// transaction. Visits only those whose `by_age` entry is due.
     pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         let oldest = Timestamp(now.0.saturating_sub(expiration_ms));
         while let Some(&(_, id)) = self.by_age.first().filter(|(at, _)| *at < oldest) {
@@ -368,7 +370,7 @@ impl Producers {
         }
     }
 
-    /// Forgets guards that have waited for `producer.id.expiration.ms`.
+    /// Removes guards that are older than `producer.id.expiration.ms`.
     pub(crate) fn expire_guards(&mut self, now: Timestamp, expiration_ms: i64) {
         self.guards
             .expire(Timestamp(now.0.saturating_sub(expiration_ms)));
@@ -382,12 +384,13 @@ impl Producers {
         self.known.len()
     }
 
-    /// Where the oldest transaction begins that is open, or whose marker is not [committed](Producers::commit).
+    /// Returns the first offset of the oldest transaction that is open or whose marker is not
+    /// [committed](Producers::commit).
     pub(crate) fn first_unstable(&self) -> Option<Offset> {
         self.unstable.first()
     }
 
-    /// Where the oldest transaction begins that is open.
+    /// Returns the first offset of the oldest open transaction.
     pub(crate) fn first_open(&self) -> Option<Offset> {
         if self.unstable.is_empty() {
             return None;
@@ -396,7 +399,7 @@ impl Producers {
         open.filter_map(|known| known.transaction.open).min()
     }
 
-    /// Every producer, by id.
+    /// Iterates over all producers in id order.
     pub(crate) fn active(&self) -> impl Iterator<Item = ActiveProducer> {
         self.known.iter().map(|(id, producer)| ActiveProducer {
             id: *id,
@@ -409,7 +412,7 @@ impl Producers {
         })
     }
 
-    /// Where the last batch of each producer begins.
+    /// Iterates over the base offset of each producer's last batch.
     pub(crate) fn newest_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
         let newest = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
         self.known

@@ -1,4 +1,5 @@
-//! One producer: its epoch, its last batches, and what transactions have left of it. Judges its next batch.
+//! The state of one producer (epoch, recent batches and transaction) and the validation of its next
+//! batch.
 
 use super::{ProducerBatch, REMEMBERED_BATCHES, SequenceError, is_after};
 use millrace_model::{
@@ -15,19 +16,19 @@ pub(crate) struct Remembered {
     pub(crate) appended: Timestamp,
 }
 
-/// What transactions have left of a producer.
+/// A producer's transaction state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TransactionState {
-    /// The first offset of the transaction that is open.
+    /// The first offset of the open transaction.
     pub(super) open: Option<Offset>,
-    /// The coordinator that has ended the last one, or [`CoordinatorEpoch::NONE`].
+    /// The epoch of the coordinator that ended the last transaction, or [`CoordinatorEpoch::NONE`].
     pub(super) coordinator_epoch: CoordinatorEpoch,
     /// When its marker was appended, or [`Timestamp::NONE`].
     pub(super) marked: Timestamp,
 }
 
 impl TransactionState {
-    /// Of a producer without transactions.
+    /// The state of a producer without transactions.
     pub(super) const NONE: Self = Self {
         open: None,
         coordinator_epoch: CoordinatorEpoch::NONE,
@@ -35,7 +36,7 @@ impl TransactionState {
     };
 }
 
-/// See the module's documentation. Batches are in order, oldest first.
+/// A producer's epoch, recent batches (oldest first) and transaction state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(super) epoch: ProducerEpoch,
@@ -61,7 +62,7 @@ impl Producer {
         }
     }
 
-    /// The same producer with an epoch that begins.
+    /// Returns the producer in a new epoch, without its batches.
     pub(super) const fn renewed(&self, epoch: ProducerEpoch) -> Self {
         Self {
             transaction: self.transaction,
@@ -78,7 +79,7 @@ impl Producer {
         self.len += 1;
     }
 
-    /// Its transaction ends. Its epoch never goes back, whatever the marker says.
+    /// Ends the producer's transaction. The epoch never decreases, even if the marker's is lower.
     pub(super) fn mark(&mut self, marker: &TransactionMarker, now: Timestamp) {
         if marker.epoch > self.epoch {
             *self = Self::new(marker.epoch);
@@ -94,7 +95,7 @@ impl Producer {
         &self.batches[..usize::from(self.len)]
     }
 
-    /// When it was last heard of.
+    /// Returns the append time of the producer's last batch or marker.
     pub(super) fn last_appended(&self) -> Timestamp {
         let last = self.batches().last();
         let appended = last.map_or(Timestamp::NONE, |batch| batch.appended);
@@ -118,23 +119,23 @@ impl Producer {
         }
     }
 
-    /// The same batch, if it was appended before and is remembered.
+    /// Returns the remembered batch that `batch` duplicates, if any.
     pub(super) fn find(&self, batch: &ProducerBatch) -> Option<Remembered> {
         let same = |known: &&Remembered| known.first == batch.first && known.last == batch.last;
         let known = self.batches().iter().find(same);
         known.filter(|_| batch.epoch == self.epoch).copied()
     }
 
-    /// The last batch of an epoch.
+    /// Returns the last batch, if it belongs to `epoch`.
     pub(super) fn newest(&self, epoch: ProducerEpoch) -> Option<&Remembered> {
         self.batches().last().filter(|_| epoch == self.epoch)
     }
 
-    /// Whether a batch that is not [known](Self::find) is the next one.
+    /// Checks that a batch that is not [known](Self::find) has the next sequence.
     pub(super) fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), SequenceError> {
         let (id, first) = (batch.id, batch.first);
         let Some(newest) = self.newest(batch.epoch) else {
-            // Of one that is known by markers alone nobody knows how many batches it had.
+            // If the producer is known only from markers, its sequence is unknown.
             let fresh = first == Sequence(0) || batch.epoch == self.epoch;
             let last = Sequence(-1);
             return match fresh {

@@ -1,11 +1,11 @@
-//! Why a producer's batch, or a transaction's marker, is refused.
+//! Errors for rejected producer batches and transaction markers.
 
 use millrace_model::{CoordinatorEpoch, ErrorCode, ProducerEpoch, ProducerId, Sequence};
 
-/// Why a producer's batch is refused.
+/// The reason why a producer's batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
-    /// A gap, or an overlap that is no repetition.
+    /// The sequence has a gap, or an overlap that is not an exact duplicate.
     #[error("sequence {first} of producer {id} does not follow {last}")]
     OutOfOrder {
         /// The producer.
@@ -33,7 +33,7 @@ pub enum SequenceError {
         /// The latest epoch seen.
         current: ProducerEpoch,
     },
-    /// An earlier batch of the same transaction waits for the coordinator.
+    /// An earlier batch of the same transaction is waiting for the coordinator.
     #[error(
         "sequence {first} of producer {id} came before {waiting}, which waits for the coordinator"
     )]
@@ -42,10 +42,10 @@ pub enum SequenceError {
         id: ProducerId,
         /// Sequence of the batch's first record.
         first: Sequence,
-        /// The lowest sequence that waits.
+        /// The lowest waiting sequence.
         waiting: Sequence,
     },
-    /// A transactional batch while no transaction of its producer is open, and its guard does not count, or not any more.
+    /// The batch is transactional, but its producer has no open transaction and no valid guard.
     #[error("producer {id} has no transaction here at epoch {epoch}")]
     NoTransaction {
         /// The producer.
@@ -53,7 +53,7 @@ pub enum SequenceError {
         /// The batch's epoch.
         epoch: ProducerEpoch,
     },
-    /// A plain batch of a producer whose transaction is open.
+    /// The batch is not transactional, but its producer has an open transaction.
     #[error("producer {id} is in a transaction, and the batch is not")]
     InTransaction {
         /// The producer.
@@ -70,7 +70,7 @@ pub enum SequenceError {
 }
 
 impl SequenceError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
@@ -84,11 +84,12 @@ impl SequenceError {
     }
 }
 
-/// Why a leader refuses a transaction's marker. The coordinator gives up the transaction for either, so neither is
-/// said for another reason.
+/// The reason why a leader rejects a transaction marker. The coordinator abandons the transaction
+/// on either error, so neither may be returned for any other reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MarkerError {
-    /// The producer has been seen with a later epoch, or with the same in a transaction that this marker does not mean.
+    /// The producer has been seen with a later epoch, or has a newer transaction open in the same
+    /// epoch.
     #[error("the marker's epoch {epoch} of producer {id} is fenced by epoch {current}")]
     Fenced {
         /// The producer.
@@ -101,7 +102,7 @@ pub enum MarkerError {
     /// A later coordinator has ended a transaction of this producer.
     #[error("the coordinator of epoch {epoch} was replaced by that of epoch {current}")]
     CoordinatorFenced {
-        /// The epoch of who sent the marker.
+        /// The epoch of the coordinator that sent the marker.
         epoch: CoordinatorEpoch,
         /// The latest epoch seen.
         current: CoordinatorEpoch,
@@ -109,7 +110,7 @@ pub enum MarkerError {
 }
 
 impl MarkerError {
-    /// Kafka's code for it.
+    /// Returns the Kafka error code.
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {

@@ -1,7 +1,7 @@
-//! Producer state as bytes, inside a footer or the log-start file, which hold the checksum.
-//! The byte map is in `storage/FORMAT.md`.
+//! Serializes producer state for a footer or the log-start file, which provide the checksum. See
+//! `storage/FORMAT.md` for the layout.
 //!
-//! There are two forms. The second is for what transactions leave, and is used only where there is some of that.
+//! There are two formats. The second adds transaction state and is used only if there is any.
 
 use super::producer::{Producer, Remembered, TransactionState};
 use super::{Producers, REMEMBERED_BATCHES};
@@ -9,27 +9,28 @@ use crate::decoder::{DecodeError, Decoder};
 use crate::planted::{Planted, is_planted};
 use millrace_model::{CoordinatorEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// The first bytes of a snapshot with transactions: `MRP2`. No count of producers is that large.
+/// The first bytes of a snapshot with transactions: `MRP2`. This is too large to be a producer
+/// count.
 const TRANSACTIONS_MAGIC: u32 = u32::from_le_bytes(*b"MRP2");
 
-/// Bytes of a producer without its batches, and what there are more with transactions.
+/// The size of a producer without its batches, and the additional size with transactions.
 const PRODUCER_LEN: usize = 12;
 const TRANSACTION_LEN: usize = 20;
 
-/// Bytes of a transaction whose marker was not committed.
+/// The size of an entry for a transaction whose marker is not committed.
 const ENDED_LEN: usize = 16;
 
-/// Stands for "none" where an offset is optional.
+/// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
 
-/// Which form a snapshot has.
+/// A snapshot's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Plain,
     WithTransactions,
 }
 
-/// Writes all producers, ordered by id, to the end of `out`.
+/// Appends all producers to `out`, ordered by id.
 pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
     let known = &producers.known;
     let count = |n: usize| u32::try_from(n).expect("the producers of a log are far below 2^32");
@@ -59,7 +60,7 @@ pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
     }
 }
 
-/// The form in which they are written.
+/// Returns the format that these producers require.
 fn form_of(producers: &Producers) -> Form {
     let mut states = producers.known.values().map(|known| known.transaction);
     match producers.unstable.is_empty() && states.all(|state| state == TransactionState::NONE) {
@@ -87,10 +88,10 @@ fn encode_batch(batch: &Remembered, out: &mut Vec<u8>) {
     out.extend(batch.appended.0.to_le_bytes());
 }
 
-/// Reads what [`encode`] wrote; nothing may follow.
+/// Decodes the output of [`encode`]. No bytes may follow.
 ///
 /// # Errors
-/// [`DecodeError`] when the bytes are no snapshot.
+/// [`DecodeError`] if the bytes are not a valid snapshot.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
     let mut from = Decoder::new(bytes);
     let form = match bytes.first_chunk() {
@@ -121,7 +122,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
     }
 }
 
-/// The number of producers.
+/// Reads the number of producers.
 fn count_of(from: &mut Decoder<'_>, form: Form) -> Result<usize, DecodeError> {
     match form {
         Form::Plain => from.count(PRODUCER_LEN),
@@ -249,7 +250,7 @@ mod tests {
         );
     }
 
-    /// The same producer in a transaction, and another whose last one ended with a marker that is not committed.
+    /// Returns one producer with an open transaction, and one whose last marker is not committed.
     fn with_transactions() -> Producers {
         let mut producers = Producers::default();
         for (id, base) in [(0x0102, 6), (0x0103, 8)] {

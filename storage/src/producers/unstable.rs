@@ -1,23 +1,23 @@
-//! Which transactions hold the last stable offset back: those that are open, and those whose marker is not committed
-//! yet, for that may still be taken back.
+//! Tracks the transactions that bound the last stable offset: open ones, and those whose marker is
+//! not yet committed and may still be truncated.
 
 use crate::planted::{Planted, is_planted};
 use millrace_model::Offset;
 use std::collections::{BTreeSet, VecDeque};
 
-/// A transaction whose marker may still be taken back.
+/// A transaction whose marker may still be truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) marker: Offset,
     pub(super) first: Offset,
 }
 
-/// See the module's documentation.
+/// The open transactions, and the ended ones with uncommitted markers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unstable {
-    /// First offsets of all of them.
+    /// The first offsets of all unstable transactions.
     firsts: BTreeSet<Offset>,
-    /// Those that ended, by rising marker.
+    /// The ended transactions, ordered by marker offset.
     ended: VecDeque<Ended>,
 }
 
@@ -26,7 +26,7 @@ impl Unstable {
         self.firsts.insert(first);
     }
 
-    /// The transaction that began at `first` has its marker.
+    /// Records the marker of the transaction that began at `first`.
     pub(super) fn end(&mut self, first: Offset, marker: Offset) {
         if is_planted(Planted::HastyStableOffset) {
             self.firsts.remove(&first);
@@ -35,20 +35,21 @@ impl Unstable {
         self.ended.push_back(Ended { marker, first });
     }
 
-    /// All below `end` is committed.
+    /// Removes the transactions whose markers are below the committed offset `end`.
     pub(super) fn commit(&mut self, end: Offset) {
         while let Some(ended) = self.ended.pop_front_if(|ended| ended.marker < end) {
             self.firsts.remove(&ended.first);
         }
     }
 
-    /// Everything from `end` on is taken back: transactions that began there are gone, and those that ended there are open again.
+    /// Rolls back everything from `end` on. Transactions that began there are removed, and those
+    /// that ended there are reopened.
     pub(super) fn roll_back(&mut self, end: Offset) {
         self.ended.retain(|ended| ended.marker < end);
         self.firsts.split_off(&end);
     }
 
-    /// Where the first of them begins.
+    /// Returns the first offset of the oldest unstable transaction.
     pub(super) fn first(&self) -> Option<Offset> {
         self.firsts.first().copied()
     }
@@ -57,7 +58,7 @@ impl Unstable {
         self.firsts.is_empty()
     }
 
-    /// Whether no two of them begin at the same offset.
+    /// Whether all transactions have distinct first offsets.
     pub(super) fn is_consistent(&self, open: usize) -> bool {
         self.firsts.len() == self.ended.len() + open
     }

@@ -1,13 +1,13 @@
-//! The disk of files: direct I/O, by whatever the shard runs on ([`millrace_runtime`]).
+//! The file-backed disk, which uses direct I/O through the shard's runtime ([`millrace_runtime`]).
 //!
-//! Reading, writing, syncing, opening and reserving space are operations of the runtime. What it has none for, or may take long (listing,
-//! removing, cutting), runs on threads beside the shard.
+//! Reads, writes, syncs, opens and space reservation are runtime operations. Operations that the
+//! runtime lacks or that may be slow (list, remove, truncate) run on blocking threads.
 //!
 //! # Buffered mode
-//! [`FileDisk::buffered`] is for development on file systems without O_DIRECT: it goes
-//! through the page cache, and follows each durable write with fdatasync. It keeps the same promises and is slower.
+//! [`FileDisk::buffered`] is for development on file systems without O_DIRECT. It uses the page
+//! cache and calls fdatasync after each durable write. It gives the same guarantees but is slower.
 //!
-//! Not here: retries. A failed operation is reported, and the log decides.
+//! This module does not retry. It reports a failed operation, and the log decides what to do.
 
 mod probe;
 #[cfg(test)]
@@ -27,11 +27,11 @@ use super::{BLOCK_LEN, Buffer, DirEntry, Disk, DiskError, Durability, File, Open
 
 pub use self::probe::{DirectIo, probe};
 
-/// The disk of a shard. Clones share what they know of it.
+/// A shard's file-backed disk. Clones share state.
 #[derive(Clone)]
 pub struct FileDisk {
     caching: Caching,
-    /// Directories whose names, with all above them, this disk has made durable.
+    /// Directories that this disk has made durable, including all their ancestors.
     durable: Rc<RefCell<HashSet<PathBuf>>>,
 }
 
@@ -43,13 +43,15 @@ enum Caching {
 }
 
 impl FileDisk {
-    /// The disk with O_DIRECT, for file systems that [`probe`] found to support it.
+    /// Creates a disk that uses O_DIRECT. Use [`probe`] first to check that the file system
+    /// supports it.
     #[must_use]
     pub fn direct() -> Self {
         Self::new(Caching::Direct)
     }
 
-    /// The disk through the page cache, for development. See the module's documentation.
+    /// Creates a disk that uses the page cache and fdatasync, for development on file systems
+    /// without O_DIRECT.
     #[must_use]
     pub fn buffered() -> Self {
         Self::new(Caching::Buffered)
@@ -73,8 +75,8 @@ impl FileDisk {
             write,
             create_new,
             direct: is_direct,
-            // A buffered file is followed by fdatasync instead: a write larger than what
-            // the kernel takes at once is then synced once.
+            // Buffered files use fdatasync instead, so that a write that the kernel splits is
+            // synced only once.
             durable: is_direct && durability == Durability::EachWrite,
         }
     }
@@ -182,13 +184,13 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
-    /// Writes all of `page`, going on after a short write, which is how the kernel reports
-    /// a device that fills up in the middle; the next attempt then gives the reason.
+    /// Writes all of `page`, continuing after a short write. The kernel reports a device that fills
+    /// up mid-write as a short write; the next attempt returns the error.
     async fn write_all(&self, page: &Page, pos: u64) -> io::Result<()> {
         let len = page.as_ref().len();
         let mut done = millrace_runtime::write(&self.handle, page.clone(), pos).await?;
         while done < len {
-            // Direct I/O goes on at a block; what is written twice is the same.
+            // Direct I/O must resume at a block boundary. Any rewritten bytes are identical.
             done -= done % BLOCK_LEN;
             let rest = Page::copy_of(&page.as_ref()[done..]);
             match millrace_runtime::write(&self.handle, rest, pos + done as u64).await? {
@@ -249,7 +251,7 @@ impl File for OpenFile {
     }
 
     async fn lock(&self) -> Result<(), DiskError> {
-        // The lock belongs to what both descriptors stand for.
+        // The lock belongs to the open file description, which both descriptors share.
         let locked = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
             Ok(file) => blocking(move || file.lock()).await,
             Err(source) => Err(source),
@@ -273,7 +275,7 @@ impl File for OpenFile {
     }
 
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
-        // A descriptor of its own, for the threads beside the shard.
+        // The blocking thread needs its own descriptor.
         let cut = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
             Ok(file) => blocking(move || file.set_len(len)).await,
             Err(source) => Err(source),
@@ -286,9 +288,9 @@ impl File for OpenFile {
     }
 }
 
-/// Makes missing directories from the top down, and makes each name on the way durable, also
-/// of those that were there: whoever made them may have ended before that. Where all above `path` is known to be
-/// durable, that costs one flush of the device instead of one for each name.
+/// Creates missing directories from the top down and makes every entry on the path durable. This
+/// includes existing entries, because the process that created them may have exited before syncing.
+/// If the parent is known to be durable, only one device flush is needed.
 fn create_durable_dirs(path: &Path, is_parent_durable: bool) -> io::Result<()> {
     let dirs = path.ancestors().filter(|dir| dir.file_name().is_some());
     let dirs: Vec<&Path> = match is_parent_durable {
@@ -304,7 +306,7 @@ fn create_durable_dirs(path: &Path, is_parent_durable: bool) -> io::Result<()> {
         let synced =
             fs::File::open(parent.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all());
         match synced {
-            // A directory of the system's, which this process may not even read.
+            // An existing system directory that this process is not allowed to read.
             Err(source) if !made && source.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
@@ -312,8 +314,8 @@ fn create_durable_dirs(path: &Path, is_parent_durable: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// The entries of a directory by name. A name that is not UTF-8 is none of ours, and its
-/// foreign bytes are shown as replacement characters.
+/// Lists a directory, sorted by name. Millrace creates only UTF-8 names; invalid bytes in other
+/// names become replacement characters.
 fn list_sorted(path: &Path) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(path)? {

@@ -1,4 +1,4 @@
-//! Finds out, before anything else is opened, whether a directory's file system does direct I/O.
+//! Checks whether a directory's file system supports direct I/O, before any other file is opened.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -14,13 +14,13 @@ use crate::disk::{BLOCK_LEN, DiskError};
 /// Whether a file system can be used with [`super::FileDisk::direct`].
 #[derive(Debug)]
 pub enum DirectIo {
-    /// It can.
+    /// Direct I/O works.
     Supported,
-    /// It cannot, for this reason; [`super::FileDisk::buffered`] works.
+    /// Direct I/O failed with this error. Use [`super::FileDisk::buffered`] instead.
     Refused(io::Error),
 }
 
-/// Probes the file system of `data_dir`, which exists.
+/// Probes the file system of `data_dir`, which must exist.
 ///
 /// # Errors
 /// If the directory cannot be written or read.
@@ -47,14 +47,15 @@ pub async fn probe(data_dir: &Path) -> Result<DirectIo, DiskError> {
     }
 }
 
-/// Leaves one durable block at `path`, over whatever an earlier life left there.
+/// Writes one durable block to `path`, replacing any file left by an earlier run.
 fn write_block(path: &Path) -> io::Result<()> {
     let mut file = fs::File::create(path)?;
     file.write_all(&[0; BLOCK_LEN])?;
     file.sync_all()
 }
 
-/// Reads that block as the log would: from a device that wants more than a block at a time it cannot be had.
+/// Reads the block as the log would. This fails on a device whose minimum I/O size is larger than a
+/// block.
 fn read_direct(path: &Path) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let file = options.read(true).custom_flags(libc::O_DIRECT).open(path)?;

@@ -1,6 +1,7 @@
-//! The bytes of a file, in blocks that copies share. Blocks of zeros take no memory.
+//! File contents stored in copy-on-write blocks. All-zero blocks take no memory.
 //!
-//! So a file costs what was written to it once, although it is kept as it is now and as a crash would leave it, and a crash copies no data.
+//! Written data is therefore stored once, although each file has both a current and a durable
+//! version, and a crash copies no data.
 
 use std::rc::Rc;
 
@@ -10,9 +11,9 @@ const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
 
 static ZEROS: [u8; BLOCK_LEN] = [0; BLOCK_LEN];
 
-/// See the module's documentation.
+/// A file's bytes, in copy-on-write blocks.
 ///
-/// **Invariant:** what its last block has behind the end is zero.
+/// **Invariant:** the bytes of the last block beyond the file's end are zero.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     blocks: Vec<Block>,
@@ -23,7 +24,7 @@ pub(super) struct Content {
 struct Block(Option<Rc<[u8]>>);
 
 impl Content {
-    /// A copy of whole blocks.
+    /// Copies `bytes`, which must be whole blocks.
     pub(super) fn of(bytes: &[u8]) -> Self {
         assert!(bytes.len().is_multiple_of(BLOCK_LEN), "blocks are whole");
         let block = |bytes: &[u8]| Block((bytes != ZEROS).then(|| bytes.into()));
@@ -33,7 +34,7 @@ impl Content {
         }
     }
 
-    /// Sets the length; what is cut off reads as zero if it grows again.
+    /// Sets the length. Truncated bytes read as zero if the file grows again.
     pub(super) fn resize(&mut self, len: usize) {
         self.blocks
             .resize(len.div_ceil(BLOCK_LEN), Block::default());
@@ -48,13 +49,14 @@ impl Content {
         self.resize(len.min(self.len));
     }
 
-    /// Takes all of `from`, which begins at `pos`, the start of a block. Grows with zeros if it is too short.
+    /// Writes all of `from` at the block-aligned position `pos`, extending the file with zeros if
+    /// necessary.
     pub(super) fn put(&mut self, pos: usize, from: &Self) {
         self.resize(self.len.max(pos + from.len));
         self.blocks[pos / BLOCK_LEN..][..from.blocks.len()].clone_from_slice(&from.blocks);
     }
 
-    /// The same, of the sectors of `from` for which `taken` holds.
+    /// Like `put`, but writes only the sectors selected by `taken`.
     pub(super) fn put_sectors(&mut self, pos: usize, from: &Self, taken: &[bool]) {
         let Some(last) = taken.iter().rposition(|taken| *taken) else {
             return;
@@ -66,7 +68,7 @@ impl Content {
         }
     }
 
-    /// Turns one bit, if there is such a byte.
+    /// Flips one bit, if the byte exists.
     pub(super) fn flip(&mut self, byte: usize, bit: u8) {
         if byte < self.len {
             self.blocks[byte / BLOCK_LEN].bytes_mut()[byte % BLOCK_LEN] ^= 1 << bit;
@@ -77,7 +79,7 @@ impl Content {
         self.len
     }
 
-    /// Copies what there is from `pos` on, the start of a block, and says how much that was.
+    /// Reads from the block-aligned position `pos` and returns the number of bytes read.
     pub(super) fn read(&self, pos: usize, into: &mut [u8]) -> usize {
         let len = into.len().min(self.len.saturating_sub(pos));
         let blocks = self.blocks.iter().skip(pos / BLOCK_LEN);

@@ -1,5 +1,5 @@
-//! A single-threaded executor whose order of tasks follows from a seed, so that a test
-//! sees many interleavings and can see each of them again.
+//! A single-threaded executor with a seeded task order, so that tests can explore many
+//! interleavings and reproduce each one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,15 +11,15 @@ use std::task::{Context, Poll, Wake, Waker};
 
 pub use crate::watch::yield_now;
 
-/// Polls after which [`LocalTasks::block_on`] takes the program for one that never ends.
+/// The number of polls after which [`LocalTasks::block_on`] assumes a livelock.
 const MAX_POLLS: u64 = 50_000_000;
 
-/// Nothing is left to run, and the future that was waited for is not done.
+/// No task is runnable, but the awaited future has not completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no task can run, and the one waited for is not done")]
 pub struct Stalled;
 
-/// Tasks of one thread, run in an order that follows from the seed. Clones share them.
+/// A set of tasks on one thread, run in an order determined by the seed. Clones share the tasks.
 #[derive(Clone)]
 pub struct LocalTasks {
     shared: Rc<Shared>,
@@ -34,12 +34,12 @@ struct Shared {
     rng: RefCell<fastrand::Rng>,
 }
 
-/// The tasks that were woken. Shared with wakers, which are `Send` by their type.
+/// The woken tasks. Behind a mutex because wakers must be `Send`.
 #[derive(Default)]
 struct Ready(Mutex<Vec<u64>>);
 
 impl LocalTasks {
-    /// No tasks yet.
+    /// Creates an executor without tasks.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl LocalTasks {
         }
     }
 
-    /// Adds a task. It goes on by itself whether or not its result is waited for.
+    /// Spawns a task. It runs whether or not its result is awaited.
     pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Join<T> {
         let result = Rc::new(RefCell::new(Outcome {
             value: None,
@@ -74,13 +74,13 @@ impl LocalTasks {
         Join { outcome: result }
     }
 
-    /// Runs all tasks until `future` is done.
+    /// Runs all tasks until `future` completes.
     ///
     /// # Errors
-    /// If no task can run before that, for example because a disk stopped.
+    /// If no task is runnable before then, for example because a disk has stopped.
     ///
     /// # Panics
-    /// If the tasks run in circles.
+    /// If the tasks livelock.
     pub fn block_on<T: 'static>(
         &self,
         future: impl Future<Output = T> + 'static,
@@ -97,16 +97,16 @@ impl LocalTasks {
         panic!("{MAX_POLLS} polls and no end");
     }
 
-    /// Runs all tasks until none can go on. Whether any could.
+    /// Runs tasks until none is runnable. Returns whether any task ran.
     pub fn run_until_stalled(&self) -> bool {
         let any = self.poll_one();
         while any && self.poll_one() {}
         any
     }
 
-    /// Drops all tasks where they stand, as the end of a process does.
+    /// Drops all tasks immediately, simulating a process exit.
     pub fn kill_all(&self) {
-        // A task that is dropped may wake or spawn others, so the map is not borrowed.
+        // Dropping a task may wake or spawn others, so the map must not be borrowed.
         while let Some((_, task)) = self.pop_task() {
             drop(task);
         }
@@ -117,7 +117,7 @@ impl LocalTasks {
         self.shared.tasks.borrow_mut().pop_first()
     }
 
-    /// Polls one of the woken tasks; false if there is none.
+    /// Polls one woken task. Returns `false` if no task is woken.
     fn poll_one(&self) -> bool {
         let Some(id) = self.shared.ready.pick(&mut self.shared.rng.borrow_mut()) else {
             return false;
@@ -141,7 +141,7 @@ impl LocalTasks {
     }
 }
 
-/// The result of a task, to be awaited.
+/// A future for the result of a spawned task.
 pub struct Join<T> {
     outcome: Rc<RefCell<Outcome<T>>>,
 }

@@ -1,15 +1,15 @@
-//! What shall go wrong, and when.
+//! Fault injection for the in-memory disk.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// A kind of operation that can be told to fail.
+/// A kind of operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// Opening or making a file.
+    /// Opening or creating a file.
     Open,
-    /// Reading from a file, or asking for its length.
+    /// Reading a file or querying its length.
     Read,
     /// Writing to a file.
     Write,
@@ -19,7 +19,7 @@ pub enum Operation {
     Allocate,
     /// Setting the length of a file.
     Truncate,
-    /// Making a directory.
+    /// Creating a directory.
     CreateDir,
     /// Listing a directory.
     List,
@@ -50,18 +50,19 @@ impl Operation {
     }
 }
 
-/// The faults to come. All are off at first.
+/// The configured faults. All are initially off.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
-    /// Operations of a kind that still succeed before one fails, and how the paths begin that count.
+    /// For each operation: how many more calls succeed before one fails, and the path prefix that
+    /// the fault applies to.
     failing: BTreeMap<Operation, (u64, String)>,
-    /// I/O points until the disk stops for ever.
+    /// The number of I/O points until the disk stops permanently.
     pub(super) crash_in: Option<u64>,
-    /// Bytes that fit on the device.
+    /// The device capacity in bytes.
     pub(super) capacity: Option<u64>,
-    /// Whether next to nothing is free, and another amount each time.
+    /// Whether the device is nearly full, with a random amount of free space on each attempt.
     pub(super) crowded: bool,
-    /// Whether writes claim to be durable when they are not.
+    /// Whether writes are reported as durable when they are not.
     pub(super) lying: bool,
 }
 
@@ -70,7 +71,7 @@ impl Faults {
         self.failing.insert(operation, (after, place.to_owned()));
     }
 
-    /// What is left of them when the machine or the process starts again: how full the device is.
+    /// Returns the faults that survive a restart of the machine or process: the space limits.
     pub(super) fn lasting(&self) -> Self {
         Self {
             capacity: self.capacity,
@@ -79,7 +80,7 @@ impl Faults {
         }
     }
 
-    /// Whether this operation, which happens now, fails.
+    /// Counts this operation and returns whether it must fail.
     pub(super) fn strikes(&mut self, operation: Operation, path: &Path) -> bool {
         let failing = self.failing.get_mut(&operation);
         let failing = failing.filter(|(_, place)| path.to_string_lossy().starts_with(&**place));
@@ -97,12 +98,12 @@ impl Faults {
     }
 }
 
-/// EIO, as Linux numbers it.
+/// Returns Linux's EIO.
 pub(super) fn io_error() -> io::Error {
     io::Error::from_raw_os_error(5)
 }
 
-/// ENOSPC, as Linux numbers it.
+/// Returns Linux's ENOSPC.
 pub(super) fn full() -> io::Error {
     io::Error::from_raw_os_error(28)
 }

@@ -1,4 +1,4 @@
-//! An open file of the disk in memory.
+//! An open file on the in-memory disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ impl MemoryFile {
         }
     }
 
-    /// Waits for the device while a write is in flight, then says how it ended.
+    /// Waits for a write in flight to complete and returns its result.
     async fn write_ends(&self, len: u64) -> Result<(), io::Error> {
         self.disk.point().await;
         let mut state = self.disk.state.borrow_mut();
@@ -72,8 +72,8 @@ impl File for MemoryFile {
     }
 
     /// # Panics
-    /// If another write is in flight to the same bytes: what would be there is not
-    /// defined on a real disk.
+    /// If another write to the same bytes is in flight. The result would be undefined on a real
+    /// disk.
     async fn write_at(&self, page: &Page, pos: u64) -> Result<(), DiskError> {
         assert_aligned(pos, page.as_ref().len());
         let durability = self.durability(Operation::Write)?;
@@ -101,7 +101,7 @@ impl File for MemoryFile {
                     state.note(|| Event::Write(self.id, pos, page.clone()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    // What needs no new space may have been written.
+                    // Sectors that need no new space may have been written.
                     let old = image.readable().len().saturating_sub(pos as usize) / SECTOR_LEN;
                     image.fail_write(stamp, |index| index < old && rng.bool());
                 }
@@ -142,7 +142,7 @@ impl File for MemoryFile {
     }
 
     /// # Panics
-    /// If a write is in flight to what is cut off.
+    /// If a write to the truncated range is in flight.
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
         self.durability(Operation::Truncate)?;
         self.disk.begin(Operation::Truncate, &self.path).await?;

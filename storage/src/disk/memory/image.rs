@@ -1,15 +1,13 @@
-//! One file: what is readable now, what would be there after a crash, and the changes in
-//! between.
+//! The state of one file: its readable content, its durable content, and the pending changes
+//! between them.
 //!
 //! # Crash model
-//! - A write that is not durable leaves any subset of its 512-byte sectors. A sector is
-//!   never torn.
-//! - Changes of the length are metadata and become durable in order, as in a journaled
-//!   file system: a crash keeps a prefix of them, chosen apart from the sectors. Bytes
-//!   beyond the length that survived are lost; a length that survived without its bytes
-//!   reads as zeros.
-//! - A durable write drags along the length that it needs, with all earlier ones, but no
-//!   other write.
+//! - A write that is not durable leaves any subset of its 512-byte sectors. A sector is never torn.
+//! - Length changes are metadata and become durable in order, as in a journaled file system. A
+//!   crash keeps a prefix of them, chosen independently of the sectors. Bytes beyond the surviving
+//!   length are lost, and a length that survives without its bytes reads as zeros.
+//! - A durable write also makes the length that it needs durable, with all earlier length changes,
+//!   but no other write.
 
 use super::content::Content;
 use crate::disk::Page;
@@ -19,7 +17,7 @@ use crate::disk::SECTOR_LEN;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(u64);
 
-/// The content of one file. See the module's documentation.
+/// The readable and durable content of one file, with its pending changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     readable: Content,
@@ -41,8 +39,8 @@ enum ChangeKind {
     Write {
         pos: usize,
         bytes: Content,
-        /// For each sector, whether a crash may still bring it. False once a later
-        /// durable change took its place.
+        /// For each sector, whether it may still survive a crash. False once a later durable change
+        /// has replaced it.
         pending: Vec<bool>,
         /// For each sector, whether it was readable before the write ended.
         early: Vec<bool>,
@@ -52,12 +50,12 @@ enum ChangeKind {
 }
 
 impl Image {
-    /// The bytes of the file, as a reader finds them.
+    /// Returns the file's currently readable content.
     pub(super) fn readable(&self) -> &Content {
         &self.readable
     }
 
-    /// Bytes that the file takes on the device.
+    /// Returns the space that the file uses on the device, in bytes.
     pub(super) fn allocated(&self) -> u64 {
         self.reserved.max(self.readable.len() as u64)
     }
@@ -66,7 +64,7 @@ impl Image {
         self.reserved = self.reserved.max(len);
     }
 
-    /// Whether a write that has not ended touches `pos..pos + len`.
+    /// Whether a write in flight overlaps `pos..pos + len`.
     pub(super) fn writing(&self, pos: usize, len: usize) -> bool {
         self.changes.iter().any(|change| match &change.kind {
             ChangeKind::Write {
@@ -79,8 +77,8 @@ impl Image {
         })
     }
 
-    /// A write begins: each of its sectors for which `early` holds is readable at once,
-    /// and a crash may bring any subset.
+    /// Starts a write. Each sector for which `early` returns true is readable immediately, and a
+    /// crash may keep any subset of the sectors.
     pub(super) fn begin_write(
         &mut self,
         pos: usize,
@@ -106,7 +104,7 @@ impl Image {
         stamp
     }
 
-    /// A write ended well. It is durable at once if `durable`.
+    /// Completes a write successfully. It becomes durable immediately if `durable` is set.
     pub(super) fn end_write(&mut self, stamp: Stamp, durable: bool) {
         let (pos, bytes) = self.land(stamp);
         let end = pos + bytes.len();
@@ -119,8 +117,8 @@ impl Image {
         }
     }
 
-    /// A write failed: the sectors for which `reached` holds are in the file, the others
-    /// are not, and none is durable.
+    /// Fails a write. Only the sectors for which `reached` returns true, or that were already
+    /// readable, are in the file. None is durable.
     pub(super) fn fail_write(&mut self, stamp: Stamp, mut reached: impl FnMut(usize) -> bool) {
         let (pos, bytes) = self.land(stamp);
         let early = self.early(stamp);
@@ -131,7 +129,7 @@ impl Image {
             .collect();
         let len = self.readable.len();
         self.readable.put_sectors(pos, &bytes, &kept);
-        // Its change of length, if it had one, was pushed right after it.
+        // The write's length change, if any, has the next stamp.
         let own_length = Stamp(stamp.0 + 1);
         self.changes
             .retain(|change| !(change.stamp == own_length && change.is_length()));
@@ -145,14 +143,14 @@ impl Image {
         self.forget_durable();
     }
 
-    /// Sets the length; what is cut off reads as zero if the file grows again.
+    /// Sets the length. Truncated bytes read as zero if the file grows again.
     pub(super) fn set_len(&mut self, len: usize) {
         self.readable.resize(len);
         self.reserved = self.reserved.min(len as u64);
         self.push(ChangeKind::Length(len));
     }
 
-    /// Where a sync begins: it covers the changes before this stamp.
+    /// Returns the stamp for a sync that starts now. The sync covers all earlier changes.
     pub(super) fn sync_point(&self) -> Stamp {
         Stamp(self.next_stamp)
     }
@@ -171,7 +169,7 @@ impl Image {
         self.changes = kept;
     }
 
-    /// The file as a crash at this moment leaves it.
+    /// Returns the file as it would be after a crash now.
     pub(super) fn crash(&self, rng: &mut fastrand::Rng) -> Self {
         let mut after = Self {
             durable: self.durable.clone(),
@@ -209,7 +207,7 @@ impl Image {
         }
     }
 
-    /// Turns one bit of the stored bytes, wherever the byte exists.
+    /// Flips one bit in both the readable and the durable content, if the byte exists.
     pub(super) fn flip(&mut self, byte: usize, bit: u8) {
         self.readable.flip(byte, bit);
         self.durable.flip(byte, bit);
@@ -222,7 +220,7 @@ impl Image {
         stamp
     }
 
-    /// The length once all that is under way has ended.
+    /// Returns the length that the file will have once all pending changes complete.
     fn longest(&self) -> usize {
         let last = self
             .changes
@@ -259,7 +257,7 @@ impl Image {
         }
     }
 
-    /// Makes all changes of length durable if a durable write up to `end` needs one.
+    /// Makes all length changes durable if a durable write up to `end` needs one of them.
     fn commit_lengths_for(&mut self, end: usize) {
         let needed = self.durable.len() < end
             || self
@@ -281,7 +279,7 @@ impl Image {
         self.changes.retain(|change| !change.is_length());
     }
 
-    /// Forgets the pending sectors beyond `len` of the changes before `index`.
+    /// Discards the pending sectors beyond `len` in the changes before `index`.
     fn cut_pending(&mut self, index: usize, len: usize) {
         for change in &mut self.changes[..index] {
             if let ChangeKind::Write { pos, pending, .. } = &mut change.kind {
@@ -294,7 +292,7 @@ impl Image {
         }
     }
 
-    /// A durable write took `pos..end`: earlier sectors there cannot come back.
+    /// Discards earlier pending sectors in `pos..end`, which a durable write has replaced.
     fn supersede(&mut self, stamp: Stamp, pos: usize, end: usize) {
         for change in self
             .changes
@@ -372,7 +370,7 @@ mod tests {
         image.end_write(stamp, durable);
     }
 
-    /// The bytes of each sector over many crashes, and the lengths.
+    /// Returns the distinct outcomes of many crashes, each as one byte per sector.
     fn crashes(image: &Image) -> Vec<Vec<u8>> {
         let mut rng = fastrand::Rng::with_seed(7);
         let mut seen: Vec<_> = (0..200)

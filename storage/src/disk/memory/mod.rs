@@ -1,16 +1,14 @@
-//! A disk in memory that crashes, tears, rots, lies and fills up on purpose, and does so
-//! the same way for the same seed.
+//! A deterministic in-memory disk that simulates crashes, torn writes, bit rot, false durability
+//! reports and a full device.
 //!
-//! Each operation passes two *I/O points*, when it begins and when it ends; a crash may be
-//! planned for any of them ([`MemoryDisk::crash_after`]). From then on no operation
-//! completes, as for a machine without power, and [`MemoryDisk::crash`] gives the disk that
-//! the next boot finds. What a crash may leave of file content is described in `image.rs`,
-//! what of names in `names.rs`.
+//! Each operation passes two *I/O points*, one at its start and one at its end. A crash can be
+//! scheduled at any of them ([`MemoryDisk::crash_after`]). After that no operation completes, as in
+//! a power failure, and [`MemoryDisk::crash`] returns the disk as the next boot finds it. The crash
+//! model is described in `image.rs` for file contents and in `names.rs` for directory entries.
 //!
-//! Operations let other tasks run at random moments, so that with
-//! [`executor::LocalTasks`] one seed is one interleaving.
+//! Operations yield at random, so with [`executor::LocalTasks`] each seed gives one interleaving.
 //!
-//! Not here: permissions, links, special files, and the loss of a whole device.
+//! Permissions, links, special files and the loss of a whole device are not modelled.
 
 mod content;
 pub mod executor;
@@ -36,16 +34,16 @@ use super::{BLOCK_LEN, Buffer, DirEntry, Disk, DiskError, OpenMode, Page, SECTOR
 pub use self::faults::Operation;
 pub use self::file::MemoryFile;
 
-/// What a fresh buffer is filled with, so that nobody counts on zeros.
+/// The fill byte for new buffers, which exposes code that expects zeros.
 const GARBAGE: u8 = 0xdb;
 
-/// Bytes that are free on a crowded device at most.
+/// The maximum free space on a crowded device, in bytes.
 const CROWDED_FREE: u64 = 6 * BLOCK_LEN as u64;
 
-/// At most this many times an operation lets others run at each of its I/O points.
+/// The maximum number of times that an operation yields at each I/O point.
 const MAX_YIELDS: u32 = 2;
 
-/// A disk in memory. Clones share it. See the module's documentation.
+/// An in-memory disk with fault injection. Clones share the same disk.
 #[derive(Clone)]
 pub struct MemoryDisk {
     state: Rc<RefCell<State>>,
@@ -61,7 +59,7 @@ struct State {
 }
 
 impl MemoryDisk {
-    /// An empty disk without faults. All its choices follow from `seed`.
+    /// Creates an empty disk without faults. `seed` determines all random choices.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::with_tree(Tree::default(), seed)
@@ -81,8 +79,8 @@ impl MemoryDisk {
         }
     }
 
-    /// The power goes: nothing completes on this disk any more. Returns the disk that the
-    /// next boot finds, without faults but with the same capacity.
+    /// Simulates a power failure: no further operation on this disk completes. Returns the disk as
+    /// the next boot finds it, with the same capacity and no other faults.
     #[must_use]
     pub fn crash(&self, rng: &mut fastrand::Rng) -> Self {
         let mut state = self.state.borrow_mut();
@@ -92,9 +90,9 @@ impl MemoryDisk {
         after
     }
 
-    /// The process ends, the machine goes on: nothing completes on this disk any more, and
-    /// what was written stays readable, yet is no more durable than it was. A write in
-    /// flight may be there in part. Returns the disk that the next process finds.
+    /// Simulates a process kill: no further operation on this disk completes. Written data stays
+    /// readable but does not become durable, and a write in flight may be partly applied. Returns
+    /// the disk as the next process finds it.
     #[must_use]
     pub fn kill(&self, rng: &mut fastrand::Rng) -> Self {
         let mut state = self.state.borrow_mut();
@@ -104,19 +102,19 @@ impl MemoryDisk {
         after
     }
 
-    /// Lets go of what is on a disk that nobody will use any more, whoever holds it.
+    /// Frees the contents of a disk that is no longer used, even if clones of it still exist.
     pub fn clear(&self) {
         let mut state = self.state.borrow_mut();
         state.crashed = true;
         state.tree = Tree::default();
     }
 
-    /// After `points` more I/O points the disk stops for ever.
+    /// Stops the disk permanently after `points` more I/O points.
     pub fn crash_after(&self, points: u64) {
         self.state.borrow_mut().faults.crash_in = Some(points);
     }
 
-    /// Takes back [`MemoryDisk::crash_after`], if it did not strike yet.
+    /// Cancels [`MemoryDisk::crash_after`] if the crash has not happened yet.
     pub fn cancel_crash(&self) {
         self.state.borrow_mut().faults.crash_in = None;
     }
@@ -127,51 +125,51 @@ impl MemoryDisk {
         self.state.borrow().crashed
     }
 
-    /// I/O points passed so far. For the same program and seed always the same, so a test
-    /// that knows the number can crash at each of them.
+    /// Returns the number of I/O points passed. It is deterministic for a given program and seed,
+    /// so a test can crash at each point in turn.
     #[must_use]
     pub fn io_points(&self) -> u64 {
         self.state.borrow().points
     }
 
-    /// After `after` more operations of this kind, one fails with EIO. A failing write
-    /// leaves any subset of its sectors.
+    /// Makes one operation of this kind fail with EIO after `after` more have succeeded. A failed
+    /// write leaves any subset of its sectors.
     pub fn fail(&self, operation: Operation, after: u64) {
         self.fail_at("", operation, after);
     }
 
-    /// The same, where only paths count that begin with `place`.
+    /// Like `fail`, but only for paths that start with `place`.
     pub fn fail_at(&self, place: &str, operation: Operation, after: u64) {
         self.state.borrow_mut().faults.fail(place, operation, after);
     }
 
-    /// Whether others fill the device and free it all the time: whoever needs space finds a few blocks, or none.
+    /// Simulates other processes that constantly fill and free the device, so that each allocation
+    /// finds at most a few free blocks.
     pub fn set_crowded(&self, is_crowded: bool) {
         self.state.borrow_mut().faults.crowded = is_crowded;
     }
 
-    /// How many bytes the files can take together; `None` for no limit. What is there
-    /// already stays.
+    /// Sets the total capacity in bytes; `None` means unlimited. Existing data is kept.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.borrow_mut().faults.capacity = bytes;
     }
 
-    /// Bytes that the files take together, with what is reserved for them.
+    /// Returns the total space used by files, including reservations.
     #[must_use]
     pub fn allocated(&self) -> u64 {
         self.state.borrow().tree.allocated()
     }
 
-    /// From now on writes and syncs say that they are durable when they are not, as a
-    /// device with a broken write cache does.
+    /// Makes writes and syncs report durability without providing it, like a device with a broken
+    /// write cache.
     pub fn lie(&self, lying: bool) {
         self.state.borrow_mut().faults.lying = lying;
     }
 
-    /// Turns one bit of a stored byte.
+    /// Flips one bit of a stored byte. A position beyond the end of the file is ignored.
     ///
     /// # Errors
-    /// If there is no such file. A byte beyond its end has no bit to turn.
+    /// If the file does not exist.
     pub fn flip(&self, path: &Path, byte: u64, bit: u8) -> io::Result<()> {
         let mut state = self.state.borrow_mut();
         let id = state.tree.file(path)?;
@@ -179,7 +177,7 @@ impl MemoryDisk {
         Ok(())
     }
 
-    /// The files below `path` and their lengths, sorted by path.
+    /// Returns the files under `path` and their lengths, sorted by path.
     #[must_use]
     pub fn files(&self, path: &Path) -> Vec<(PathBuf, u64)> {
         let mut found = Vec::new();
@@ -201,32 +199,32 @@ impl MemoryDisk {
         found
     }
 
-    /// The bytes of a file, without an I/O point.
+    /// Returns the contents of a file without passing an I/O point.
     ///
     /// # Errors
-    /// If there is no such file.
+    /// If the file does not exist.
     pub fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.state.borrow();
         let id = state.tree.file(path)?;
         Ok(state.tree.image(id).readable().to_vec())
     }
 
-    /// Begins to record every change, for [`MemoryDisk::prefix`].
+    /// Starts recording every change, for [`MemoryDisk::prefix`].
     pub fn record(&self) {
         let mut state = self.state.borrow_mut();
         state.record = Some(Record::new(state.tree.clone()));
     }
 
-    /// Changes recorded so far.
+    /// Returns the number of recorded changes.
     #[must_use]
     pub fn recorded(&self) -> usize {
         self.state.borrow().record.as_ref().map_or(0, Record::len)
     }
 
-    /// The disk with exactly the first `changes` recorded changes on it, all durable.
+    /// Returns a disk with exactly the first `changes` recorded changes applied and durable.
     ///
     /// # Panics
-    /// If fewer are recorded.
+    /// If fewer changes were recorded.
     #[must_use]
     pub fn prefix(&self, changes: usize, seed: u64) -> Self {
         let state = self.state.borrow();
@@ -234,7 +232,7 @@ impl MemoryDisk {
         Self::with_tree(record.replay(changes), seed)
     }
 
-    /// An operation begins. It does not go on if the disk has stopped.
+    /// Starts an operation. Never completes if the disk has stopped.
     async fn begin(&self, operation: Operation, path: &Path) -> Result<(), DiskError> {
         self.point().await;
         if operation != Operation::Write && self.state.borrow_mut().faults.strikes(operation, path)
@@ -244,7 +242,7 @@ impl MemoryDisk {
         Ok(())
     }
 
-    /// Passes an I/O point: others may run, and the disk may stop.
+    /// Passes an I/O point, where other tasks may run and the disk may stop.
     async fn point(&self) {
         self.let_others_run().await;
         let stopped = {
@@ -262,7 +260,7 @@ impl MemoryDisk {
         }
     }
 
-    /// A completion that others may overtake.
+    /// Yields a random number of times, so that completions can be reordered.
     async fn let_others_run(&self) {
         let yields = self.state.borrow_mut().rng.u32(..=MAX_YIELDS);
         for _ in 0..yields {
@@ -273,7 +271,7 @@ impl MemoryDisk {
         }
     }
 
-    /// An operation on names: one point before the change, one after.
+    /// Runs a directory operation, with one I/O point before the change and one after.
     async fn change_names<T>(
         &self,
         operation: Operation,
@@ -304,7 +302,7 @@ impl State {
         }
     }
 
-    /// Whether a file of `id` can take `len` bytes.
+    /// Whether there is space for the file `id` to grow to `len` bytes.
     fn fits(&mut self, id: NodeId, len: u64) -> bool {
         let more = len.saturating_sub(self.tree.image(id).allocated());
         if more == 0 {
@@ -371,7 +369,8 @@ impl Disk for MemoryDisk {
                 Event::CreateDir(dir.to_owned())
             })
             .await?;
-            // Also if it was there: whoever made it may have ended before this.
+            // Sync even if the directory existed, because its creator may have exited before
+            // syncing.
             self.sync_dir(dir.parent().unwrap_or(Path::new(""))).await?;
         }
         Ok(())

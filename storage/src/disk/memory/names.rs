@@ -1,12 +1,10 @@
-//! The directories: names as they are now, names as a crash would leave them, and the
-//! changes in between.
+//! The directory tree: current entries, durable entries, and the pending changes between them.
 //!
 //! # Crash model
-//! A crash keeps a prefix of the changes of each directory, as a journaled file system
-//! does; the prefixes of two directories are independent, except that a rename from one to
-//! the other happens in both or in neither. So a file that was made may be gone, one that
-//! was removed may be back, and a renamed one may have its old name. Syncing a file does
-//! not make its name durable.
+//! A crash keeps a prefix of each directory's changes, as a journaled file system does. The
+//! prefixes of two directories are independent, except that a rename between them is atomic. A
+//! created file may therefore disappear, a removed file may reappear, and a renamed file may have
+//! its old name. Syncing a file does not make its name durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,7 +17,7 @@ use crate::disk::DirEntry;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodeId(u64);
 
-/// What a name stands for.
+/// The target of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     File(NodeId),
@@ -41,7 +39,7 @@ struct Names {
     durable: BTreeMap<String, Entry>,
 }
 
-/// Edits that happen together or not at all.
+/// Edits that are applied atomically.
 type Change = Vec<Edit>;
 
 #[derive(Clone, Debug)]
@@ -83,7 +81,7 @@ impl Tree {
             .expect("files are forgotten only by a crash")
     }
 
-    /// Makes an empty file.
+    /// Creates an empty file.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<NodeId> {
         let (dir, name) = self.place(path)?;
         if self.dirs[&dir].now.contains_key(&name) {
@@ -99,7 +97,7 @@ impl Tree {
         Ok(id)
     }
 
-    /// Makes a directory. Its parent exists. Says whether it is new.
+    /// Creates a directory in an existing parent. Returns whether it is new.
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<bool> {
         let (dir, name) = match self.find(path) {
             Ok(Entry::Dir(_)) => return Ok(false),
@@ -172,7 +170,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Makes the names in a directory durable, with what must not come apart from them.
+    /// Makes a directory's entries durable, along with the changes in other directories that they
+    /// depend on.
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let mut synced = BTreeSet::from([self.dir(path)?]);
         let mut later = Vec::new();
@@ -215,7 +214,7 @@ impl Tree {
             .sum()
     }
 
-    /// The tree as a crash at this moment leaves it.
+    /// Returns the tree as it would be after a crash now.
     pub(super) fn crash(&self, rng: &mut fastrand::Rng) -> Self {
         let mut after = self.clone();
         let mut cut = BTreeSet::new();
@@ -231,7 +230,7 @@ impl Tree {
         after
     }
 
-    /// The tree as the end of the process at this moment leaves it.
+    /// Returns the tree as it would be after the process is killed now.
     pub(super) fn kill(&self, rng: &mut fastrand::Rng) -> Self {
         let mut after = self.clone();
         for image in after.files.values_mut() {
@@ -240,7 +239,7 @@ impl Tree {
         after
     }
 
-    /// Forgets all but what is reachable by durable names.
+    /// Discards everything that is not reachable through durable entries.
     fn keep_durable(&mut self, rng: &mut fastrand::Rng) {
         let mut dirs = BTreeMap::new();
         let mut files = BTreeMap::new();
@@ -311,7 +310,7 @@ impl Tree {
         Ok(at)
     }
 
-    /// The directory that holds, or would hold, the name of `path`, and that name.
+    /// Returns the parent directory and the file name of `path`, which need not exist.
     fn place(&self, path: &Path) -> io::Result<(NodeId, String)> {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.ok_or(io::ErrorKind::InvalidInput)?;
@@ -331,7 +330,7 @@ fn set(names: &mut BTreeMap<String, Entry>, name: &str, entry: Option<Entry>) {
 mod tests {
     use super::*;
 
-    /// The names in a directory over many crashes.
+    /// Returns the distinct listings of a directory over many crashes.
     fn crashes(tree: &Tree, dir: &str) -> BTreeSet<Vec<String>> {
         let mut rng = fastrand::Rng::with_seed(7);
         (0..100)

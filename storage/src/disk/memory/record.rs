@@ -1,11 +1,12 @@
-//! A record of everything that changed a disk, to see the disk after any prefix of it.
+//! Records every change to a disk, so that its state after any prefix of the changes can be
+//! rebuilt.
 
 use std::path::PathBuf;
 
 use super::names::{NodeId, Tree};
 use crate::disk::Page;
 
-/// One change, as it was carried out.
+/// One completed change.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Create(PathBuf),
@@ -17,7 +18,7 @@ pub(super) enum Event {
     Length(NodeId, u64),
 }
 
-/// A tree and what happened to it since.
+/// An initial tree and the changes made to it since.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
     base: Tree,
@@ -40,7 +41,7 @@ impl Record {
         self.events.len()
     }
 
-    /// The tree after the first `events` changes, all of them durable.
+    /// Returns the tree after the first `events` changes, all made durable.
     pub(super) fn replay(&self, events: usize) -> Tree {
         let mut tree = self.base.clone();
         for event in &self.events[..events] {

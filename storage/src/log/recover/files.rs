@@ -1,5 +1,5 @@
-//! Which files are the log's segments: found by their names, known by their trailers, less what a
-//! compaction, a truncation or the log start has left behind.
+//! Determines which files are the log's segments, from their names and trailers, excluding
+//! leftovers from compaction, truncation and retention.
 
 use super::Recovery;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
@@ -12,14 +12,14 @@ use crate::log::seal::SPARE_SUFFIX;
 use crate::segment::{Segment, Stage};
 use millrace_model::{Offset, Timestamp};
 
-/// A segment's file, and the trailer if it ends with one.
+/// A segment file and its trailer, if it has a valid one.
 pub(super) struct SegmentFile {
     pub(super) base: Offset,
     pub(super) trailer: Option<Trailer>,
 }
 
 impl<D: Disk> Recovery<'_, D> {
-    /// The segments' base offsets, rising.
+    /// Returns the segments' base offsets in ascending order.
     pub(super) async fn list(&mut self) -> Result<Vec<Offset>, DiskError> {
         let mut bases = Vec::new();
         for entry in self.storage.disk.list(self.dir).await? {
@@ -54,8 +54,8 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(files)
     }
 
-    /// Removes segments that a compacted one before them has taken in, which a crash has left behind. Before
-    /// anything else: they are none of the log's segments any more.
+    /// Removes segments that were merged into an earlier compacted segment but survived a crash.
+    /// This runs first, because they are no longer part of the log.
     pub(super) async fn leave_out_merged(
         &mut self,
         files: Vec<SegmentFile>,
@@ -72,7 +72,7 @@ impl<D: Disk> Recovery<'_, D> {
             stays
         });
         if !merged.is_empty() {
-            // The name of the one that took them in may not be durable yet.
+            // The compacted segment's name may not be durable yet.
             self.storage.disk.sync_dir(self.dir).await?;
         }
         for base in merged {
@@ -83,8 +83,8 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(left)
     }
 
-    /// Leaves out segments that hold nothing any more: those that a truncation, begun before
-    /// the crash, takes away, the newest first, and those below the log start.
+    /// Excludes obsolete segments: those removed by a truncation that a crash interrupted, newest
+    /// first, and those below the log start offset.
     pub(super) async fn leave_out(
         &mut self,
         mut files: Vec<SegmentFile>,
@@ -106,9 +106,9 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(files)
     }
 
-    /// The place of the first segment that stays: the one that holds the log start. The one
-    /// before it stays as well while nothing else tells the state at its end, as when the
-    /// start had moved and the segment was not removed yet; it goes as any that expires.
+    /// Returns the index of the first segment to keep, normally the one that contains the log start
+    /// offset. Its predecessor is also kept if nothing else records the state at its end, as when
+    /// the start had moved but the segment was not yet deleted. Retention deletes it later.
     fn first_kept(&self, files: &[SegmentFile]) -> usize {
         let log_start = self.start.log_start;
         let below = files.partition_point(|file| file.base <= log_start);
@@ -124,8 +124,8 @@ impl<D: Disk> Recovery<'_, D> {
         live - usize::from(leads_up)
     }
 
-    /// Builds the list of segments from their trailers. One without a valid trailer is listed
-    /// as open. Ends at the first gap, which is damage.
+    /// Builds the segment list from the trailers. A segment without a valid trailer is listed as
+    /// open. The list ends at the first gap, which is damage.
     pub(super) fn list_segments(&mut self, files: &[SegmentFile]) {
         for (n, file) in files.iter().enumerate() {
             let next_base = files.get(n + 1).map(|next| next.base);
@@ -147,7 +147,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    /// Whether a sealed segment stays as it is under a truncation that was begun.
+    /// Whether a sealed segment is unaffected by a pending truncation.
     fn is_kept(&self, trailer: &Trailer) -> bool {
         self.start.truncate_to.is_none_or(|to| trailer.next <= to)
     }
@@ -171,7 +171,7 @@ fn apply_trailer(segment: &mut Segment, trailer: &Trailer) {
     segment.data_end = trailer.data_end;
     segment.max_timestamp = trailer.max_timestamp;
     segment.index = None;
-    // Segments of before this was noted do not tell.
+    // Older segments do not record their creation time.
     segment.created = match trailer.created {
         Timestamp(0) => trailer.sealed_at,
         created => created,

@@ -1,13 +1,14 @@
-//! Skips what is damaged, where nobody else has it: what stands before and behind goes on as one log.
+//! Skips damaged data that no other replica has, so that the data before and after it forms one
+//! log.
 //!
-//! Over the damaged bytes stand then a frame without records and write headers ([`crate::filler`]), so the log has no gap
-//! and every reader passes. In this order, each step durable before the next:
-//! 1. the damaged bytes are copied to a file beside the segment, for whoever wants to look at them,
-//! 2. `lost-records` tells which offsets are lost,
-//! 3. they are written over.
+//! The damaged bytes are overwritten with an empty frame and write headers ([`crate::filler`]), so
+//! the log has no gap and readers can pass. Each step is durable before the next:
+//! 1. The damaged bytes are copied to a file next to the segment, for inspection.
+//! 2. The lost offsets are recorded in `lost-records`.
+//! 3. The damaged bytes are overwritten.
 //!
-//! A crash leaves damage, which is found and skipped again. A sealed segment gets its footer anew, for an entry of its
-//! index may stand in the midst of what was damaged.
+//! After a crash, the damage is found and skipped again. A sealed segment's footer is rebuilt,
+//! because an index entry may point into the damaged range.
 
 use super::files::SegmentFile;
 use super::{Recovery, ReplayState};
@@ -21,20 +22,21 @@ use millrace_model::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Bytes that are copied or written at once.
+/// The I/O size for copying and overwriting.
 const PIECE_LEN: usize = 1 << 20;
 
-/// What is skipped, and what was before.
+/// The state of a recovery that skips damage.
 #[derive(Debug, Default)]
 pub(crate) struct Mending {
-    /// Sealed segments in which readers found damage. They are scanned; others are taken by their trailers.
+    /// Sealed segments in which readers found damage. These are scanned; the trailers of other
+    /// segments are trusted.
     pub(crate) suspects: Vec<Offset>,
-    /// Where those end, by their trailers.
+    /// The end offsets of those segments, from their trailers.
     pub(crate) ends: BTreeMap<Offset, Offset>,
 }
 
 impl<D: Disk> Recovery<'_, D> {
-    /// What was skipped earlier.
+    /// Loads the previously skipped ranges.
     pub(super) async fn read_lost_file(&mut self) -> Result<(), DiskError> {
         if !self.has_lost_file {
             return Ok(());
@@ -53,7 +55,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// Puts an empty segment where one is missing, to be filled as a damaged one is.
+    /// Creates an empty file for each missing segment, which is then filled like a damaged one.
     pub(super) async fn close_gaps(
         &mut self,
         files: Vec<SegmentFile>,
@@ -88,13 +90,13 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(whole)
     }
 
-    /// Whether the trailer of a segment is not believed.
+    /// Whether the segment must be scanned despite a valid trailer.
     pub(super) fn is_suspect(&self, base: Offset) -> bool {
         let mending = self.mending.as_ref();
         mending.is_some_and(|mending| mending.suspects.contains(&base))
     }
 
-    /// What the segment at place `n` is to the log.
+    /// Returns the role of the segment at index `n`.
     pub(super) fn role_of(&self, n: usize) -> Role {
         let next = self.segments.get(n + 1).map(|next| next.base);
         let sealed = || {
@@ -107,7 +109,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    /// Skips what is damaged in the segment at place `n`, which is about to be scanned.
+    /// Skips the damage in the segment at index `n` before it is scanned.
     pub(super) async fn mend_segment(
         &mut self,
         n: usize,
@@ -120,7 +122,7 @@ impl<D: Disk> Recovery<'_, D> {
         let mut before = None;
         while let Some(damage) = self.find_damage(n, latest).await? {
             if before >= Some(damage.bytes.start) {
-                // It would be found for ever. The scan refuses it.
+                // No progress was made. Stop, and let the scan latch the log.
                 return Ok(());
             }
             before = Some(damage.bytes.start);
@@ -129,7 +131,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// The first damage in a segment that can be skipped.
+    /// Returns the first skippable damage in a segment.
     async fn find_damage(
         &self,
         n: usize,
@@ -163,7 +165,7 @@ impl<D: Disk> Recovery<'_, D> {
                 epoch,
                 begins_write: !scanner.is_in_write(),
             }),
-            // Nothing follows in this segment: it ends with what is lost.
+            // No valid data follows, so the lost range extends to the segment's end.
             (None, Some(end)) => Some(Damage {
                 bytes: from..from.plus(Damage::least_len(&(finding.expected..end))),
                 offsets: finding.expected..end,
@@ -201,7 +203,7 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// Copies the damaged bytes to a file of their own, unless one is there or the disk has no room.
+    /// Copies the damaged bytes to a separate file, unless it already exists or the disk is full.
     async fn keep_damaged(
         &self,
         file: &D::File,
@@ -228,10 +230,10 @@ impl<D: Disk> Recovery<'_, D> {
             copy.sync().await
         };
         match copying.await {
-            // A skip that a crash has interrupted.
+            // The copy is from a skip that a crash interrupted.
             Err(error) if error.source.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) if error.is_full() => {
-                // Perhaps it was not even made.
+                // The file may not have been created.
                 let _ = disk.remove_file(&path).await;
                 Ok(())
             }
@@ -250,7 +252,7 @@ impl<D: Disk> Recovery<'_, D> {
         write_lost_file(self.storage, self.dir, self.seed, &self.lost).await
     }
 
-    /// Writes over the damage. The rest of its first and last block stays as it is.
+    /// Overwrites the damaged range, preserving the rest of its first and last blocks.
     async fn fill(&self, file: &D::File, damage: &Damage) -> Result<(), DiskError> {
         let (from, to) = (damage.bytes.start, damage.bytes.end);
         let filler = Filler::new(damage, self.seed, file.len().await?, self.now);
@@ -272,7 +274,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 }
 
-/// Replaces `lost-records`, durably and at once.
+/// Replaces `lost-records` atomically and durably.
 pub(in crate::log) async fn write_lost_file<D: Disk>(
     storage: &Shared<D>,
     dir: &Path,
