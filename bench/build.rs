@@ -1,9 +1,9 @@
-//! Notes the commit that this is built from, for the reports.
+//! Records the commit of this build, for use in reports.
 
 use std::path::Path;
 use std::process::Command;
 
-/// What the bench consists of, from here: when any of it changes, the commit may be dirty.
+/// Source paths, relative to this crate. A change in any of them can make the commit dirty.
 const SOURCES: [&str; 6] = [
     "src",
     "../engine",
@@ -18,7 +18,8 @@ fn main() {
     if std::env::var_os("MILLRACE_COMMIT").is_some() {
         return; // the build is told
     }
-    // The log of HEAD changes with each commit and checkout. Cargo would run this each time for a file that is not there.
+    // The reflog of HEAD changes with every commit and checkout. Missing paths are skipped because
+    // Cargo would rerun this script on every build for them.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).unwrap_or_default();
     for source in SOURCES.into_iter().chain([log.as_str()]) {
         if !source.is_empty() && Path::new(source).exists() {

@@ -1,4 +1,4 @@
-//! Reports of several runs side by side, as text and as a page.
+//! Compares the reports of several runs, as a text table and as an HTML page.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -7,11 +7,11 @@ use crate::BenchError;
 use crate::html;
 use crate::report::Report;
 
-/// Reads reports that `--json` printed. `LABEL=FILE` gives one another name; those that would have the same
-/// name are told apart by their files.
+/// Reads reports written by `--json`. `LABEL=FILE` relabels a report. Duplicate labels are prefixed
+/// with the file name.
 ///
 /// # Errors
-/// A file that cannot be read, or is no report.
+/// A file cannot be read or is not a report.
 pub fn read(names: &[String]) -> Result<Vec<Report>, BenchError> {
     let read: Result<Vec<_>, _> = names.iter().map(|name| read_one(name)).collect();
     let mut reports = read?;
@@ -43,7 +43,7 @@ fn read_one(name: &str) -> Result<Report, BenchError> {
     Ok(report)
 }
 
-/// A table with a column for each report.
+/// Returns a text table with one column per report.
 #[must_use]
 pub fn table(reports: &[Report]) -> String {
     let mut rows = vec![(

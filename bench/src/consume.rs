@@ -1,5 +1,5 @@
-//! Consumers alone: they read a topic that was filled before, all of it; or, at the tail, what
-//! producers send meanwhile.
+//! The `consume` mode: consumers read a prefilled topic in full, or follow the tail while producers
+//! write.
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -20,12 +20,11 @@ use crate::{mixed, transport};
 /// Batches in flight while the topic is filled.
 const FILL_IN_FLIGHT: usize = 16;
 
-/// Fills the topic and reads it back, or reads what is sent meanwhile. The broker has just
-/// written what it is asked for; what its caches do not hold comes from the device, and after
-/// a restart (`--cold`) that is everything.
+/// Fills the topic and reads it back, or follows the tail. The data was just written, so it may be
+/// served from the broker's caches; after a restart (`--cold`) all of it comes from the device.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses the topic.
+/// The broker is unreachable or rejects the topic.
 pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let mut target = Target::open(load).await?;
     let measured = match load.start(Kind::Consume) {
@@ -46,7 +45,7 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
     let meters = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::all(), Goal::Records(whole), meters);
     let (_tell, finish) = watch::channel(Finish::At(ends.into()));
-    // Opening is part of reading: the broker sends as soon as a stream is open.
+    // Opening is measured too, because the broker starts sending as soon as a stream is open.
     let mut consumers = JoinSet::new();
     for who in assigned {
         let reader = read::open(target, &topics, who, load, StartFrom::Beginning).await?;
@@ -58,10 +57,10 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
     Ok(measured)
 }
 
-/// Fills all partitions alike, and empties the broker's caches if the load wants that.
+/// Fills all partitions evenly. With `--cold`, then restarts the broker to empty its caches.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses.
+/// The broker is unreachable or rejects a request.
 pub(crate) async fn fill(
     target: &mut Target,
     topics: &BenchTopics,
@@ -126,7 +125,8 @@ impl Filler<'_> {
     }
 }
 
-/// Whether there was another answer. A batch that was refused would be missed later.
+/// Returns whether another acknowledgement arrived. A rejected batch is an error, because consumers
+/// would later wait for it.
 async fn stored(acks: &mut transport::Acknowledgements) -> Result<bool, BenchError> {
     match acks.next().await? {
         None => Ok(false),
@@ -135,7 +135,7 @@ async fn stored(acks: &mut transport::Acknowledgements) -> Result<bool, BenchErr
     }
 }
 
-/// What is still to be put into one partition.
+/// The amount that remains to be written to one partition.
 enum Left {
     Bytes(u64),
     Records(u64),

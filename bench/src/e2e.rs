@@ -1,4 +1,4 @@
-//! Producers and consumers together: each value carries when it was due.
+//! The `e2e` mode: producers and consumers run together, and each value carries its scheduled time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::stage::{Run, close, joined, tidy};
 use crate::target::{BenchTopics, Target};
 use crate::window::Window;
 
-/// How long the broker may take to say where its partitions end. One that has died says nothing.
+/// Timeout for listing the end offsets, in case the broker has died.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs producers and consumers, until all that was acknowledged was read.
+/// Runs producers and consumers until every acknowledged record has been consumed.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses the topic.
+/// The broker is unreachable or rejects the topic.
 pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let target = Target::open(load).await?;
     let measured = run_on(&target, load).await?;
@@ -31,7 +31,7 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
 
 pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
-    // The topics are new: their beginning is their tail.
+    // The topics are empty, so the beginning is also the tail.
     let readers = read::open_all(target, &topics, load, StartFrom::Beginning).await?;
     let producers = produce::open(target, &topics, load, Stamping::Each).await?;
     let meters = (target.meter(load)?, target.probe());
@@ -47,7 +47,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
         }
     };
     let unread = matches!(told, Finish::Now);
-    // Consumers that have failed are gone; their tallies say why.
+    // Failed consumers have already exited; their tallies hold the error.
     let _ = tell.send(told);
     tally.merge(&joined(consumers).await);
     if unread {
@@ -58,7 +58,8 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     Ok(measured)
 }
 
-/// How far consumers are to read; or why not, unless the producers have said it.
+/// Returns the offsets at which consumers stop. The error is `None` if the producers have already
+/// reported the failure.
 async fn told(
     target: &Target,
     topics: &BenchTopics,
@@ -72,10 +73,10 @@ async fn told(
     found.unwrap_or(Err(silent)).map_err(Some)
 }
 
-/// Where each partition ends.
+/// Returns the end offset of each partition.
 ///
 /// # Errors
-/// The broker cannot be reached or refuses.
+/// The broker is unreachable or rejects the request.
 pub(crate) async fn ends(target: &Target, topics: &BenchTopics) -> Result<Vec<Offset>, BenchError> {
     let mut ends = Vec::new();
     for place in topics.places() {
@@ -84,7 +85,8 @@ pub(crate) async fn ends(target: &Target, topics: &BenchTopics) -> Result<Vec<Of
     Ok(ends)
 }
 
-/// Records that were acknowledged and reached no consumer, where each has one.
+/// Returns the number of acknowledged records that were not consumed, or 0 if partitions have more
+/// than one consumer.
 fn not_read(tally: &Tally, load: &Load) -> u64 {
     match load.consumers() <= load.places() {
         true => tally.acked.records.saturating_sub(tally.delivered.records),

@@ -1,4 +1,4 @@
-//! A broker inside this process.
+//! Runs a broker inside the benchmark process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use millrace_engine::{Broker, RunningBroker};
 use crate::BenchError;
 use crate::options::Load;
 
-/// A broker inside this process, unpinned: it shares the cores with the load.
+/// An in-process broker. It is not pinned and shares the cores with the load generator.
 pub(crate) struct Embedded {
     broker: RunningBroker,
     certificate: PathBuf,
 }
 
 impl Embedded {
-    /// Starts it on a directory under `scratch`, or anew on what it left there.
+    /// Starts the broker with its data directory under `scratch`, reusing any existing data.
     pub(crate) fn start(load: &Load, scratch: &Path) -> Result<Self, BenchError> {
         let refused = |error: &dyn std::fmt::Display| BenchError::Embedded(error.to_string());
         let data_dir = scratch.join("data");

@@ -1,12 +1,12 @@
-//! What a producer does, without doing it: which batch goes out when, and what its answer counts
-//! for. Time comes in as an argument, so the same code runs against a broker and, in the tests,
-//! against a synthetic one on a clock that nobody waits for.
+//! The producer's state machine: decides when each batch is sent and accounts for its
+//! acknowledgement. It does no I/O and takes the time as an argument, so the same code runs against
+//! a broker and, in tests, against a synthetic server in virtual time.
 //!
-//! A batch is measured from when its records were due, whatever held it up: the places of those in
-//! flight, the transport, the broker. What is never answered is not left out: it counts as lost,
-//! and when the run ends before the answer, with the time that it had waited.
+//! Latency is measured from the scheduled time of the records, regardless of what delayed them: the
+//! in-flight limit, the transport or the broker. An unacknowledged batch counts as lost. If the run
+//! ends first, the time it has waited is also recorded as its latency.
 //!
-//! **Invariant:** each batch that is offered is answered, lost, or still here.
+//! **Invariant:** every offered batch is acknowledged, lost or still pending.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,23 +18,23 @@ use crate::measure::Tally;
 use crate::pace::Parcel;
 use crate::window::Window;
 
-/// One producer. It has a lane for each of its partitions; batches take them in turn, and within
-/// a lane answers come in the order of the batches.
+/// The state of one producer, with one lane per partition. Batches are assigned to lanes
+/// round-robin, and acknowledgements arrive in order within a lane.
 #[derive(Debug)]
 pub struct Flow {
     window: Window,
-    /// Batches in flight at most, over all lanes.
+    /// Maximum number of batches in flight, across all lanes.
     limit: usize,
     backlog: VecDeque<Parcel>,
     lanes: Vec<VecDeque<Parcel>>,
     in_flight: usize,
-    /// Batches that were offered: the number of the next one.
+    /// Number of batches offered, which is also the number of the next batch.
     offered: u64,
     tally: Tally,
 }
 
 impl Flow {
-    /// A producer of this many partitions.
+    /// Creates a producer for `lanes` partitions.
     #[must_use]
     pub fn new(window: Window, limit: usize, lanes: usize) -> Self {
         Self {
@@ -48,31 +48,31 @@ impl Flow {
         }
     }
 
-    /// A batch can be sent, as soon as there is a place for it.
+    /// Queues a batch to be sent once the in-flight limit allows it.
     pub fn offer(&mut self, parcel: Parcel) {
         self.offered = parcel.number + 1;
         self.backlog.push_back(parcel);
     }
 
-    /// The number of the batch that is offered next.
+    /// Returns the number of the next batch to be offered.
     #[must_use]
     pub fn offered(&self) -> u64 {
         self.offered
     }
 
-    /// Whether a batch may be sent at once.
+    /// Returns whether the in-flight limit allows another batch.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.in_flight < self.limit
     }
 
-    /// Batches of a lane that are sent and not answered.
+    /// Returns the number of unacknowledged batches on a lane.
     #[must_use]
     pub fn in_flight_on(&self, lane: usize) -> usize {
         self.lanes.get(lane).map_or(0, VecDeque::len)
     }
 
-    /// The batch that is sent now, and its lane.
+    /// Returns the next batch to send and its lane, if one may be sent now.
     pub fn send_next(&mut self) -> Option<(usize, Parcel)> {
         if !self.has_room() {
             return None;
@@ -84,8 +84,8 @@ impl Flow {
         Some((lane, parcel))
     }
 
-    /// The first batch in flight on a lane was answered. Says how many records of it count, or
-    /// nothing when there was none.
+    /// Handles the acknowledgement of the oldest batch in flight on a lane. Returns the number of
+    /// its records in the measurement window, or `None` if no batch was in flight.
     pub fn answered(&mut self, lane: usize, now: Duration, code: ErrorCode) -> Option<u64> {
         let parcel = self.take(lane)?;
         if code != ErrorCode::None {
@@ -95,14 +95,13 @@ impl Flow {
         Some(self.count(&parcel, now, |due| Some(now.saturating_sub(due))))
     }
 
-    /// The first batch in flight on a lane has left, and nobody will answer.
+    /// Completes the oldest batch in flight on a lane without an acknowledgement (`acks=0`).
     pub fn left(&mut self, lane: usize, now: Duration) -> Option<u64> {
         let parcel = self.take(lane)?;
         Some(self.count(&parcel, now, |_| None))
     }
 
-    /// The connection broke: what is here is lost, and nothing can be said of how long it would
-    /// have taken.
+    /// Handles a broken connection: all pending batches count as lost, with no latency recorded.
     pub fn broken(&mut self, now: Duration, reason: impl fmt::Display) {
         self.tally.error(reason);
         let at = now.as_secs_f64() - self.window.from.as_secs_f64();
@@ -110,14 +109,15 @@ impl Flow {
         self.lose(|_, _| {});
     }
 
-    /// The run ends before its time, by who began it. What is here is nobody's fault.
+    /// Handles an interruption by the user: pending batches are discarded and do not count as lost.
     pub fn interrupted(&mut self) {
         self.lanes.iter_mut().for_each(VecDeque::clear);
         self.backlog.clear();
         self.in_flight = 0;
     }
 
-    /// The run waits no longer: what is here is lost, after it waited at least until now.
+    /// Stops waiting: all pending batches count as lost, and the time waited so far is recorded as
+    /// their latency.
     pub fn give_up(&mut self, now: Duration) {
         let from = self.window.from;
         self.lose(|tally, due| {
@@ -126,7 +126,7 @@ impl Flow {
         });
     }
 
-    /// What it did.
+    /// Returns the producer's counters.
     #[must_use]
     pub fn into_tally(self) -> Tally {
         self.tally
@@ -179,8 +179,8 @@ impl Flow {
     }
 }
 
-/// The records of a batch by when they were due, with their value bytes: all of them at once, or
-/// one by one.
+/// Groups the records of a batch by scheduled time, as `(time, records, value bytes)`. There is
+/// either one group or one per record.
 fn due_together(parcel: &Parcel) -> impl Iterator<Item = (Duration, u64, u64)> {
     let records = u64::from(parcel.records);
     let groups = match parcel.apart.is_zero() {

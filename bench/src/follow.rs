@@ -1,8 +1,8 @@
-//! Streams of a partition that follow its leader, as the clients of applications do: when another broker takes over in good
-//! order, because replicas move or a broker stops, the load goes on there, and what that took is in its latencies. A
-//! broker that dies ends the run all the same.
+//! Partition streams that follow the leader, as application clients do. After an orderly leader
+//! change (a reassignment or a controlled shutdown), the load continues on the new leader and the
+//! delay shows in the latencies. A broker crash still ends the run.
 //!
-//! What was sent and not answered is sent again, so it may be stored twice.
+//! Unacknowledged batches are resent, so they may be stored twice.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,20 +16,20 @@ use millrace_model::{ErrorCode, LogId};
 /// The sending half of a producer.
 pub(crate) struct FollowingSender(Arc<Route>);
 
-/// The receiving half.
+/// The receiving half of a producer.
 pub(crate) struct FollowingAcks {
     route: Arc<Route>,
     acks: AckReceiver,
 }
 
-/// What both halves know of the way to the leader.
+/// The route to the leader, shared by both halves.
 struct Route {
     client: Client,
     log: LogId,
     acks: Acks,
-    /// Held while something is sent, and while the leader is looked for.
+    /// Locked while sending and during leader discovery.
     stream: tokio::sync::Mutex<Stream>,
-    /// Frames that were sent, the first of which is answered next.
+    /// Frames sent but not yet acknowledged, oldest first.
     unanswered: Mutex<VecDeque<Bytes>>,
 }
 
@@ -38,10 +38,10 @@ struct Stream {
     is_finished: bool,
 }
 
-/// Opens a producer of a partition.
+/// Opens a producer for a partition.
 ///
 /// # Errors
-/// As for [`Client::produce_stream`].
+/// Same as [`Client::produce_stream`].
 pub(crate) async fn produce(
     client: &Client,
     log: LogId,
@@ -70,12 +70,12 @@ fn has_moved(code: ErrorCode) -> bool {
 
 impl Route {
     fn unanswered(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
-        // Nothing that holds the lock panics half way through a change.
+        // No lock holder panics in the middle of an update, so poisoning can be ignored.
         let unanswered = self.unanswered.lock();
         unanswered.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Goes on at the present leader, with what the former one did not answer.
+    /// Switches to the current leader and resends the unacknowledged frames.
     async fn follow(&self) -> Result<AckReceiver, ClientError> {
         let mut stream = self.stream.lock().await;
         loop {
@@ -113,13 +113,13 @@ impl FollowingSender {
             route.unanswered().push_back(frame.clone());
         }
         match stream.frames.send(frame).await {
-            // The other half learns of it, too, and sends it to the next leader.
+            // The receiving half gets the same error and resends the frame to the new leader.
             Err(error) if is_answered && has_moved(error.code()) => Ok(()),
             sent => sent,
         }
     }
 
-    /// Says that no frame follows.
+    /// Signals the end of the stream.
     pub(crate) async fn finish(&mut self) {
         let mut stream = self.0.stream.lock().await;
         stream.is_finished = true;
@@ -128,7 +128,7 @@ impl FollowingSender {
 }
 
 impl FollowingAcks {
-    /// What became of the next frame, or `None` after the last one.
+    /// Returns the result of the next frame, or `None` after the last one.
     pub(crate) async fn next(&mut self) -> Result<Option<ErrorCode>, ClientError> {
         loop {
             let answer = self.acks.next().await;
@@ -151,16 +151,16 @@ impl FollowingAcks {
 pub(crate) struct FollowingFrames {
     client: Client,
     log: LogId,
-    /// Where it goes on.
+    /// The position to resume from.
     from: OffsetSpec,
     frames: FrameReceiver,
 }
 
 impl FollowingFrames {
-    /// Opens one.
+    /// Opens a consumer for a partition.
     ///
     /// # Errors
-    /// As for [`Client::consume_stream`].
+    /// Same as [`Client::consume_stream`].
     pub(crate) async fn open(
         client: &Client,
         log: LogId,
@@ -175,12 +175,12 @@ impl FollowingFrames {
         })
     }
 
-    /// The log that it reads.
+    /// Returns the log being read.
     pub(crate) fn log(&self) -> LogId {
         self.log
     }
 
-    /// The next frame, or `None` when the broker has ended the stream.
+    /// Returns the next frame, or `None` once the broker has ended the stream.
     pub(crate) async fn next(&mut self) -> Result<Option<ReceivedFrame>, ClientError> {
         loop {
             match self.frames.next().await {

@@ -1,5 +1,5 @@
-//! A distribution in HdrHistogram's text form (`.hgrm`), which its plotters read. Values are in
-//! milliseconds.
+//! Writes a latency distribution in HdrHistogram's text format (`.hgrm`), for its plotting tools.
+//! Values are in milliseconds.
 
 use std::io::{self, Write};
 
@@ -8,7 +8,7 @@ use crate::report::Summary;
 /// Writes the distribution.
 ///
 /// # Errors
-/// `out` fails.
+/// Writing to `out` fails.
 pub fn write(out: &mut impl Write, latency: &Summary) -> io::Result<()> {
     writeln!(
         out,

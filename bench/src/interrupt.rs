@@ -1,5 +1,6 @@
-//! SIGINT and SIGTERM. The first ends what is measured, whose report is then that of a shorter run; where nothing is
-//! measured, or at the second, everything is given up. Either way what the bench has made is removed.
+//! Handles SIGINT and SIGTERM. The first signal ends the measurement early, and the shortened run
+//! is reported. A second signal, or a signal outside a measurement, aborts. In both cases the
+//! benchmark removes what it created.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,30 +12,30 @@ use crate::BenchError;
 
 static TOLD: LazyLock<watch::Sender<u32>> = LazyLock::new(|| watch::channel(0).0);
 
-/// Whether a run is measured now, whose report is worth to be finished.
+/// Whether a measurement is in progress, so that its report should still be completed.
 static MEASURES: AtomicBool = AtomicBool::new(false);
 
-/// Completes with the first signal.
+/// Waits for the first signal.
 pub(crate) async fn asked() {
     let mut told = TOLD.subscribe();
-    // The sender is a static.
+    // Cannot fail: the sender is a static.
     let _ = told.wait_for(|told| *told > 0).await;
 }
 
-/// Whether there was a signal.
+/// Returns whether a signal has been received.
 pub(crate) fn is_asked() -> bool {
     *TOLD.borrow() > 0
 }
 
-/// From now on, or until now, something is measured.
+/// Marks the start or the end of a measurement.
 pub(crate) fn measures(now: bool) {
     MEASURES.store(now, Ordering::Relaxed);
 }
 
-/// Does `work`, unless a signal ends it.
+/// Runs `work` unless a signal aborts it.
 ///
 /// # Errors
-/// Those of the work; a signal; the system does not hand over signals.
+/// `work` fails, a signal aborts it, or the signal handlers cannot be installed.
 pub async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, BenchError>>,
 ) -> Result<T, BenchError> {

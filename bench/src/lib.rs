@@ -1,16 +1,16 @@
-//! `millrace-bench`: loads a broker and says what it did.
+//! `millrace-bench`: generates load on a broker and reports the results.
 //!
-//! Producers send prepared batches over raw streams, so that the load costs as little as it
-//! can on the machine that it shares with the broker. Latencies go to one HdrHistogram over all
-//! clients, and by the second into a series. In an open loop (`--rate`) a latency counts from when its
-//! batch was due, so a stall of the broker is seen by every batch that it delayed; in a closed
-//! loop from when it was sent.
+//! Producers send prebuilt batches over raw streams, to use as little as possible of a machine
+//! shared with the broker. Latencies are recorded in one HdrHistogram for all clients and in a
+//! per-second series. In an open loop (`--rate`), latency is measured from the batch's scheduled
+//! time, so a broker stall affects every batch that it delayed. In a closed loop it is measured
+//! from the send time.
 //!
-//! What is sent when, and what it counts for, is decided by machines that do no input or output and
-//! read no clock: [`shape`], [`pace`], [`flow`], and the search of [`ramp`]. So the bench is checked
-//! against a server whose latencies are known (`tests/synthetic.rs`).
+//! Scheduling and accounting are done by state machines that do no I/O and read no clock:
+//! [`shape`], [`pace`], [`flow`] and the search in [`ramp`]. This lets `tests/synthetic.rs` check
+//! the benchmark against a server with known latencies.
 //!
-//! What the machine could do at most is measured by [`limits`], without a broker.
+//! [`limits`] measures the limits of the machine itself, without a broker.
 
 pub mod compare;
 pub mod consume;
@@ -45,42 +45,42 @@ pub mod window;
 
 pub use kafka::KafkaError;
 
-/// Why a run could not be done.
+/// An error that prevented a run.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// The broker, or the way to it.
+    /// An error from the native client: the broker or the connection failed.
     #[error(transparent)]
     Client(#[from] millrace_client::ClientError),
-    /// A broker that is reached over the Kafka protocol.
+    /// An error from the Kafka client.
     #[error(transparent)]
     Kafka(#[from] KafkaError),
     /// The embedded broker did not start.
     #[error("the embedded broker did not start: {0}")]
     Embedded(String),
-    /// A file or directory.
+    /// An I/O error on a file or directory.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// A report that cannot be read.
+    /// A report could not be read.
     #[error("{file}: {why}")]
     Report {
-        /// The file that it should be in.
+        /// The path of the report.
         file: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// A signal ended it before there was anything to report.
+    /// A signal ended the run before there was anything to report.
     #[error("interrupted")]
     Interrupted,
-    /// The broker did not do something in time.
+    /// The broker did not respond in time.
     #[error("the broker did not answer: {0}")]
     Unanswered(&'static str),
-    /// The broker refused what a topic was to be filled with.
+    /// The broker rejected a batch while the topic was being filled.
     #[error("the broker refused a batch while the topic was filled: {0}")]
     Fill(millrace_model::ErrorCode),
-    /// What the machine can do could not be measured.
+    /// The machine's limits could not be measured.
     #[error("limits: {0}")]
     Limits(String),
-    /// The options do not fit together.
+    /// The options conflict.
     #[error("{0}")]
     Options(String),
     /// A record batch could not be built.

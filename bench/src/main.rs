@@ -1,4 +1,5 @@
-//! `millrace-bench`: see the crate's documentation.
+//! The `millrace-bench` program: parses the command line, runs the selected mode and prints its
+//! report.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -19,11 +20,11 @@ use millrace_bench::{
 };
 use millrace_engine::device_memory::DeviceMemory;
 
-/// As the broker's own binary has it, for the embedded one.
+/// The broker binary's allocator, for the embedded broker.
 #[global_allocator]
 static ALLOCATOR: DeviceMemory = DeviceMemory;
 
-/// The exit code of options that do not fit together, as of those that cannot be parsed.
+/// Exit code for conflicting options, the same as for options that fail to parse.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -49,7 +50,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A runtime of so many threads, or as many as there are cores.
+/// Builds a runtime with `threads` workers, by default one per core.
 fn runtime(threads: Option<NonZeroUsize>) -> std::io::Result<tokio::runtime::Runtime> {
     let threads = threads.map_or_else(std::thread::available_parallelism, Ok);
     tokio::runtime::Builder::new_multi_thread()
@@ -65,7 +66,7 @@ fn run(kind: Kind, load: &Load) -> Result<ExitCode, BenchError> {
     show(load, &report)
 }
 
-/// The run, and where asked for the limits of the machine around it.
+/// Runs the load and, with `--limits`, measures the machine's limits before and after it.
 async fn within_limits(kind: Kind, load: &Load) -> Result<Report, BenchError> {
     let limits = Around::begin(kind, load).await?;
     let mut report = measure(kind, load).await?;
@@ -88,8 +89,8 @@ async fn measure(kind: Kind, load: &Load) -> Result<Report, BenchError> {
     Ok(Report::new(kind, load, &measured?))
 }
 
-/// A run with errors, or one that missed its rate, is shown and fails. The report is printed
-/// before any file is written, so that a file that cannot be takes nothing of it.
+/// Prints the report, then writes the requested files, so that a write error cannot lose the
+/// report. The exit code is a failure if the run had errors or missed its rate.
 fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
     let mut out = std::io::stdout().lock();
     if load.json {
@@ -113,7 +114,7 @@ fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
     })
 }
 
-/// Whether the file could be written; says so where it could not.
+/// Writes a file and returns whether that succeeded. Prints the error otherwise.
 fn wrote(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> bool {
     let written = File::create(path).and_then(|file| {
         let mut file = BufWriter::new(file);

@@ -1,5 +1,5 @@
-//! What clients count while they run: latencies, and the same by the second. Everything adds up
-//! over clients; histograms are added, never averaged.
+//! Client-side counters and latencies, in total and per second. All values are summed across
+//! clients; histograms are merged, never averaged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,28 +9,28 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Latencies up to one minute are told apart; longer ones count as one minute, and the
-/// true maximum is kept beside.
+/// Longer latencies are clamped to one minute in the histogram. The true maximum is stored
+/// separately.
 const HIGHEST_NANOS: u64 = 60_000_000_000;
 
 /// Three digits: an error below 0.1 % at every latency.
 const DIGITS: u8 = 3;
 
-/// Two digits for one bucket of a series, of which there are many: an error below 1 %.
+/// Two digits for series buckets, because there are many: an error below 1 %.
 const SERIES_DIGITS: u8 = 2;
 
-/// Buckets that a series has at most. A chart shows no more, and each holds a histogram.
+/// Maximum number of buckets in a series. A chart cannot show more, and each holds a histogram.
 const MAX_BUCKETS: usize = 600;
 
-/// How long a bucket of a series is, as long as the run has no more than [`MAX_BUCKETS`].
+/// Initial bucket width, used until the run needs more than [`MAX_BUCKETS`].
 const FIRST_WIDTH: Duration = Duration::from_secs(1);
 
-/// A quantile as it is written: `p99.9`.
+/// A quantile in percentile notation, such as `p99.9`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quantile(f64);
 
 impl Quantile {
-    /// It, between 0 and 1.
+    /// Returns the quantile as a fraction between 0 and 1.
     #[must_use]
     pub fn share(self) -> f64 {
         self.0 / 100.0
@@ -69,7 +69,7 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Counts one.
+    /// Records one latency.
     pub fn record(&mut self, latency: Duration) {
         let nanos = as_nanos(latency);
         self.histogram
@@ -78,7 +78,7 @@ impl Latencies {
         self.max = self.max.max(nanos);
     }
 
-    /// Counts all of `other` too.
+    /// Adds the latencies of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.histogram
             .add(&other.histogram)
@@ -86,37 +86,37 @@ impl Latencies {
         self.max = self.max.max(other.max);
     }
 
-    /// How many were counted.
+    /// Returns the number of recorded latencies.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.histogram.len()
     }
 
-    /// The latency at a quantile between 0 and 1.
+    /// Returns the latency at a quantile between 0 and 1.
     #[must_use]
     pub fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_nanos(self.histogram.value_at_quantile(quantile).min(self.max))
     }
 
-    /// The longest, also where it is beyond what the histogram tells apart.
+    /// Returns the exact maximum, even beyond the histogram's range.
     #[must_use]
     pub fn max(&self) -> Duration {
         Duration::from_nanos(self.max)
     }
 
-    /// The histogram, in nanoseconds.
+    /// Returns the histogram, in nanoseconds.
     #[must_use]
     pub fn histogram(&self) -> &Histogram<u64> {
         &self.histogram
     }
 }
 
-/// What happened in one stretch of the measured time.
+/// The measurements of one time interval.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    /// Records of that time.
+    /// Number of records in the interval.
     pub records: u64,
-    /// Their value bytes.
+    /// Value bytes of those records.
     pub bytes: u64,
     latencies: Histogram<u32>,
     max: u64,
@@ -152,22 +152,22 @@ impl Bucket {
         self.max = self.max.max(other.max);
     }
 
-    /// The latency at a quantile between 0 and 1, or `None` when none was measured.
+    /// Returns the latency at a quantile between 0 and 1, or `None` if the bucket has no latencies.
     #[must_use]
     pub fn quantile(&self, quantile: f64) -> Option<Duration> {
         let nanos = self.latencies.value_at_quantile(quantile).min(self.max);
         (!self.latencies.is_empty()).then(|| Duration::from_nanos(nanos))
     }
 
-    /// The longest latency, or `None` when none was measured.
+    /// Returns the maximum latency, or `None` if the bucket has no latencies.
     #[must_use]
     pub fn max(&self) -> Option<Duration> {
         (!self.latencies.is_empty()).then(|| Duration::from_nanos(self.max))
     }
 }
 
-/// What happened by the second. A long run has buckets of 2, 4, 8 and so on seconds instead,
-/// so that it never has more than [`MAX_BUCKETS`].
+/// A time series with one-second buckets. For a long run the width doubles as needed to stay within
+/// [`MAX_BUCKETS`].
 #[derive(Clone, Debug)]
 pub struct Series {
     width: Duration,
@@ -184,19 +184,19 @@ impl Default for Series {
 }
 
 impl Series {
-    /// How long each bucket is.
+    /// Returns the width of a bucket.
     #[must_use]
     pub fn width(&self) -> Duration {
         self.width
     }
 
-    /// The buckets from the start of the measurement on, empty ones among them.
+    /// Returns all buckets since the start of the measurement, including empty ones.
     #[must_use]
     pub fn buckets(&self) -> &[Bucket] {
         &self.buckets
     }
 
-    /// The bucket of a time since the start of the measurement.
+    /// Returns the bucket for a time relative to the start of the measurement.
     fn at(&mut self, time: Duration) -> &mut Bucket {
         while self.index(time) >= MAX_BUCKETS {
             self.coarsen();
@@ -240,27 +240,27 @@ impl Series {
     }
 }
 
-/// Records that reached one point of their way: the acknowledgement, or the consumer.
+/// Measurements of the records that reached one point: acknowledgement or delivery.
 #[derive(Clone, Debug, Default)]
 pub struct Track {
-    /// From send (or schedule) to that point.
+    /// Latency from the send (or scheduled) time to that point.
     pub latencies: Latencies,
-    /// The same by the second.
+    /// The same measurements per second.
     pub series: Series,
-    /// Records.
+    /// Number of records.
     pub records: u64,
-    /// Their value bytes.
+    /// Value bytes of those records.
     pub bytes: u64,
-    /// When the last of them got there, since the start of the measurement.
+    /// Arrival time of the last record, relative to the start of the measurement.
     pub until: Duration,
-    /// Records that got there while it was measured, whenever they were due: what was reached of
-    /// a rate that is too high.
+    /// Records that arrived during the measurement window, regardless of their scheduled time.
+    /// Gives the achieved rate when the requested rate is too high.
     pub arrived: u64,
 }
 
 impl Track {
-    /// Counts records that belong to `time` since the start of the measurement; their
-    /// latency is measured once, for they came as one batch.
+    /// Counts records at `time`, relative to the start of the measurement. The latency is recorded
+    /// once because they arrived as one batch.
     pub fn count(&mut self, time: Duration, records: u64, bytes: u64, latency: Option<Duration>) {
         self.records += records;
         self.bytes += bytes;
@@ -273,13 +273,13 @@ impl Track {
         }
     }
 
-    /// Counts a latency that is at least this long: what it is of never got there.
+    /// Records the time waited for records that never arrived, as a lower bound of their latency.
     pub fn overdue(&mut self, time: Duration, waited: Duration) {
         self.series.at(time).record(waited);
         self.latencies.record(waited);
     }
 
-    /// Adds what another client counted.
+    /// Adds another client's measurements.
     pub fn merge(&mut self, other: &Self) {
         self.latencies.merge(&other.latencies);
         self.series.merge(&other.series);
@@ -290,25 +290,25 @@ impl Track {
     }
 }
 
-/// Records that belong to the measurement and did not get where they should.
+/// Records in the measurement window that did not reach their destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lost {
-    /// Records that were sent and never answered.
+    /// Records sent but never acknowledged.
     pub unanswered: u64,
-    /// Records that were due and never sent.
+    /// Records scheduled but never sent.
     pub unsent: u64,
-    /// Records that were to reach a consumer and did not.
+    /// Records that should have reached a consumer but did not.
     pub undelivered: u64,
-    /// When the first connection broke, in seconds from the start of the measurement; negative
-    /// in the warm-up.
+    /// Time of the first connection failure, in seconds from the start of the measurement. Negative
+    /// during the warm-up.
     pub broken_at: Option<f64>,
-    /// When the last answer came, where a connection broke: it may take long to notice.
+    /// Time of the last response, if a connection failed. The failure may be detected much later.
     #[serde(default)]
     pub last_answer_at: Option<f64>,
 }
 
 impl Lost {
-    /// Whether nothing was.
+    /// Returns whether nothing was lost.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Self::default()
@@ -323,21 +323,21 @@ impl Lost {
     }
 }
 
-/// What one client did in the measured time; adds up over clients.
+/// One client's results in the measurement window. Tallies can be merged.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// Records acknowledged.
     pub acked: Track,
     /// Records that reached a consumer.
     pub delivered: Track,
-    /// Records that did not get there.
+    /// Records that were lost.
     pub lost: Lost,
-    /// Batches refused and connections lost, by reason.
+    /// Counts of rejected batches and lost connections, by reason.
     pub errors: BTreeMap<String, u64>,
 }
 
 impl Tally {
-    /// Adds what another client did.
+    /// Adds another client's results.
     pub fn merge(&mut self, other: &Self) {
         self.acked.merge(&other.acked);
         self.delivered.merge(&other.delivered);

@@ -1,8 +1,8 @@
-//! Producers and consumers at once, each as fast as it can, or at its rate: what comes in and what
-//! goes out are counted apart, both by the same wall time.
+//! The `mixed` mode: producers and consumers run concurrently, at full speed or at a set rate.
+//! Produce and consume throughput are counted separately over the same wall time.
 //!
-//! Consumers at the tail read what the producers send meanwhile. Consumers at the beginning read a
-//! topic that was filled before, and when they have caught up follow the producers.
+//! Consumers that start at the tail read what the producers send. Consumers that start at the
+//! beginning read a prefilled topic and then follow the producers.
 
 use tokio::sync::watch;
 
@@ -17,10 +17,10 @@ use crate::stage::{Run, close, joined, tidy};
 use crate::target::Target;
 use crate::window::Window;
 
-/// Runs both.
+/// Runs producers and consumers concurrently.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses the topic.
+/// The broker is unreachable or rejects the topic.
 pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let mut target = Target::open(load).await?;
     let measured = run_on(&mut target, load).await?;
@@ -31,7 +31,7 @@ pub(crate) async fn run_on(target: &mut Target, load: &Load) -> Result<Measured,
     both(target, load, load.start(Kind::Mixed), |tally| &tally.acked).await
 }
 
-/// Runs producers and consumers. `counted` is what the run is about.
+/// Runs producers and consumers. `counted` selects the track for the headline result.
 pub(crate) async fn both(
     target: &mut Target,
     load: &Load,
@@ -49,7 +49,7 @@ pub(crate) async fn both(
     let (tell, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Look::Count, &run.stage, &finish);
     let mut tally = joined(produce::start(producers, &run.stage)).await;
-    // Consumers that have failed are gone; their tallies say why.
+    // Failed consumers have already exited; their tallies hold the error.
     let _ = tell.send(Finish::Now);
     tally.merge(&joined(consumers).await);
     let mut measured = run.end(tally, counted).await;

@@ -1,5 +1,5 @@
-//! The command line of `millrace-bench`. What a value looks like is in [`values`]; which options
-//! go together is in [`check`], and is checked before anything is started.
+//! The command line of `millrace-bench`. [`values`] parses option values, and [`check`] validates
+//! their combination before anything starts.
 
 mod check;
 mod values;
@@ -15,106 +15,107 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub use values::{Bound, Connections, Payload, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
 
-/// How long a run measures unless it is told.
+/// Default measurement time of a run.
 const DURATION: Duration = Duration::from_secs(10);
 
-/// How long each step of a ramp measures unless it is told.
+/// Default measurement time of a ramp step.
 const STEP_DURATION: Duration = Duration::from_secs(5);
 
-/// How long the load runs before it is measured, unless that is told.
+/// Default warm-up time.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Bytes that a topic is filled with unless that is told.
+/// Default number of bytes to prefill the topics with.
 const FILL: u64 = 256 << 20;
 
-/// Bytes that a consumer of the Kafka protocol asks for at a time, unless that is told.
+/// Default fetch size of a Kafka consumer, in bytes.
 const FETCH: u64 = 1 << 20;
 
-/// Loads a broker, Millrace or any that speaks the Kafka protocol, and reports what it did.
+/// Generate load on Millrace or any Kafka-compatible broker and report the results.
 #[derive(Debug, Parser)]
 #[command(name = "millrace-bench", version, about, long_about = None)]
 pub struct Options {
-    /// What to run.
+    /// The mode to run.
     #[command(subcommand)]
     pub mode: Mode,
 }
 
-/// The kinds of load.
+/// The benchmark modes.
 #[derive(Debug, Subcommand)]
 pub enum Mode {
-    /// Producers send batches; latency is from send (or schedule) to acknowledgement.
+    /// Measure producers. Latency is from the send (or scheduled) time to the acknowledgement.
     Produce(Load),
-    /// Consumers read: a topic that was filled before (`--from beginning`), or what producers
-    /// send meanwhile (`--from tail`).
+    /// Measure consumers. They read a prefilled topic (`--from beginning`) or follow running
+    /// producers (`--from tail`).
     Consume(Load),
-    /// Producers and consumers together; latency is from send (or schedule) to the
-    /// consumer's hands, beside that of the acknowledgement.
+    /// Measure end-to-end latency, from the send (or scheduled) time to the consumer.
+    /// Acknowledgement latency is also reported.
     E2e(Load),
-    /// Producers and consumers at once, each as fast as it can or at its rate; both are reported.
+    /// Run producers and consumers concurrently, at full speed or at a set rate, and report both.
     Mixed(Load),
-    /// Says what transactions cost: the same producer with and without them, in turns.
+    /// Measure the cost of transactions by running a producer alternately with and without them.
     Transactions(TransactionsOptions),
-    /// Measures what this machine can do at most: device, QUIC, checksum, copy and mesh, each alone.
+    /// Measure the limits of this machine: device, QUIC, checksum, copy and mesh, each in
+    /// isolation.
     Limits(LimitsOptions),
-    /// Lays the JSON reports of several runs side by side.
+    /// Compare the JSON reports of several runs.
     Compare(Compare),
-    /// Serves the Kafka protocol and keeps nothing, until a signal: what a client reaches
-    /// against it is the client's own limit. With a known delay it checks the bench itself.
+    /// Serve the Kafka protocol and discard all records, until interrupted. This shows a client's
+    /// own limit. With a known delay, it validates the benchmark itself.
     Sink(Sink),
 }
 
-/// Where the sink serves, and how slow it is.
+/// Options of the sink: its address and artificial delays.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Sink {
-    /// Address to listen on; port 0 for one that is free.
+    /// Address to listen on. Port 0 selects a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub listen: SocketAddr,
-    /// Hold each acknowledgement back for this long, one after the other on a connection.
+    /// Delay each acknowledgement by this time. Delays on one connection are sequential.
     #[arg(long, default_value = "0s", value_parser = duration)]
     pub delay: Duration,
-    /// Acknowledge nothing for LENGTH, once, when AFTER has passed since the first batch.
+    /// Pause all acknowledgements once for LENGTH, starting AFTER the first batch.
     #[arg(long, value_name = "AFTER+LENGTH")]
     pub stall: Option<Stall>,
 }
 
-/// What is done in transactions.
+/// Options of the `transactions` mode.
 #[derive(Clone, Debug, Args)]
 pub struct TransactionsOptions {
     /// How long each transaction is open before it is committed.
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = duration, help_heading = "Time")]
     pub commit_every: Duration,
-    /// How often everything is measured; the medians are shown.
+    /// Number of repetitions. The medians are reported.
     #[arg(long, default_value = "5", help_heading = "Time")]
     pub pairs: NonZeroUsize,
-    /// The producer, and its broker. `--duration` is that of a pair.
+    /// The producer and broker options. `--duration` applies to one pair.
     #[command(flatten)]
     pub load: Load,
 }
 
-/// What of the machine is measured, and for how long.
+/// Options of the `limits` mode.
 #[derive(Clone, Debug, Args)]
 pub struct LimitsOptions {
-    /// Directory on the device to measure. By default that of temporary files.
+    /// Directory on the device to measure. Defaults to the temporary directory.
     #[arg(long)]
     pub dir: Option<PathBuf>,
     /// How long each item is measured.
     #[arg(long, default_value = "500ms", value_parser = duration)]
     pub duration: Duration,
-    /// Print the figures as JSON.
+    /// Print the results as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// Whether a run measures the limits of the machine too.
+/// Options for measuring the machine's limits as part of a run.
 #[derive(Clone, Debug, Args)]
 pub struct LimitsArgs {
-    /// Measure before and after the load what could bind it, and report the ratio to that.
+    /// Measure the likely bottleneck before and after the run, and report the ratio to it.
     #[arg(long, conflicts_with = "kafka", help_heading = "Limits")]
     pub limits: bool,
-    /// A directory on the device that the broker writes to. By default that of the embedded broker.
+    /// Directory on the device that the broker writes to. Defaults to that of the embedded broker.
     #[arg(long, value_name = "DIR", requires = "limits", help_heading = "Limits")]
     pub limits_dir: Option<PathBuf>,
-    /// How long each of them is measured, before and after.
+    /// How long each limit is measured, before and after the run.
     #[arg(
         long,
         value_name = "TIME",
@@ -125,29 +126,30 @@ pub struct LimitsArgs {
     pub limits_duration: Duration,
 }
 
-/// Reports to lay side by side.
+/// Options of the `compare` mode.
 #[derive(Clone, Debug, Args)]
 pub struct Compare {
-    /// Reports as `--json` printed them; `LABEL=FILE` gives one another name.
+    /// Report files written by `--json`. Use `LABEL=FILE` to relabel a report.
     #[arg(required = true)]
     pub reports: Vec<String>,
-    /// Write a page with the charts of all of them to this file.
+    /// Write an HTML page with charts of all reports to this file.
     #[arg(long)]
     pub html: Option<PathBuf>,
 }
 
-/// How much load, of what shape, on which broker. An option that is not there has no value here
-/// where its presence alone may be a mistake; the methods give what is in force.
+/// The amount and shape of the load, and the target broker. Options whose mere presence can be an
+/// error are `Option`s; the methods return the effective values.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
-    /// Start a broker inside this process on a temporary directory. The default where MILLRACE_BROKER names none.
+    /// Start an in-process broker in a temporary directory. This is the default unless
+    /// MILLRACE_BROKER is set.
     #[arg(long, conflicts_with = "broker", help_heading = "Broker")]
     pub embedded: bool,
-    /// Load a running broker at this address. By default the one that MILLRACE_BROKER names, unless an option is of the
-    /// embedded broker.
+    /// Address of a running broker. Defaults to MILLRACE_BROKER, unless an option for the embedded
+    /// broker is given.
     #[arg(long, value_parser = broker, help_heading = "Broker")]
     pub broker: Option<SocketAddr>,
-    /// What the environment says, which contradicts nothing that was typed.
+    /// The address from MILLRACE_BROKER. It never conflicts with an explicit option.
     #[arg(
         long = "broker-of-the-environment",
         env = "MILLRACE_BROKER",
@@ -155,7 +157,7 @@ pub struct Load {
         value_parser = broker
     )]
     pub named_broker: Option<SocketAddr>,
-    /// Load a running broker of any kind at this address, over the Kafka protocol. Goes before
+    /// Address of any running broker, to be used over the Kafka protocol. Takes precedence over
     /// `--broker`.
     #[arg(
         long,
@@ -164,8 +166,8 @@ pub struct Load {
         help_heading = "Broker"
     )]
     pub kafka: Option<String>,
-    /// Process id of that broker on this machine: its CPU time and memory go into the report.
-    /// Repeatable for the brokers of a cluster, whose sum is reported.
+    /// Process id of the broker on this machine, to report its CPU time and memory. Repeat for a
+    /// cluster to report the sum.
     #[arg(
         long,
         value_name = "PID",
@@ -173,14 +175,14 @@ pub struct Load {
         help_heading = "Broker"
     )]
     pub broker_pid: Vec<u32>,
-    /// The broker's certificate (PEM). Without it the broker is trusted for this run.
+    /// The broker's certificate (PEM). Without it, the broker is trusted for this run.
     #[arg(long, help_heading = "Broker")]
     pub ca: Option<PathBuf>,
-    /// Log in as the user in this file, which has name:password and which only you can read. Without it, as the user that
-    /// MILLRACE_CREDENTIALS, or MILLRACE_USER and MILLRACE_PASSWORD name.
+    /// Log in with the name:password in this file, which only you may be able to read. Defaults to
+    /// MILLRACE_CREDENTIALS, or MILLRACE_USER and MILLRACE_PASSWORD.
     #[arg(long, value_name = "FILE", help_heading = "Broker")]
     pub credentials: Option<PathBuf>,
-    /// Shards of the embedded broker.
+    /// Number of shards of the embedded broker.
     #[arg(
         long,
         default_value = "1",
@@ -188,65 +190,63 @@ pub struct Load {
         help_heading = "Broker"
     )]
     pub shards: NonZeroU8,
-    /// Directory under which the embedded broker makes its temporary one.
+    /// Parent of the embedded broker's temporary data directory.
     #[arg(long, conflicts_with = "broker", help_heading = "Broker")]
     pub data_dir: Option<PathBuf>,
 
-    /// Topics, which are made for the run and deleted after it.
+    /// Number of topics. They are created for the run and deleted afterwards.
     #[arg(long, default_value = "1", help_heading = "Topics")]
     pub topics: NonZeroU32,
-    /// Partitions of each topic.
+    /// Partitions per topic.
     #[arg(long, default_value = "1", help_heading = "Topics")]
     pub partitions: NonZeroU32,
-    /// Replicas of each partition. By default the broker's `default.replication.factor`.
+    /// Replicas per partition. Defaults to the broker's `default.replication.factor`.
     #[arg(long, value_name = "NUMBER", help_heading = "Topics")]
     pub replicas: Option<NonZeroU8>,
-    /// A setting of the topics, by the broker's name for it. Repeatable.
+    /// Set a topic configuration, using the broker's name for it. Repeatable.
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Topics")]
     pub topic_config: Vec<Setting>,
     /// Acknowledge from memory: short for `--topic-config write.caching=true`.
     #[arg(long, help_heading = "Topics")]
     pub write_caching: bool,
 
-    /// Producers, spread over the partitions of all topics. One that has several sends a batch to
-    /// each in turn.
+    /// Number of producers, spread over the partitions of all topics. A producer with several
+    /// partitions writes to them round-robin.
     #[arg(long, default_value = "1", help_heading = "Clients")]
     pub producers: NonZeroUsize,
-    /// Consumers, spread over the partitions likewise; beyond one a partition they read the same
-    /// records. By default one a partition.
+    /// Number of consumers, spread over the partitions. Consumers that share a partition read the
+    /// same records. Defaults to one per partition.
     #[arg(long, help_heading = "Clients")]
     pub consumers: Option<NonZeroUsize>,
-    /// QUIC connections (to each shard that is needed) that the clients share, or `each` for one
-    /// of its own to each client. By default 1.
+    /// Number of shared QUIC connections to each shard in use, or `each` for one per client.
+    /// Defaults to 1.
     #[arg(long, value_name = "NUMBER|each", help_heading = "Clients")]
     pub connections: Option<Connections>,
-    /// Threads that all clients share. By default as many as there are cores. With one, nothing of a client's work is
-    /// handed from core to core, which is what one record at a time wants.
+    /// Number of threads shared by all clients. Defaults to the number of cores. One thread avoids
+    /// handoffs between cores, which suits sending one record at a time.
     #[arg(long, value_name = "NUMBER", help_heading = "Clients")]
     pub client_threads: Option<NonZeroUsize>,
-    /// Batches that a producer has in flight at most.
+    /// Maximum batches in flight per producer.
     #[arg(long, default_value = "1", help_heading = "Clients")]
     pub in_flight: NonZeroUsize,
     /// When the broker acknowledges.
     #[arg(long, value_enum, default_value = "all", help_heading = "Clients")]
     pub acks: AcksOption,
-    /// With `--kafka`: bytes that a consumer asks for at a time. By default 1MiB.
+    /// With `--kafka`: maximum bytes per fetch. Defaults to 1MiB.
     #[arg(long, value_parser = bytes, help_heading = "Clients")]
     pub fetch: Option<u64>,
-    /// Where consumers start: at what is there already, or at what comes from now on. By default
-    /// `consume` starts at the beginning and `mixed` at the tail.
+    /// Where consumers start. Defaults to the beginning for `consume` and to the tail for `mixed`.
     #[arg(long, value_enum, help_heading = "Clients")]
     pub from: Option<StartFrom>,
-    /// Bytes to fill the topics with before consumers read them from the beginning. By default
-    /// 256MiB.
+    /// Bytes to prefill the topics with when consumers start at the beginning. Defaults to 256MiB.
     #[arg(long, value_parser = bytes, conflicts_with = "count", help_heading = "Clients")]
     pub fill: Option<u64>,
-    /// Start the embedded broker anew after the fill, so that its caches are empty and what is
-    /// read comes from the device.
+    /// Restart the embedded broker after the fill, so that its caches are empty and reads come from
+    /// the device.
     #[arg(long, conflicts_with_all = ["broker", "kafka"], help_heading = "Clients")]
     pub cold: bool,
 
-    /// Bytes of a record's value: one size, or a range of which each record's is drawn.
+    /// Size of a record value: a fixed size, or a range from which each size is chosen at random.
     #[arg(
         long = "size",
         visible_alias = "record-size",
@@ -255,21 +255,21 @@ pub struct Load {
         help_heading = "Records"
     )]
     pub record_size: SizeRange,
-    /// Records in a batch at most. By default 1, or with `--batch-bytes` as many as fit.
+    /// Maximum records per batch. Defaults to 1, or with `--batch-bytes` to as many as fit.
     #[arg(long, value_name = "RECORDS", help_heading = "Records")]
     pub batch: Option<NonZeroU32>,
-    /// Value bytes in a batch at most.
+    /// Maximum value bytes per batch.
     #[arg(long, value_name = "BYTES", value_parser = bytes, help_heading = "Records")]
     pub batch_bytes: Option<u64>,
-    /// Open loop: records become due one by one, and a batch waits this long for more of them.
-    /// Latency then counts for each record. Without it a batch's records become due together.
+    /// In an open loop, schedule records individually and let a batch wait this long for more.
+    /// Latency is then measured per record. Without it, all records of a batch are scheduled
+    /// together.
     #[arg(long, value_parser = duration, help_heading = "Records")]
     pub linger: Option<Duration>,
-    /// How batches are compressed.
+    /// Compression codec for batches.
     #[arg(long, value_enum, default_value = "none", help_heading = "Records")]
     pub compression: CompressionOption,
-    /// What values are made of: `random` bytes, which do not compress, `text`, or the bytes of a
-    /// file.
+    /// Content of the values: incompressible `random` bytes, `text`, or the bytes of a file.
     #[arg(
         long,
         value_name = "random|text|file:PATH",
@@ -278,25 +278,25 @@ pub struct Load {
     )]
     pub payload: Payload,
 
-    /// Open loop: records per second over all producers. Latency then counts from the
-    /// scheduled time, so a stall is not omitted. Without it the loop is closed.
+    /// Run an open loop at this many records per second, across all producers. Latency is measured
+    /// from the scheduled time, so stalls are not omitted. Without it, the loop is closed.
     #[arg(long, value_name = "RECORDS", help_heading = "Time")]
     pub rate: Option<NonZeroU32>,
-    /// Find the highest rate that keeps a latency bound, e.g. `p99=10ms`: open loops one after
-    /// the other, the first at `--rate` (or 1,000 records per second).
+    /// Find the highest rate that meets a latency bound, e.g. `p99=10ms`. Runs a series of open
+    /// loops, starting at `--rate` (or 1,000 records per second).
     #[arg(long, value_name = "QUANTILE=BOUND", help_heading = "Time")]
     pub ramp: Option<Bound>,
-    /// How long to measure, after the warm-up. By default 10s; with `--ramp` 5s for each step.
+    /// How long to measure, after the warm-up. Defaults to 10s, or 5s per step with `--ramp`.
     #[arg(long, value_parser = duration, conflicts_with = "count", help_heading = "Time")]
     pub duration: Option<Duration>,
-    /// Measure this many records instead, rounded up to whole batches of each producer.
+    /// Measure this many records instead of a duration, rounded up to whole batches per producer.
     #[arg(long, value_name = "RECORDS", help_heading = "Time")]
     pub count: Option<NonZeroU64>,
-    /// How long to load before measuring. By default 1s.
+    /// How long to run before measuring. Defaults to 1s.
     #[arg(long, value_parser = duration, help_heading = "Time")]
     pub warm_up: Option<Duration>,
 
-    /// What the run is held against.
+    /// Options for comparing the run with the machine's limits.
     #[command(flatten)]
     pub limits: LimitsArgs,
 
@@ -306,17 +306,17 @@ pub struct Load {
     /// Print the report as JSON.
     #[arg(long, help_heading = "Report")]
     pub json: bool,
-    /// Write the report as a page with charts to this file.
+    /// Write an HTML report with charts to this file.
     #[arg(long, help_heading = "Report")]
     pub html: Option<PathBuf>,
-    /// Write the distribution of the latency (in `e2e` that to the consumer) to this file, in
-    /// the form that HdrHistogram's plotters read.
+    /// Write the latency distribution (end-to-end in `e2e`) to this file, in HdrHistogram's plot
+    /// format.
     #[arg(long, help_heading = "Report")]
     pub hgrm: Option<PathBuf>,
 }
 
 impl Load {
-    /// The running broker that is loaded over QUIC, if it is not an embedded one.
+    /// Returns the QUIC address of the running broker, or `None` for an embedded broker.
     #[must_use]
     pub fn running_broker(&self) -> Option<SocketAddr> {
         let is_embedded =
@@ -324,7 +324,7 @@ impl Load {
         self.broker.or(self.named_broker.filter(|_| !is_embedded))
     }
 
-    /// The broker that is loaded, and over which protocol.
+    /// Describes the target broker and the protocol.
     #[must_use]
     pub fn target(&self) -> String {
         match (&self.kafka, self.running_broker()) {
@@ -334,14 +334,14 @@ impl Load {
         }
     }
 
-    /// Where an embedded broker has its data: under this directory.
+    /// Returns the parent of the data directory if the broker is embedded.
     #[must_use]
     pub fn own_directory(&self) -> Option<PathBuf> {
         let is_embedded = self.kafka.is_none() && self.running_broker().is_none();
         is_embedded.then(|| self.data_dir.clone().unwrap_or_else(std::env::temp_dir))
     }
 
-    /// How long the load is measured, unless it ends by a count.
+    /// Returns the measurement time, which applies unless the run ends by count.
     #[must_use]
     pub fn duration(&self) -> Duration {
         self.duration.unwrap_or(match self.ramp {
@@ -350,25 +350,25 @@ impl Load {
         })
     }
 
-    /// How long the load runs before it is measured.
+    /// Returns the warm-up time.
     #[must_use]
     pub fn warm_up(&self) -> Duration {
         self.warm_up.unwrap_or(WARM_UP)
     }
 
-    /// Partitions of all topics together.
+    /// Returns the total number of partitions.
     #[must_use]
     pub fn places(&self) -> usize {
         self.topics.get() as usize * self.partitions.get() as usize
     }
 
-    /// Consumers.
+    /// Returns the number of consumers.
     #[must_use]
     pub fn consumers(&self) -> usize {
         self.consumers.map_or(self.places(), NonZeroUsize::get)
     }
 
-    /// Records in a batch at most; its bytes may allow fewer.
+    /// Returns the maximum records per batch. The byte limit may allow fewer.
     #[must_use]
     pub fn batch_records(&self) -> u32 {
         let unsaid = match self.batch_bytes {
@@ -378,7 +378,7 @@ impl Load {
         self.batch.map_or(unsaid, NonZeroU32::get)
     }
 
-    /// Bytes that the topics are filled with.
+    /// Returns the number of bytes to prefill the topics with.
     #[must_use]
     pub fn fill(&self) -> u64 {
         let counted = self
@@ -387,13 +387,13 @@ impl Load {
         self.fill.or(counted).unwrap_or(FILL)
     }
 
-    /// Bytes that a consumer of the Kafka protocol asks for at a time.
+    /// Returns the fetch size of a Kafka consumer, in bytes.
     #[must_use]
     pub fn fetch(&self) -> u64 {
         self.fetch.unwrap_or(FETCH)
     }
 
-    /// The settings of the topics.
+    /// Returns the topic configuration.
     #[must_use]
     pub fn topic_settings(&self) -> Vec<(&str, &str)> {
         let caching = self.write_caching.then_some(("write.caching", "true"));
@@ -404,7 +404,7 @@ impl Load {
             .collect()
     }
 
-    /// Every option that shapes the load, by name.
+    /// Returns every option that shapes the load, by name.
     #[must_use]
     pub fn describe(&self) -> BTreeMap<String, String> {
         let mut options = vec![
@@ -456,7 +456,7 @@ impl Load {
     }
 }
 
-/// The value as it is written on the command line.
+/// Returns the value's command-line spelling.
 fn named(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
@@ -468,17 +468,17 @@ pub enum AcksOption {
     /// Never.
     #[value(name = "0")]
     None,
-    /// After the leader has it.
+    /// After the leader has the batch.
     #[value(name = "1")]
     Leader,
-    /// After all in-sync replicas have it.
+    /// After all in-sync replicas have the batch.
     All,
 }
 
-/// How batches are compressed.
+/// The compression codec for batches.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum CompressionOption {
-    /// Not at all.
+    /// No compression.
     None,
     /// gzip.
     Gzip,
@@ -493,9 +493,9 @@ pub enum CompressionOption {
 /// Where consumers start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum StartFrom {
-    /// At what is there already.
+    /// At the first existing record.
     Beginning,
-    /// At what comes from now on.
+    /// At the end, reading only new records.
     Tail,
 }
 

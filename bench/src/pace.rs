@@ -1,6 +1,6 @@
-//! When each batch is due. In an open loop a thread of its own keeps the schedule, so
-//! that neither a late runtime timer nor a slow broker shifts it: a batch that could not
-//! be sent in time is still measured from when it was due.
+//! Schedules batches. In an open loop a dedicated thread keeps the schedule, so that neither a late
+//! runtime timer nor a slow broker shifts it. A batch that is sent late is still measured from its
+//! scheduled time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,37 +12,36 @@ use crate::options::Load;
 use crate::shape::{Shapes, apart};
 use crate::window::{Clock, Window};
 
-/// The wake-up of a sleeping thread comes about this late, so it sleeps that much less and
-/// yields the rest.
+/// Typical wake-up delay of a sleeping thread. The thread sleeps this much less and yields for the
+/// remainder.
 const WAKE_UP_SLACK: Duration = Duration::from_micros(80);
 
 const NANOS: u128 = 1_000_000_000;
 
-/// A batch of the schedule.
+/// A scheduled batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parcel {
-    /// Which of its producer's it is, from 0 on.
+    /// The batch's zero-based number within its producer.
     pub number: u64,
-    /// When its first record was due.
+    /// The scheduled time of its first record.
     pub due: Duration,
-    /// From one of its records to the next; zero when all were due together.
+    /// The interval between its records, or zero if all are scheduled together.
     pub apart: Duration,
-    /// When it can be sent.
+    /// The earliest time at which it can be sent.
     pub ready: Duration,
-    /// Its records.
+    /// Number of records.
     pub records: u32,
-    /// Their value bytes.
+    /// Total value bytes.
     pub bytes: u64,
 }
 
-/// The batches of one producer: those of an open loop by their schedule, those of a closed one
-/// whenever one is asked for.
+/// The source of one producer's batches: on schedule in an open loop, on demand in a closed loop.
 #[derive(Clone, Debug)]
 pub struct Supply {
     window: Window,
     shapes: Arc<Shapes>,
     schedule: Option<Schedule>,
-    /// Records that still are to count; none when time ends the run.
+    /// Records still to be measured, or `None` if the run ends by time.
     left: Option<u64>,
     next_batch: u64,
     next_record: u64,
@@ -51,18 +50,18 @@ pub struct Supply {
 /// The schedule of one producer's records.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
-    /// When the first one is due.
+    /// The scheduled time of the first record.
     first: Duration,
-    /// Records per second of all producers, and how many those are.
+    /// Records per second across all `producers`.
     rate: u32,
     producers: usize,
-    /// How long a batch waits for more, if its records become due one by one.
+    /// How long a batch waits for more records, if records are scheduled individually.
     linger: Option<Duration>,
 }
 
 impl Schedule {
-    /// The schedule of producer `index`. Producers are spread evenly over the time between two
-    /// batches of one, or between two records where those are due one by one.
+    /// Creates the schedule of producer `index`. Producers are staggered evenly over one batch
+    /// interval, or over one record interval if records are scheduled individually.
     fn new(load: &Load, rate: u32, shapes: &Shapes, index: usize) -> Self {
         let at_once = match load.linger {
             Some(_) => 1,
@@ -77,7 +76,7 @@ impl Schedule {
         }
     }
 
-    /// When record `number` is due.
+    /// Returns the scheduled time of record `number`.
     fn due(&self, number: u64) -> Duration {
         let after = u128::from(number) * NANOS * self.producers as u128 / u128::from(self.rate);
         self.first + nanos(after)
@@ -85,7 +84,7 @@ impl Schedule {
 }
 
 impl Supply {
-    /// The batches of producer `index` of this load.
+    /// Creates the supply for producer `index`.
     #[must_use]
     pub fn new(load: &Load, window: Window, shapes: Arc<Shapes>, index: usize) -> Self {
         let rate = load.rate.map(std::num::NonZeroU32::get);
@@ -101,13 +100,14 @@ impl Supply {
         }
     }
 
-    /// Whether it keeps a schedule, which does not depend on when it is asked.
+    /// Returns whether batches follow a fixed schedule.
     #[must_use]
     pub fn is_open_loop(&self) -> bool {
         self.schedule.is_some()
     }
 
-    /// The next batch, or none after the last. `now` is when it is due in a closed loop.
+    /// Returns the next batch, or `None` after the last. In a closed loop, `now` is its scheduled
+    /// time.
     pub fn next_at(&mut self, now: Duration) -> Option<Parcel> {
         let shape = self.shapes.of(self.next_batch);
         let records = u32::try_from(shape.sizes.len()).expect("its limit is a u32");
@@ -146,7 +146,7 @@ impl Supply {
     }
 }
 
-/// The batches of a schedule, whatever the time is.
+/// Iterates over the batches of an open loop, regardless of the current time.
 impl Iterator for Supply {
     type Item = Parcel;
 
@@ -166,8 +166,7 @@ fn nanos(nanos: u128) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// Sends each batch of the schedules into its producer's channel when it can be sent, until
-/// there are no more.
+/// Sends each scheduled batch to its producer's channel when it is ready, until all schedules end.
 pub(crate) fn run(clock: Clock, mut schedules: Vec<(Supply, flume::Sender<Parcel>)>) {
     let mut upcoming = BinaryHeap::with_capacity(schedules.len());
     let mut parcels = Vec::with_capacity(schedules.len());

@@ -1,4 +1,4 @@
-//! What is sent.
+//! Builds record values and batches.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,20 +12,20 @@ use crate::BenchError;
 use crate::options::{CompressionOption, Load, Payload};
 use crate::shape::Shape;
 
-/// Bytes at the start of each value in `e2e`: when its record was due.
+/// Length of the scheduled-time stamp at the start of each value in `e2e`.
 pub(crate) const STAMP_LEN: usize = 8;
 
-/// Bytes that values are cut from, one after the other and from the start again: more than the
-/// window of most compressions, so that what does not compress stays so.
+/// Size of the pool from which values are cut cyclically. It exceeds the window of most codecs, so
+/// random data stays incompressible.
 const POOL_LEN: usize = 4 << 20;
 
-/// Bytes of a file that are read at most. What comes after them is not sent.
+/// Maximum bytes read from a payload file. The rest is ignored.
 const MAX_FILE_LEN: u64 = 256 << 20;
 
-/// Seed of the pool: the same bytes in every run.
+/// A fixed seed, so that every run sends the same bytes.
 const SEED: u64 = 0x6d69_6c6c;
 
-/// Words of the text payload, of the kind that logs are full of.
+/// Words for the text payload, typical of log lines.
 const WORDS: [&str; 12] = [
     "broker ",
     "partition ",
@@ -53,12 +53,12 @@ impl From<CompressionOption> for Compression {
     }
 }
 
-/// What a batch is wrapped in.
+/// The wire form of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A frame for this log, as the native protocol sends it.
+    /// A native-protocol frame for this log.
     Frame(LogId),
-    /// Nothing, as the Kafka protocol sends it.
+    /// A bare record batch, as in the Kafka protocol.
     Bare,
 }
 
@@ -67,10 +67,10 @@ pub(crate) enum Form {
 pub(crate) struct Pool(Arc<[u8]>);
 
 impl Pool {
-    /// What the load says that values are made of.
+    /// Creates the pool for the load's `--payload`.
     ///
     /// # Errors
-    /// A file that cannot be read, or is empty.
+    /// The payload file cannot be read or is empty.
     pub(crate) fn new(load: &Load) -> Result<Self, BenchError> {
         let mut random = fastrand::Rng::with_seed(SEED);
         let len = POOL_LEN.max(load.record_size.to);
@@ -93,7 +93,7 @@ impl Pool {
                 if bytes.is_empty() {
                     return Err(wrong("it is empty".to_owned()));
                 }
-                // A short file as often as it takes for the longest value.
+                // Repeat a short file until it covers the longest value.
                 let times = load.record_size.to.div_ceil(bytes.len());
                 bytes.repeat(times)
             }
@@ -101,7 +101,7 @@ impl Pool {
         Ok(Self(bytes.into()))
     }
 
-    /// All of them, for who cuts records out by itself.
+    /// Returns the whole pool, for callers that cut their own values.
     pub(crate) fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self.0)
     }
@@ -112,7 +112,7 @@ pub(crate) struct BatchMaker {
     form: Form,
     spec: BatchSpec,
     pool: Pool,
-    /// Where the next value is cut from.
+    /// Pool position of the next value.
     at: usize,
     value: Vec<u8>,
     builder: BatchBuilder,
@@ -134,13 +134,13 @@ impl BatchMaker {
         }
     }
 
-    /// A batch whose values are nothing but payload.
+    /// Builds a batch without time stamps in its values.
     pub(crate) fn plain(&mut self, shape: &Shape) -> Result<Bytes, BenchError> {
         self.batch(shape, |_, _| {})
     }
 
-    /// A batch whose values begin with when they were due: the first at `due`, each of the others
-    /// `apart` later than the one before.
+    /// Builds a batch whose values start with their scheduled time: `due` for the first, increasing
+    /// by `apart` per record.
     pub(crate) fn stamped(
         &mut self,
         shape: &Shape,
@@ -178,7 +178,7 @@ impl BatchMaker {
         }
     }
 
-    /// Cuts the next value, which goes on at the start of the pool after its end.
+    /// Cuts the next value, wrapping around at the end of the pool.
     fn cut(&mut self, size: usize) {
         self.value.clear();
         let pool = &self.pool.0;
@@ -190,7 +190,7 @@ impl BatchMaker {
     }
 }
 
-/// The moment that a value carries.
+/// Returns the time stamp at the start of a value.
 pub(crate) fn stamp_of(value: &[u8]) -> Option<Duration> {
     let nanos = u64::from_le_bytes(*value.first_chunk::<STAMP_LEN>()?);
     Some(Duration::from_nanos(nanos))

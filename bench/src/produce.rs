@@ -1,5 +1,5 @@
-//! Producers: each one raw stream to each of its partitions, so many batches in flight. What goes
-//! when, and what it counts for, is decided in [`crate::flow`]; here it is carried out.
+//! Producers. Each has one raw stream per partition and a limit on batches in flight.
+//! [`crate::flow`] makes the decisions; this module does the I/O.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,10 +23,10 @@ use crate::target::{BenchTopics, Target, Who};
 use crate::transport::{Acknowledgements, BatchSender};
 use crate::window::{Clock, Window};
 
-/// Runs producers only.
+/// Runs the `produce` mode.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses the topic.
+/// The broker is unreachable or rejects the topic.
 pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let target = Target::open(load).await?;
     let measured = run_on(&target, load).await?;
@@ -44,7 +44,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     Ok(measured)
 }
 
-/// What the producers of a load go towards.
+/// Returns the condition that ends the producers' run.
 pub(crate) fn goal(load: &Load) -> Goal {
     match load.count {
         Some(count) => Goal::Records(count.get()),
@@ -52,13 +52,12 @@ pub(crate) fn goal(load: &Load) -> Goal {
     }
 }
 
-/// Whether batches are made once and sent again and again, or carry the time at which each
-/// was due.
+/// Whether batches are built once and reused, or stamped with their scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stamping {
-    /// The producer's cycle of batches for the whole run.
+    /// One cycle of batches is built and reused for the whole run.
     Once,
-    /// A new one each time.
+    /// Every batch is built and stamped when it is sent.
     Each,
 }
 
@@ -78,7 +77,7 @@ struct Lane {
 /// Opens all producers of the load.
 ///
 /// # Errors
-/// The broker cannot be reached or refuses; the payload cannot be read.
+/// The broker is unreachable or rejects a request, or the payload cannot be read.
 pub(crate) async fn open(
     target: &Target,
     topics: &BenchTopics,
@@ -110,7 +109,7 @@ pub(crate) async fn open(
     Ok(producers)
 }
 
-/// Starts all producers, and the thread that keeps their schedule if the loop is open.
+/// Starts all producers and, in an open loop, the scheduling thread.
 pub(crate) fn start(producers: Vec<Producer>, stage: &Stage) -> JoinSet<Tally> {
     let (mut running, mut schedules) = (JoinSet::new(), Vec::new());
     for producer in producers {
@@ -118,7 +117,7 @@ pub(crate) fn start(producers: Vec<Producer>, stage: &Stage) -> JoinSet<Tally> {
         let supply = Supply::new(&stage.load, stage.window, shapes, producer.index);
         let coming = match supply.is_open_loop() {
             true => {
-                // It holds what is due and not sent: bounded by the rate and the run's length.
+                // Holds batches that are due but unsent. The rate and the run's length bound it.
                 let (due, parcels) = flume::unbounded();
                 let schedule = supply.clone();
                 schedules.push((supply, due));
@@ -135,7 +134,7 @@ pub(crate) fn start(producers: Vec<Producer>, stage: &Stage) -> JoinSet<Tally> {
     running
 }
 
-/// What a producer sends.
+/// A lane's batches: prebuilt, or built on demand.
 enum Batches {
     Same(Vec<Bytes>),
     New(Box<BatchMaker>),
@@ -164,23 +163,23 @@ impl Batches {
     }
 }
 
-/// Where a producer's next batch comes from.
+/// The source of a producer's next batch.
 enum Coming {
-    /// The thread that keeps the schedule.
+    /// The scheduling thread.
     Due {
-        /// What is due.
+        /// Batches that are due.
         parcels: flume::Receiver<Parcel>,
-        /// All of it, from the start.
+        /// A copy of the whole schedule.
         schedule: Supply,
     },
-    /// The producer itself, as soon as there is a place.
+    /// The producer itself, whenever the in-flight limit allows.
     OnDemand(Supply),
 }
 
-/// What the tasks of a producer share.
+/// State shared by the tasks of a producer.
 struct Shared {
     flow: Mutex<Flow>,
-    /// Told whenever a place among those in flight becomes free.
+    /// Notified when an in-flight slot becomes free.
     room: Notify,
     clock: Clock,
     live: Arc<Live>,
@@ -188,11 +187,11 @@ struct Shared {
 
 impl Shared {
     fn flow(&self) -> MutexGuard<'_, Flow> {
-        // Nothing that holds the lock panics half way through a change.
+        // No lock holder panics in the middle of an update, so poisoning can be ignored.
         self.flow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place has become free, unless there was nothing to free it.
+    /// Counts a completed batch and wakes the sender. Fails if no batch was in flight.
     fn freed(&self, counted: Option<u64>) -> Result<(), BenchError> {
         let counted = counted.ok_or_else(|| protocol("an answer to nothing that was sent"))?;
         self.live.acked(counted);
@@ -266,7 +265,7 @@ impl Producer {
             End::GivenUp if interrupt::is_asked() => flow.interrupted(),
             End::GivenUp => flow.give_up(clock.now()),
             End::Broken(error) => {
-                // What would have been due after this is lost as well: an open loop leaves nothing out.
+                // An open loop omits nothing, so the rest of the schedule also counts as lost.
                 if let Some(schedule) = late {
                     let known = flow.offered();
                     let rest = schedule.skip_while(|parcel| parcel.number < known);
@@ -281,11 +280,11 @@ impl Producer {
 
 /// How a producer ended.
 enum End {
-    /// All that was due was sent and answered.
+    /// All scheduled batches were sent and acknowledged.
     Done,
-    /// The run waits no longer.
+    /// The run stopped waiting.
     GivenUp,
-    /// A connection, or the broker.
+    /// A connection or the broker failed.
     Broken(BenchError),
 }
 
@@ -330,7 +329,7 @@ impl Sending {
         Ok(())
     }
 
-    /// A batch that has its place among those in flight.
+    /// Waits for an in-flight slot, then returns the lane and the batch to send.
     async fn placed(&self, parcel: Parcel, shared: &Shared) -> (usize, Parcel) {
         shared.flow().offer(parcel);
         loop {
@@ -354,7 +353,7 @@ impl Coming {
     }
 }
 
-/// The receiving half of a lane.
+/// Receives the acknowledgements of one lane.
 async fn take_answers(
     lane: usize,
     mut acks: Acknowledgements,

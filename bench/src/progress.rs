@@ -1,5 +1,4 @@
-//! The progress of a run, on a terminal: how far it is, and what it does at the moment. Where
-//! standard error is no terminal nothing is shown.
+//! A progress bar with the current rate. Nothing is shown unless standard error is a terminal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +9,19 @@ use tokio::task::AbortHandle;
 use crate::stage::Live;
 use crate::window::{Clock, Window};
 
-/// How often it is drawn.
+/// The redraw interval.
 const DRAW: Duration = Duration::from_millis(250);
 
-/// What a run goes towards.
+/// The condition that ends a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// The end of its window.
+    /// The end of the measurement window.
     Time,
-    /// This many records.
+    /// A number of records.
     Records(u64),
 }
 
-/// A bar that moves until it is dropped.
+/// A progress bar that updates until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
@@ -30,7 +29,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// The progress of a run.
+    /// Starts showing the progress of a run.
     pub(crate) fn start(clock: Clock, window: Window, goal: Goal, live: Arc<Live>) -> Self {
         let (whole, unit) = match (goal, window.to) {
             (Goal::Time, Some(to)) => (millis(to), Goal::Time),
@@ -75,7 +74,7 @@ impl Drop for Progress {
     }
 }
 
-/// A bar for work that is counted in bytes, before the run.
+/// Returns a bar for filling the topics before the run, counted in bytes.
 pub(crate) fn filling(bytes: u64) -> ProgressBar {
     bar(
         bytes,

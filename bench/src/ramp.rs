@@ -1,6 +1,6 @@
-//! The highest rate that keeps a latency bound: open loops one after the other on the same broker,
-//! first at twice the rate as long as the bound is kept, then between the highest that kept it and
-//! the lowest that did not, until the two are close.
+//! Finds the highest rate that meets a latency bound. Open loops run in sequence on one broker. The
+//! rate doubles while the bound is met; the search then bisects between the highest passing and the
+//! lowest failing rate until they are close.
 
 use std::num::NonZeroU32;
 
@@ -12,21 +12,21 @@ use crate::report::{Kind, Measured, Report};
 use crate::target::Target;
 use crate::{BenchError, e2e, mixed, produce};
 
-/// The first rate unless the load has one.
+/// The default starting rate.
 const FIRST_RATE: u32 = 1_000;
 
-/// Up to this ratio between a rate that failed and one that passed the search goes on: closer
-/// than that two runs of the same rate differ.
+/// The search stops when the failing rate is within this factor of the passing rate. Smaller
+/// differences are run-to-run noise.
 const CLOSE: f64 = 1.05;
 
-/// Times that a rate is tried before it counts as too high: one hiccup of the machine is no
-/// judgement.
+/// Attempts before a rate counts as too high, so that one hiccup of the machine does not decide.
 const TRIES: u32 = 2;
 
-/// Steps at most, failed tries among them. Twenty doublings are a factor of a million.
+/// Maximum number of steps, including failed attempts. Twenty doublings cover a factor of a
+/// million.
 const MAX_STEPS: usize = 48;
 
-/// Looks for the highest rate that passes.
+/// A search for the highest passing rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
     rate: u32,
@@ -37,7 +37,7 @@ pub struct Search {
 }
 
 impl Search {
-    /// A search that begins with this rate.
+    /// Creates a search that starts at `first`.
     #[must_use]
     pub fn new(first: NonZeroU32) -> Self {
         Self {
@@ -49,7 +49,7 @@ impl Search {
         }
     }
 
-    /// The rate to try now, or none when the search is over.
+    /// Returns the next rate to try, or `None` when the search is over.
     #[must_use]
     pub fn next(&self) -> Option<NonZeroU32> {
         let close = self
@@ -62,13 +62,13 @@ impl Search {
         NonZeroU32::new(self.rate).filter(|_| !over)
     }
 
-    /// The highest rate that passed.
+    /// Returns the highest rate that passed.
     #[must_use]
     pub fn highest(&self) -> Option<u32> {
         self.passed
     }
 
-    /// The rate of [`Self::next`] has been tried.
+    /// Records the outcome for the rate from [`Self::next`].
     pub fn judge(&mut self, passed: bool) {
         self.steps += 1;
         self.tries += 1;
@@ -86,7 +86,7 @@ impl Search {
             (None, Some(failed)) => failed / 2,
             (Some(passed), Some(failed)) => {
                 let between = (f64::from(passed) * f64::from(failed)).sqrt();
-                // Within the two, which differ by more than one here.
+                // The two rates differ by more than one here.
                 (between.round() as u32).clamp(passed, failed)
             }
             (None, None) => self.rate,
@@ -97,32 +97,32 @@ impl Search {
 /// One rate that was tried.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// Records per second that were asked for.
+    /// Requested records per second.
     pub rate: u32,
-    /// Records per second that were reached.
+    /// Achieved records per second.
     pub records_per_second: f64,
     /// The latency at the quantile of the bound, in microseconds.
     pub latency_us: f64,
-    /// Whether the bound was kept, at this rate and without errors.
+    /// Whether the step met the bound and the rate without errors.
     pub kept: bool,
 }
 
-/// What a ramp found.
+/// The result of a ramp.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ramp {
-    /// The bound, as it was asked for.
+    /// The requested bound.
     pub bound: String,
-    /// The rates in the order in which they were tried.
+    /// The steps, in the order in which they ran.
     pub steps: Vec<Step>,
-    /// The highest rate that kept the bound.
+    /// The highest rate that met the bound.
     pub highest: Option<u32>,
 }
 
-/// Runs the ramp. The report is that of the highest rate that kept the bound, or of the last one
-/// that was tried if none did, or if the broker was lost.
+/// Runs the ramp. Returns the report of the highest rate that met the bound. If none did or the
+/// broker was lost, returns the report of the last step.
 ///
 /// # Errors
-/// The broker cannot be reached, or refuses the topic.
+/// The broker is unreachable or rejects the topic.
 pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchError> {
     let first = NonZeroU32::new(FIRST_RATE).expect("it is a constant above zero");
     let mut search = Search::new(load.rate.unwrap_or(first));
@@ -194,13 +194,13 @@ fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
     }
 }
 
-/// A ramp takes minutes, so each step is told when it is done.
+/// Prints a step as soon as it finishes, because a ramp takes minutes.
 fn show(bound: Bound, step: &Step) {
     eprintln!("{}", step.line(&bound.quantile.to_string()));
 }
 
 impl Step {
-    /// The step in a line. `quantile` is where its latency was looked at.
+    /// Formats the step as one line. `quantile` labels its latency.
     #[must_use]
     pub fn line(&self, quantile: &str) -> String {
         let kept = if self.kept { "kept" } else { "NOT kept" };
@@ -215,7 +215,7 @@ impl Step {
 mod tests {
     use super::*;
 
-    /// What a broker that can do `most` is asked for, until the search is over.
+    /// Runs a search against `passes` and returns it with the rates that it tried.
     fn searched(first: u32, passes: impl Fn(u32, usize) -> bool) -> (Search, Vec<u32>) {
         let mut search = Search::new(NonZeroU32::new(first).unwrap());
         let mut asked = Vec::new();

@@ -1,4 +1,4 @@
-//! Consumers: each one stream from each of its partitions, until it is told where to end.
+//! Consumers. Each reads one stream per partition until it reaches the end that the run sets.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,31 +16,30 @@ use crate::stage::Stage;
 use crate::target::{BenchTopics, Place, Target, Who};
 use crate::transport::{BatchReceiver, Received};
 
-/// How far consumers read.
+/// Where consumers stop.
 #[derive(Clone, Debug)]
 pub(crate) enum Finish {
-    /// That is not known yet.
+    /// The end is not known yet.
     Open,
-    /// To these offsets, one for each place.
+    /// At these offsets, one per partition.
     At(Arc<Vec<Offset>>),
-    /// No further.
+    /// Immediately.
     Now,
 }
 
-/// What is looked at in a batch.
+/// How much of a batch a consumer inspects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// How many records it has. Their bytes are known, for all have one size; or each is looked
-    /// at.
+    /// Only counts records and bytes. The records are decoded only if their sizes vary.
     Count,
-    /// When its first record was due, and with it all of them.
+    /// Reads the first record's time stamp, which applies to the whole batch.
     Stamp,
-    /// When each record was due.
+    /// Reads the time stamp of every record.
     Stamps,
 }
 
 impl Look {
-    /// What shows when records were due.
+    /// Returns the variant that reads the time stamps of this load.
     pub(crate) fn at_stamps(load: &Load) -> Self {
         match load.linger {
             Some(_) => Self::Stamps,
@@ -56,7 +55,7 @@ pub(crate) struct Reader {
     from: StartFrom,
 }
 
-/// Who reads what: each consumer has one partition, or they are dealt out.
+/// Assigns partitions to consumers: one each, or round-robin if there are fewer consumers.
 pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(Place, Who)> {
     let consumers = load.consumers();
     let of = |index| {
@@ -69,7 +68,7 @@ pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(Place, Who)> {
 /// Opens one stream.
 ///
 /// # Errors
-/// The broker cannot be reached or refuses.
+/// The broker is unreachable or rejects the request.
 pub(crate) async fn open(
     target: &Target,
     topics: &BenchTopics,
@@ -84,10 +83,10 @@ pub(crate) async fn open(
     })
 }
 
-/// Opens all consumers' streams.
+/// Opens the streams of all consumers.
 ///
 /// # Errors
-/// The broker cannot be reached or refuses.
+/// The broker is unreachable or rejects a request.
 pub(crate) async fn open_all(
     target: &Target,
     topics: &BenchTopics,
@@ -101,7 +100,7 @@ pub(crate) async fn open_all(
     Ok(readers)
 }
 
-/// Starts what was opened.
+/// Spawns a task for each reader.
 pub(crate) fn start(
     readers: Vec<Reader>,
     look: Look,
@@ -128,7 +127,7 @@ impl Reader {
             stage: &stage,
             scratch: Decompressor::new(),
         };
-        // Where the tail begins is known with the first batch; nothing ends before that.
+        // A reader at the tail learns its position only from the first batch.
         let ended = stage.end();
         tokio::pin!(ended);
         let mut position = (self.from == StartFrom::Beginning).then_some(Offset::ZERO);
@@ -176,7 +175,7 @@ impl Reader {
     }
 }
 
-/// Counts what is there and was not read.
+/// Counts the unread records before `end` as undelivered.
 fn missing(tally: &mut Tally, position: Option<Offset>, end: Option<Offset>) {
     if let Some(end) = end {
         let position = position.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a run found, as text and as JSON.
+//! The results of a run, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,11 +14,10 @@ use crate::ramp::Ramp;
 use crate::stages::Breakdown;
 use crate::usage::{Place, Usage, file_system, is_in_memory};
 
-/// Steps of a distribution for each halving of the distance to 100 %: enough for a smooth
-/// line.
+/// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
 
-/// What was run.
+/// The mode of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -26,9 +25,9 @@ pub enum Kind {
     Produce,
     /// Consumers of a filled topic.
     Consume,
-    /// Producers and consumers together, and the way from the one to the other.
+    /// Producers and consumers, with end-to-end latency.
     E2e,
-    /// Producers and consumers at once.
+    /// Producers and consumers concurrently.
     Mixed,
 }
 
@@ -43,33 +42,33 @@ impl fmt::Display for Kind {
     }
 }
 
-/// What all clients did together, and what it took.
+/// The combined measurements of all clients, with the resource usage.
 #[derive(Debug)]
 pub struct Measured {
-    /// What was counted.
+    /// The merged client counters.
     pub tally: Tally,
     /// Wall time of the measurement.
     pub wall: Duration,
-    /// CPU and memory in that time.
+    /// CPU and memory usage during the measurement.
     pub usage: Usage,
-    /// The broker's own histograms of that time, if it has any.
+    /// The broker's own histograms for the measurement, if available.
     pub stages: Option<Document>,
 }
 
-/// A run's report. The JSON has the fields as they are here.
+/// The report of a run. The JSON form has the same fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// What was run.
+    /// The mode.
     pub mode: Kind,
     /// The name of the run in charts and tables.
     pub label: String,
     /// `closed` or `open`.
     pub loop_kind: String,
-    /// Records per second that were asked for in an open loop.
+    /// Requested records per second in an open loop.
     pub target_rate: Option<u32>,
-    /// Records per second that were acknowledged while an open loop was measured, whenever they
-    /// were due. With a rate that is too high the warm-up has left a queue, and what is counted
-    /// had to wait behind it.
+    /// Records per second acknowledged during an open loop's measurement window, regardless of
+    /// their scheduled time. If the rate is too high, the measured records wait behind a backlog
+    /// from the warm-up.
     #[serde(default)]
     pub achieved_rate: Option<f64>,
     /// Wall time of the measurement, in seconds.
@@ -78,65 +77,64 @@ pub struct Report {
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
-    /// Records over wall time.
+    /// Records per second of wall time.
     pub records_per_second: f64,
-    /// Value bytes over wall time, in units of 1,000,000.
+    /// Value throughput in MB/s (1,000,000 bytes) of wall time.
     pub megabytes_per_second: f64,
-    /// From send (or schedule) to acknowledgement.
+    /// Latency from the send (or scheduled) time to the acknowledgement.
     pub ack_latency: Option<Summary>,
-    /// From send (or schedule) to the consumer.
+    /// Latency from the send (or scheduled) time to the consumer.
     pub end_to_end_latency: Option<Summary>,
-    /// What producers had acknowledged, where there are any.
+    /// Acknowledged throughput, if the run has producers.
     #[serde(default)]
     pub produced: Option<Throughput>,
-    /// What consumers read, where there are any.
+    /// Consumed throughput, if the run has consumers.
     #[serde(default)]
     pub consumed: Option<Throughput>,
-    /// Records that did not get where they should.
+    /// Records that were lost.
     #[serde(default)]
     pub lost: Lost,
-    /// The rates that a ramp tried; the rest of the report is of one of them.
+    /// The steps of a ramp. The rest of the report describes one of them.
     #[serde(default)]
     pub ramp: Option<Ramp>,
-    /// What the machine could do at most, and how near the run came, where that was asked for.
+    /// The machine's limits and how close the run came, with `--limits`.
     #[serde(default)]
     pub limits: Option<Reached>,
-    /// Acknowledgements by the second, by when their batches were due.
+    /// Acknowledgements per second, bucketed by scheduled time.
     pub ack_series: Vec<Point>,
-    /// Deliveries by the second, by when their batches were due; in `consume` by when they
-    /// were read.
+    /// Deliveries per second, bucketed by scheduled time, or by read time in `consume`.
     pub delivered_series: Vec<Point>,
-    /// CPU and memory.
+    /// CPU and memory usage.
     pub usage: Usage,
-    /// CPU-seconds of the broker for 1,000,000,000 value bytes, if it runs here. That of an
-    /// embedded broker has the load in it.
+    /// Broker CPU seconds per 1,000,000,000 value bytes, if the broker runs on this machine. For an
+    /// embedded broker this includes the load generator.
     pub broker_cpu_seconds_per_gb: Option<f64>,
-    /// Where the time went inside the broker, if it tells.
+    /// Time per stage inside the broker, if the broker reports it.
     #[serde(default)]
     pub broker: Option<Breakdown>,
-    /// The load, option by option.
+    /// The load options, by name.
     pub load: BTreeMap<String, String>,
-    /// The machine and the program.
+    /// The machine and the build.
     pub place: Place,
     /// The file system of an embedded broker's data.
     #[serde(default)]
     pub file_system: Option<String>,
-    /// When the report was made, in seconds since 1970.
+    /// Creation time, in seconds since the Unix epoch.
     pub made_at: u64,
-    /// Batches refused or lost, by reason.
+    /// Counts of rejected or lost batches, by reason.
     pub errors: BTreeMap<String, u64>,
 }
 
-/// What passed one point, over the wall time of the measurement.
+/// Produce or consume throughput over the wall time of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Throughput {
-    /// Records.
+    /// Number of records.
     pub records: u64,
-    /// Their value bytes.
+    /// Value bytes of those records.
     pub bytes: u64,
-    /// Records over wall time.
+    /// Records per second.
     pub records_per_second: f64,
-    /// Value bytes over wall time, in units of 1,000,000.
+    /// Value throughput in MB/s (1,000,000 bytes).
     pub megabytes_per_second: f64,
 }
 
@@ -151,7 +149,7 @@ impl Throughput {
     }
 }
 
-/// A rate; nothing in no time is none.
+/// Returns a rate per second, or 0 if no time has passed.
 fn per(what: f64, seconds: f64) -> f64 {
     if seconds > 0.0 { what / seconds } else { 0.0 }
 }
@@ -159,13 +157,13 @@ fn per(what: f64, seconds: f64) -> f64 {
 /// Latencies of one kind, in microseconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
-    /// How many were measured.
+    /// Number of samples.
     pub count: u64,
-    /// Their mean.
+    /// The mean.
     pub mean_us: f64,
-    /// Their standard deviation.
+    /// The standard deviation.
     pub stddev_us: f64,
-    /// The shortest.
+    /// The minimum.
     pub min_us: f64,
     /// The median.
     pub p50_us: f64,
@@ -177,7 +175,7 @@ pub struct Summary {
     pub p99_9_us: f64,
     /// The 99.99th percentile.
     pub p99_99_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
     /// The whole distribution, in steps that get finer towards 100 %.
     pub distribution: Vec<Step>,
@@ -188,33 +186,33 @@ pub struct Summary {
 pub struct Step {
     /// The quantile, from 0 to 1.
     pub quantile: f64,
-    /// The latency there, in microseconds.
+    /// The latency at the quantile, in microseconds.
     pub us: f64,
-    /// How many latencies are not above it.
+    /// Number of samples at or below that latency.
     pub count: u64,
 }
 
-/// A stretch of the measured time.
+/// One interval of a time series.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     /// Seconds from the start of the measurement.
     pub at: f64,
-    /// How long the stretch is, in seconds; the last one may be shorter than the others.
+    /// Length of the interval in seconds. The last one may be shorter.
     pub seconds: f64,
-    /// Records of that time.
+    /// Number of records in the interval.
     pub records: u64,
-    /// Their value bytes.
+    /// Value bytes of those records.
     pub bytes: u64,
     /// The median latency, if any was measured.
     pub p50_us: Option<f64>,
     /// The 99th percentile.
     pub p99_us: Option<f64>,
-    /// The longest.
+    /// The maximum.
     pub max_us: Option<f64>,
 }
 
 impl Report {
-    /// The report of what was measured.
+    /// Builds the report from a run's measurements.
     #[must_use]
     pub fn new(mode: Kind, load: &Load, measured: &Measured) -> Self {
         let Measured {
@@ -231,7 +229,7 @@ impl Report {
         let summary = |latencies: &Latencies| (latencies.count() > 0).then(|| latencies.into());
         let paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
         let target_rate = load.rate.filter(|_| paced).map(Into::into);
-        // A run that ends by a count, or before its time, has no other than it took.
+        // A run that ends by count, or early, uses its elapsed time as the window.
         let window = match load.count {
             Some(_) => seconds,
             None => load.duration().as_secs_f64().min(seconds),
@@ -285,23 +283,23 @@ impl Report {
         }
     }
 
-    /// Whether an open loop fell short of its rate by more than 5 %.
+    /// Returns whether an open loop missed its rate by more than 5 %.
     #[must_use]
     pub fn fell_short(&self) -> bool {
         self.target_rate
             .is_some_and(|rate| self.records_per_second < f64::from(rate) * 0.95)
     }
 
-    /// Whether the run did what it was to do: no errors, nothing lost, the rate reached and, in a
-    /// ramp, the bound kept by some rate.
+    /// Returns whether the run succeeded: no errors, no losses, the rate was reached and, in a
+    /// ramp, some rate met the bound.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let kept = self.ramp.as_ref().is_none_or(|of| of.highest.is_some());
         self.errors.is_empty() && self.lost.is_none() && !self.fell_short() && kept
     }
 
-    /// What has to be known before any of the figures is believed, a sentence each: a rate that was missed, a broker that was
-    /// lost, records that got nowhere, data that is in memory only.
+    /// Returns warnings that qualify the results, one sentence each: a missed rate, a lost broker,
+    /// lost records, or data kept only in memory.
     #[must_use]
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
@@ -347,7 +345,7 @@ impl Report {
         caveats
     }
 
-    /// The latency that the run is about: to the consumer where that was measured.
+    /// Returns the headline latency: end-to-end if measured, otherwise acknowledgement.
     #[must_use]
     pub fn latency(&self) -> Option<&Summary> {
         self.end_to_end_latency
@@ -355,7 +353,7 @@ impl Report {
             .or(self.ack_latency.as_ref())
     }
 
-    /// What happened by the second, of the same point as [`Self::latency`].
+    /// Returns the time series that corresponds to [`Self::latency`].
     #[must_use]
     pub fn series(&self) -> &[Point] {
         match self.mode {
@@ -471,7 +469,7 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    /// The two sides of a load that has both, where they may differ.
+    /// Writes produce and consume throughput separately if they can differ.
     fn write_both_ways(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Some(produced), Some(consumed)) = (&self.produced, &self.consumed) else {
             return Ok(());
@@ -563,7 +561,7 @@ pub(crate) mod tests {
     use crate::options::{Mode, Options};
     use crate::usage::{BrokerUsage, Stretch};
 
-    /// A load from a command line.
+    /// Parses a load from command-line arguments.
     pub(crate) fn load(arguments: &[&str]) -> Load {
         use clap::Parser;
         let arguments = ["millrace-bench"].iter().chain(arguments);
@@ -576,8 +574,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// What a run of three and a half seconds could have measured: a batch of ten records of
-    /// 100 bytes each millisecond, each a microsecond slower than the one before.
+    /// Returns synthetic measurements for 3.5 seconds: one batch of ten 100-byte records per
+    /// millisecond, each a microsecond slower than the previous one.
     pub(crate) fn measured() -> Measured {
         let mut tally = Tally::default();
         for batch in 0..3_500 {

@@ -1,40 +1,39 @@
-//! The shape of batches: how many records each has and how long their values are. A producer has a
-//! cycle of shapes, drawn once from its seed and used in turn, so that batches can be prepared
-//! before the run and cost nothing in it.
+//! Batch shapes: the number of records and the lengths of their values. Each producer generates a
+//! cycle of shapes from its seed and repeats it, so that batches can be built before the run.
 
 use std::time::Duration;
 
 use crate::options::{Load, SizeRange};
 
-/// Shapes of a cycle at most: enough that sizes drawn from a range look drawn.
+/// Maximum shapes per cycle, enough for sizes from a range to look random.
 const MAX_CYCLE: usize = 64;
 
-/// Shapes of a cycle at least, where sizes are drawn.
+/// Minimum shapes per cycle when sizes are random.
 const MIN_CYCLE: usize = 4;
 
-/// Value bytes that the cycles of all producers take together when batches are prepared, as long
-/// as that leaves each [`MIN_CYCLE`].
+/// Budget of value bytes for the prebuilt batches of all producers. Each producer still gets at
+/// least [`MIN_CYCLE`] shapes.
 const PREPARED_BYTES: u64 = 64 << 20;
 
-/// One batch.
+/// The shape of one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// The length of each record's value.
     pub sizes: Vec<usize>,
-    /// Their sum.
+    /// The sum of `sizes`.
     pub bytes: u64,
-    /// Whether it ends because a batch has room for no more, and not because it waits no longer.
+    /// Whether the batch ended because it was full, rather than because its linger time expired.
     pub full: bool,
 }
 
-/// The cycle of one producer.
+/// One producer's cycle of shapes.
 #[derive(Clone, Debug)]
 pub struct Shapes {
     cycle: Vec<Shape>,
 }
 
 impl Shapes {
-    /// The cycle of a producer of this load.
+    /// Generates a producer's cycle from `seed`.
     #[must_use]
     pub fn new(load: &Load, seed: u64) -> Self {
         let limits = Limits {
@@ -54,26 +53,26 @@ impl Shapes {
         Self { cycle }
     }
 
-    /// All of them, in turn.
+    /// Returns all shapes in order.
     #[must_use]
     pub fn cycle(&self) -> &[Shape] {
         &self.cycle
     }
 
-    /// The shape of a producer's batch of this number.
+    /// Returns the shape of batch `number`.
     #[must_use]
     pub fn of(&self, number: u64) -> &Shape {
         &self.cycle[self.index(number)]
     }
 
-    /// Its place in the cycle.
+    /// Returns the index of batch `number` in the cycle.
     #[must_use]
     pub fn index(&self, number: u64) -> usize {
         (number % self.cycle.len() as u64) as usize
     }
 }
 
-/// Records of one producer that become due while a batch lingers, the first among them.
+/// Returns how many records of one producer fall due within the linger time, including the first.
 fn lingering(load: &Load) -> u32 {
     let (Some(linger), Some(rate)) = (load.linger, load.rate) else {
         return u32::MAX;
@@ -83,13 +82,13 @@ fn lingering(load: &Load) -> u32 {
     u32::try_from(more).map_or(u32::MAX, |more| more.saturating_add(1))
 }
 
-/// From one record of a producer to the next, at this rate over all of them.
+/// Returns the interval between one producer's records, given the total rate.
 pub(crate) fn apart(rate: u32, producers: usize) -> Duration {
     let nanos = 1_000_000_000 * producers as u64 / u64::from(rate);
     Duration::from_nanos(nanos)
 }
 
-/// What bounds a batch.
+/// The limits on a batch.
 struct Limits {
     sizes: SizeRange,
     records: u32,

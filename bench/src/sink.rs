@@ -1,8 +1,8 @@
-//! A Kafka broker that keeps nothing: it acknowledges every batch at once, and answers fetches
-//! with the last batch it was sent, over and over. What a client reaches against it is the
-//! client's own limit on this machine. It can hold answers back for a known time.
+//! A Kafka broker that stores nothing. It acknowledges every batch immediately and answers fetches
+//! by repeating the last batch it received. A client's result against it is that client's own limit
+//! on this machine. Acknowledgements can be delayed by a known time.
 //!
-//! Not here: groups, timestamps, any check of what is sent. Memory is one batch a partition.
+//! It has no groups, timestamps or validation, and keeps one batch per partition in memory.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use crate::KafkaError;
 use crate::kafka::{Frames, Rope};
 use crate::options::Stall;
 
-/// What is served, in the versions of the codec that name topics by their names.
+/// The supported APIs, up to the last versions that identify topics by name.
 const SERVED: [(ApiKey, i16); 8] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -40,26 +40,26 @@ const SERVED: [(ApiKey, i16); 8] = [
     (ApiKey::InitProducerId, ApiKey::InitProducerId.max_version()),
 ];
 
-/// The only broker.
+/// The id of the only broker.
 const NODE: i32 = 1;
 
-/// Bytes of a batch's base offset, the only ones that differ between two deliveries of it.
+/// Length of a batch's base offset, the only bytes that differ between two deliveries.
 const OFFSET_LEN: usize = 8;
 
-/// How long the sink holds answers to batches back. With this the bench is checked against itself:
-/// what it measures must be what was planted here.
+/// Artificial acknowledgement delays. They validate the benchmark, which must measure exactly these
+/// delays.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delays {
-    /// Each of them.
+    /// The delay of every batch.
     pub each: Duration,
-    /// Nothing is answered in this time, which counts from the first batch.
+    /// A period without acknowledgements, relative to the first batch.
     pub stall: Option<Stall>,
 }
 
 /// Serves until the process ends.
 ///
 /// # Errors
-/// Connections can no longer be accepted.
+/// Accepting a connection fails.
 pub async fn serve(listener: TcpListener, delays: Delays) -> std::io::Result<()> {
     let sink = Arc::new(Sink {
         address: listener.local_addr()?,
@@ -71,7 +71,7 @@ pub async fn serve(listener: TcpListener, delays: Delays) -> std::io::Result<()>
         let (stream, _) = listener.accept().await?;
         let sink = Arc::clone(&sink);
         tokio::spawn(async move {
-            // A client that fails, or leaves, is no matter of the others.
+            // One client's failure or disconnect does not affect the others.
             let _ = sink.converse(stream).await;
         });
     }
@@ -84,7 +84,7 @@ struct Sink {
     first_batch: OnceLock<Instant>,
 }
 
-/// What is left of a partition's records.
+/// The state of a partition: its end offset and its last batch.
 #[derive(Clone, Default)]
 struct Partition {
     end: i64,
@@ -125,7 +125,7 @@ impl Sink {
         }
     }
 
-    /// The answer, if the request wants one.
+    /// Handles a request and returns its response, if it expects one.
     async fn answer(&self, request: Request) -> Option<Response> {
         Some(match request {
             Request::Produce(request) => {
@@ -182,7 +182,7 @@ impl Sink {
         })
     }
 
-    /// Holds a batch back. Those behind it on the same connection wait too.
+    /// Delays a batch, and with it all later requests on the same connection.
     async fn delay(&self) {
         let first = *self.first_batch.get_or_init(Instant::now);
         tokio::time::sleep(self.delays.each).await;
@@ -221,7 +221,7 @@ impl Sink {
         }
     }
 
-    /// The offset that the batch would have.
+    /// Advances the partition and returns the batch's base offset.
     fn append(&self, topic: &str, partition: i32, batch: Bytes) -> Option<i64> {
         let count = i64::from(BatchHeader::parse(&batch).ok()?.record_count);
         self.partition(topic, partition, |partition| {
@@ -232,7 +232,7 @@ impl Sink {
         })
     }
 
-    /// The answer, and the bytes of records in it.
+    /// Returns the response and the number of record bytes in it.
     fn fetch(&self, request: &FetchRequest) -> (FetchResponse, usize) {
         let mut bytes = 0;
         let topics = request.topics.iter().map(|topic| {
@@ -280,7 +280,7 @@ impl Sink {
                         Some(_) => ErrorCode::None as i16,
                         None => ErrorCode::UnknownTopicOrPartition as i16,
                     },
-                    // -2 asks for the start, everything else for the end.
+                    // -2 requests the earliest offset. Anything else gets the latest.
                     offset: if asked.timestamp == -2 {
                         0
                     } else {
@@ -357,14 +357,14 @@ impl Sink {
     }
 
     fn topics<T>(&self, of: impl FnOnce(&mut HashMap<String, Vec<Partition>>) -> T) -> T {
-        // Nothing that holds the lock panics half way through a change.
+        // No lock holder panics in the middle of an update, so poisoning can be ignored.
         of(&mut self.topics.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Partition {
-    /// The last batch as often as it takes to get from the offset to the end, or to fill
-    /// `room`; once at least.
+    /// Repeats the last batch from `offset` until the end offset is reached or `room` is full. The
+    /// first batch may exceed `room`.
     fn since(&self, mut offset: i64, room: usize) -> RecordSet {
         let mut records = RecordSet::default();
         let Some((batch, count)) = &self.last else {
@@ -392,13 +392,13 @@ fn offered(error: ErrorCode) -> ApiVersionsResponse {
     }
 }
 
-/// An id that is the same whenever the topic is asked for.
+/// Derives a stable topic id from the name.
 fn id(name: &str) -> TopicId {
     let mut bytes = [0; 16];
     for (index, byte) in name.bytes().enumerate() {
         bytes[index % 16] ^= byte;
     }
-    // All zeros would mean that there is none.
+    // An all-zero id means "no id".
     bytes[0] |= 1;
     TopicId(bytes)
 }

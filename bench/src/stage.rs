@@ -1,4 +1,5 @@
-//! What all clients of a run share: the load, its time, its live count, and the end.
+//! State shared by all clients of a run: the load, the clock, the live counters and the stop
+//! signal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,16 +18,16 @@ use crate::target::{BenchTopics, Target};
 use crate::usage::{Meter, Metering, Usage};
 use crate::window::{Clock, Window};
 
-/// How long a run that ends by a count waits for a broker that answers nothing.
+/// How long a run that ends by count waits for an unresponsive broker.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// How long it takes at most to remove the topics of a broker that was lost.
+/// Timeout for deleting the topics after a broker was lost.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How often it is looked at whether anything was answered.
+/// Interval at which the watchdog checks for progress.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Records that have counted so far, over all clients.
+/// Records measured so far, across all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     acked: AtomicU64,
@@ -42,35 +43,35 @@ impl Live {
         self.delivered.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Those of the side that is ahead: a record that got through is not counted twice.
+    /// Returns the larger of the two counts, so that no record counts twice.
     pub(crate) fn records(&self) -> u64 {
         let both = [&self.acked, &self.delivered].map(|of| of.load(Ordering::Relaxed));
         both[0].max(both[1])
     }
 }
 
-/// What a client of the run knows of it.
+/// A client's view of the run.
 #[derive(Clone, Debug)]
 pub(crate) struct Stage {
     pub(crate) load: Arc<Load>,
     pub(crate) clock: Clock,
     pub(crate) window: Window,
-    /// What the run ends by, and the progress shows.
+    /// Live counters for the watchdog and the progress bar.
     pub(crate) live: Arc<Live>,
-    /// Whether to wait no longer for what is still due.
+    /// Set when the run stops waiting for outstanding records.
     pub(crate) given_up: watch::Receiver<bool>,
 }
 
 impl Stage {
-    /// Completes when the run waits no longer.
+    /// Completes when the run stops waiting.
     pub(crate) async fn end(&self) {
         let mut given_up = self.given_up.clone();
-        // The sender is dropped when the run is over, and so is who waits here.
+        // The sender is dropped only when the run is over, which also ends the wait.
         let _ = given_up.wait_for(|given_up| *given_up).await;
     }
 }
 
-/// A run that is under way.
+/// A run in progress.
 pub(crate) struct Run {
     pub(crate) stage: Stage,
     metering: Metering,
@@ -80,7 +81,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The clock starts now. All connections should be there.
+    /// Starts the clock. All connections should already be open.
     pub(crate) fn start(
         load: &Load,
         window: Window,
@@ -121,7 +122,8 @@ impl Run {
         }
     }
 
-    /// The end: all clients are done. `counted` is what the run is about.
+    /// Ends the run after all clients have finished. `counted` selects the track for the headline
+    /// result.
     pub(crate) async fn end(self, mut tally: Tally, counted: fn(&Tally) -> &Track) -> Measured {
         self.watchdog.abort();
         let ended = self.stage.clock.now();
@@ -129,7 +131,7 @@ impl Run {
             tally.error(format!("what the broker took is not known: {error}"));
             Usage::default()
         });
-        // One that was lost has nothing to tell, and would be waited for.
+        // Querying a lost broker would only wait for the timeout.
         let stages = match tally.lost.broken_at {
             Some(_) => None,
             None => self.observation.end().await,
@@ -138,7 +140,7 @@ impl Run {
         let is_broken = tally.lost.broken_at.is_some();
         let mut wall = self.stage.window.wall(counted(&tally).until);
         if interrupt::is_asked() || is_broken && self.stage.load.rate.is_none() {
-            // It may have ended before its time. A schedule has the time that it was made for.
+            // The run may have ended early. A broken open loop keeps its scheduled length.
             let ran = ended.saturating_sub(self.stage.window.from);
             wall = wall.min(ran).max(counted(&tally).until);
         }
@@ -158,7 +160,7 @@ impl Run {
     }
 }
 
-/// Completes when nothing more counts for too long.
+/// Completes when no record has been counted for `SILENCE`.
 async fn silence(live: &Live) {
     let (mut seen, mut silent) = (live.records(), Duration::ZERO);
     while silent < SILENCE {
@@ -173,7 +175,7 @@ async fn silence(live: &Live) {
     }
 }
 
-/// What all of these clients did.
+/// Waits for all clients and merges their tallies.
 pub(crate) async fn joined(mut clients: JoinSet<Tally>) -> Tally {
     let mut sum = Tally::default();
     while let Some(tally) = clients.join_next().await {
@@ -185,12 +187,12 @@ pub(crate) async fn joined(mut clients: JoinSet<Tally>) -> Tally {
     sum
 }
 
-/// Removes the topics of a run. One that has failed is reported all the same, so a broker that
-/// refuses, or is gone, is only another line of the report.
+/// Deletes the run's topics. A failure is added to the report's errors, so that the report is still
+/// produced.
 pub(crate) async fn tidy(target: &Target, topics: &BenchTopics, measured: &mut Measured) {
     let deleting = target.delete(topics);
     if measured.tally.lost.broken_at.is_some() {
-        // The broker has gone, and perhaps others of its cluster have not.
+        // One broker is gone, but others in its cluster may still respond.
         let _ = tokio::time::timeout(FAREWELL, deleting).await;
         return;
     }
@@ -199,7 +201,7 @@ pub(crate) async fn tidy(target: &Target, topics: &BenchTopics, measured: &mut M
     }
 }
 
-/// Leaves the broker. A report that is there is not given up for one that ends badly.
+/// Closes the target. A failure is added to the report's errors.
 pub(crate) async fn close(target: Target, mut measured: Measured) -> Measured {
     if let Err(error) = target.close().await {
         measured.tally.error(error);

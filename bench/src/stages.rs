@@ -1,4 +1,5 @@
-//! Where the time went inside the broker during a run: its own histograms, by the difference of two readings.
+//! Time per stage inside the broker during a run, computed as the difference between two readings
+//! of its histograms.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -10,23 +11,23 @@ use tokio::task::JoinHandle;
 
 use crate::report::Step;
 
-/// Steps of a distribution towards 100 %: the odds of each are these times those of the one before.
+/// Growth factor of the odds, 1 / (1 - quantile), from one distribution step to the next.
 const ODDS: f64 = 1.1;
 
-/// How long a broker may take to tell its histograms: one that has died tells nothing.
+/// Timeout for reading the histograms, in case the broker has died.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reads a broker's histograms. One that has none, because it is another broker or an older one, gives nothing.
+/// Reads a broker's histograms. Other brokers and older versions provide none.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe(Option<Client>);
 
 impl Probe {
-    /// A probe of the broker of this client, if there is one.
+    /// Creates a probe that uses `client`, if there is one.
     pub(crate) fn new(client: Option<Client>) -> Self {
         Self(client)
     }
 
-    /// All shards since the start.
+    /// Reads the histograms of all shards since the broker started.
     pub(crate) async fn read(&self) -> Option<Document> {
         let client = self.0.as_ref()?;
         let json = client.observe("/hist?format=json").await.ok()?;
@@ -34,7 +35,7 @@ impl Probe {
         (document.version == VERSION).then_some(document)
     }
 
-    /// Reads at this moment; what comes after it is told by [`Observation::end`].
+    /// Takes a baseline reading at `from`. [`Observation::end`] returns the difference.
     pub(crate) fn start(self, from: Instant) -> Observation {
         let probe = self.clone();
         let before = tokio::spawn(async move {
@@ -49,14 +50,14 @@ impl Probe {
     }
 }
 
-/// Histograms that are being looked at while a run lasts.
+/// An observation of the broker's histograms during a run.
 pub(crate) struct Observation {
     probe: Probe,
     before: JoinHandle<Option<Document>>,
 }
 
 impl Observation {
-    /// What has come since the start. Nothing from a broker that does not answer.
+    /// Returns the counts since the baseline, or `None` if the broker does not respond.
     pub(crate) async fn end(self) -> Option<Document> {
         let before = self.before.await.ok()??;
         let now = tokio::time::timeout(ANSWER_TIMEOUT, self.probe.read());
@@ -64,24 +65,24 @@ impl Observation {
     }
 }
 
-/// The broker's part of a run.
+/// The broker's share of a run's latency, by stage.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Breakdown {
-    /// The stages that batches went through, in the order of their way.
+    /// The stages that batches passed through, in order.
     pub stages: Vec<StageReport>,
     /// The sum of the medians of the stages that a producer waits for.
     pub produce_medians_us: Option<f64>,
 }
 
-/// What one stage took.
+/// The latency of one stage.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StageReport {
     /// The stage's name.
     pub stage: String,
-    /// Its figures.
+    /// The summary statistics.
     #[serde(flatten)]
     pub latency: Summary,
-    /// Its distribution, in steps that get finer towards 100 %.
+    /// The distribution, in steps that get finer towards 100 %.
     pub distribution: Vec<Step>,
 }
 
@@ -103,14 +104,16 @@ impl From<&Document> for Breakdown {
 }
 
 impl Breakdown {
-    /// What of a client's median the broker's stages do not account for: the way there and back, and the client.
+    /// Returns the part of the client's median that is spent outside the broker: in the network and
+    /// the client.
     #[must_use]
     pub fn outside_us(&self, client_median_us: f64) -> Option<f64> {
         self.produce_medians_us
             .map(|broker| client_median_us - broker)
     }
 
-    /// Writes the table of a report in text. `client_median_us` is that of the acknowledgements.
+    /// Writes the stage table of the text report. `client_median_us` is the median acknowledgement
+    /// latency.
     pub(crate) fn write(
         &self,
         f: &mut fmt::Formatter<'_>,

@@ -1,5 +1,5 @@
-//! The broker under load: one inside this process, or one elsewhere; the topics that are made for
-//! the run; and the connections to their partitions.
+//! The broker under test, embedded or external, with the run's topics and the connections to their
+//! partitions.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
@@ -18,46 +18,47 @@ use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
 
-/// How long a broker may take to answer at all. On loopback and in a data centre it is a
-/// thousandth of that, and who names a wrong address learns of it soon.
+/// Connection timeout. It is far above loopback or data-centre latency, yet a wrong address fails
+/// quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long cleaning up after a run may take: a broker that has died does not answer.
+/// Timeout for cleaning up after a run, in case the broker has died.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A broker, and clients of it.
+/// A broker and its clients.
 pub(crate) struct Target {
     broker: Reached,
     embedded: Option<Embedded>,
     scratch: tempfile::TempDir,
 }
 
-/// A broker by the protocol over which it is reached.
+/// The clients of a broker, by protocol.
 enum Reached {
-    /// The native one, by clients that share nothing. There is one at least.
+    /// Independent native-protocol clients; at least one.
     Quic(Vec<Client>),
-    /// Kafka's.
+    /// A Kafka-protocol cluster.
     Kafka(Cluster),
 }
 
-/// The topics made for one run.
+/// The topics created for one run.
 #[derive(Clone, Debug)]
 pub(crate) struct BenchTopics {
     topics: Vec<(String, TopicId)>,
     partitions: u32,
 }
 
-/// A partition of any of the topics, by a number that counts through all of them.
+/// The index of a partition across all topics of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place(pub(crate) usize);
 
 impl BenchTopics {
-    /// All partitions.
+    /// Returns all partitions.
     pub(crate) fn places(&self) -> impl Iterator<Item = Place> + use<> {
         (0..self.topics.len() * self.partitions as usize).map(Place)
     }
 
-    /// The partitions of client `index` of `clients`: each has one, or they are dealt out.
+    /// Returns the partitions of client `index` out of `clients`: one each, or round-robin if there
+    /// are fewer clients.
     pub(crate) fn places_of(&self, index: usize, clients: usize) -> Vec<Place> {
         let places = self.places().count();
         match clients >= places {
@@ -66,13 +67,13 @@ impl BenchTopics {
         }
     }
 
-    /// The name of the first topic.
+    /// Returns the name of the first topic.
     pub(crate) fn first(&self) -> &str {
         &self.topics[0].0
     }
 
     fn partition(&self, place: Place) -> PartitionId {
-        // Topics take turns, so that few clients reach many topics.
+        // Topics are interleaved, so that a few clients reach many topics.
         let partition = place.0 / self.topics.len();
         PartitionId(u32::try_from(partition).expect("below the partitions of a topic"))
     }
@@ -89,17 +90,17 @@ impl BenchTopics {
     }
 }
 
-/// A client of the run, for the choice of its connection.
+/// Identifies a client of the run, to select its connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Who {
-    /// The producer of this index.
+    /// The producer with this index.
     Producer(usize),
-    /// The consumer of this index.
+    /// The consumer with this index.
     Consumer(usize),
 }
 
 impl Who {
-    /// Its number among all clients.
+    /// Returns the index among all clients.
     fn number(self, load: &Load) -> usize {
         match self {
             Self::Producer(index) => index,
@@ -109,10 +110,11 @@ impl Who {
 }
 
 impl Target {
-    /// Starts or reaches the broker that `load` names, with as many connections as it wants.
+    /// Starts or connects to the broker that `load` specifies, with the requested number of
+    /// connections.
     ///
     /// # Errors
-    /// The broker does not start or cannot be reached.
+    /// The broker fails to start or is unreachable.
     pub(crate) async fn open(load: &Load) -> Result<Self, BenchError> {
         millrace_engine::checks::raise_limits();
         let scratch = scratch(load)?;
@@ -136,10 +138,10 @@ impl Target {
         })
     }
 
-    /// Stops the embedded broker and starts it anew on its data, with empty caches.
+    /// Restarts the embedded broker on its existing data, with empty caches.
     ///
     /// # Errors
-    /// It is not embedded; it does not stop cleanly, or not start again.
+    /// The broker is not embedded, does not stop cleanly or fails to start.
     pub(crate) async fn restart(&mut self, load: &Load) -> Result<(), BenchError> {
         let Some(embedded) = self.embedded.take() else {
             let why = "only an embedded broker can be started anew";
@@ -155,10 +157,10 @@ impl Target {
         Ok(())
     }
 
-    /// Makes topics of unused names.
+    /// Creates the topics, with random names.
     ///
     /// # Errors
-    /// The broker refuses them.
+    /// The broker rejects a topic.
     pub(crate) async fn topics(&self, load: &Load) -> Result<BenchTopics, BenchError> {
         let (partitions, replicas) = (load.partitions.get(), load.replicas);
         let settings = load.topic_settings();
@@ -187,10 +189,10 @@ impl Target {
         Ok(BenchTopics { topics, partitions })
     }
 
-    /// What reads the broker's usage: that of the process named, or of the embedded one.
+    /// Returns a usage meter for the named broker processes or the embedded broker.
     ///
     /// # Errors
-    /// There is no such process.
+    /// A process does not exist.
     pub(crate) fn meter(&self, load: &Load) -> Result<Meter, BenchError> {
         let process = match (&*load.broker_pid, &self.embedded) {
             ([], Some(_)) => BrokerProcess::This,
@@ -200,7 +202,8 @@ impl Target {
         Ok(Meter::new(process)?)
     }
 
-    /// What reads the broker's own histograms. There are none over the Kafka protocol.
+    /// Returns a probe for the broker's histograms, which are not available over the Kafka
+    /// protocol.
     pub(crate) fn probe(&self) -> Probe {
         Probe::new(match &self.broker {
             Reached::Quic(clients) => clients.first().cloned(),
@@ -208,10 +211,10 @@ impl Target {
         })
     }
 
-    /// A client of the native protocol.
+    /// Returns a native-protocol client.
     ///
     /// # Panics
-    /// The broker is reached over Kafka's.
+    /// If the target uses the Kafka protocol.
     pub(crate) fn client(&self) -> &Client {
         match &self.broker {
             Reached::Quic(clients) => &clients[0],
@@ -219,7 +222,7 @@ impl Target {
         }
     }
 
-    /// What makes the batches of one producer of a partition.
+    /// Returns a batch builder for one producer and partition.
     pub(crate) fn batch_maker(
         &self,
         topics: &BenchTopics,
@@ -235,10 +238,10 @@ impl Target {
         BatchMaker::new(form, load, pool.clone(), seed)
     }
 
-    /// A producer's way to a partition.
+    /// Opens a producer's stream to a partition.
     ///
     /// # Errors
-    /// The broker cannot be reached or refuses.
+    /// The broker is unreachable or rejects the request.
     pub(crate) async fn producer(
         &self,
         topics: &BenchTopics,
@@ -263,10 +266,10 @@ impl Target {
         })
     }
 
-    /// A consumer's way to a partition.
+    /// Opens a consumer's stream from a partition.
     ///
     /// # Errors
-    /// The broker cannot be reached or refuses.
+    /// The broker is unreachable or rejects the request.
     pub(crate) async fn consumer(
         &self,
         topics: &BenchTopics,
@@ -296,10 +299,10 @@ impl Target {
         })
     }
 
-    /// The offset after the last record that a partition's consumers see.
+    /// Returns the offset after the last record visible to the partition's consumers.
     ///
     /// # Errors
-    /// The broker cannot be reached or refuses.
+    /// The broker is unreachable or rejects the request.
     pub(crate) async fn end(
         &self,
         topics: &BenchTopics,
@@ -317,10 +320,10 @@ impl Target {
         })
     }
 
-    /// Removes the topics.
+    /// Deletes the topics.
     ///
     /// # Errors
-    /// The broker refuses, or does not answer in time.
+    /// The broker rejects the request or times out.
     pub(crate) async fn delete(&self, topics: &BenchTopics) -> Result<(), BenchError> {
         let deleted = async {
             for (name, _) in &topics.topics {
@@ -336,10 +339,10 @@ impl Target {
             .unwrap_or(Err(BenchError::Unanswered("the topics were not deleted")))
     }
 
-    /// Says goodbye, and stops the broker if it is embedded.
+    /// Closes the clients and stops the broker if it is embedded.
     ///
     /// # Errors
-    /// It does not stop cleanly.
+    /// The embedded broker does not stop cleanly.
     pub(crate) async fn close(self) -> Result<(), BenchError> {
         if let Reached::Quic(clients) = self.broker {
             farewell(clients).await;
@@ -351,14 +354,14 @@ impl Target {
     }
 }
 
-/// Closes all at the same time: each waits a little for its goodbye to leave.
+/// Closes the clients concurrently, because each waits briefly for its close to be sent.
 async fn farewell(clients: Vec<Client>) {
     let goodbyes: Vec<_> = clients
         .into_iter()
         .map(|client| tokio::spawn(client.close()))
         .collect();
     for goodbye in goodbyes {
-        // One that panics has closed its connections by that.
+        // A task that panics has dropped its connections anyway.
         let _ = goodbye.await;
     }
 }

@@ -1,7 +1,8 @@
-//! What transactions cost: the same producer with and without them, in turns, and the commit of one record beside a durable record.
+//! Measures the cost of transactions. A producer runs alternately with and without them, and a
+//! single-record commit is compared with a durable record.
 //!
-//! Other loads send prepared batches over raw streams. Here the Rust client's own producers do the work on both sides, so
-//! that a pair differs in nothing but transactions.
+//! Unlike the other modes, this one uses the Rust client's producers on both sides, so that the
+//! runs of a pair differ only in transactions.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -19,33 +20,33 @@ use crate::options::{Load, TransactionsOptions};
 use crate::payload::Pool;
 use crate::target::Target;
 
-/// The share of a pair's time in which single records are measured.
+/// The fraction of a pair's time spent measuring single records.
 const SINGLE: f64 = 0.2;
 
-/// Medians over all pairs, and of the pairs' ratios.
+/// Medians over all pairs. The ratios are medians of the per-pair ratios.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// Pairs that were run.
+    /// Number of pairs.
     pub pairs: usize,
     /// How long a transaction is open.
     pub commit_every_ms: f64,
-    /// Megabytes of values that were committed in a second.
+    /// Committed value throughput, in MB/s.
     pub with_mb_per_s: f64,
-    /// The same without transactions.
+    /// Value throughput without transactions, in MB/s.
     pub without_mb_per_s: f64,
-    /// The former to the latter.
+    /// Throughput with transactions divided by throughput without.
     pub throughput_ratio: f64,
-    /// Median of the commits of those transactions.
+    /// Median commit latency of those transactions.
     pub commit_us: f64,
-    /// Median of a commit when the transaction has one record, which is acknowledged already.
+    /// Median commit latency of a transaction with one record that is already acknowledged.
     pub single_commit_us: f64,
-    /// Median of a durable record without transactions, from send to acknowledgement.
+    /// Median acknowledgement latency of a durable record without transactions.
     pub single_record_us: f64,
-    /// The former to the latter.
+    /// Single-record commit latency divided by durable-record latency.
     pub latency_ratio: f64,
 }
 
-/// One turn of everything.
+/// The results of one repetition.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
     with: f64,
@@ -58,7 +59,7 @@ struct Pair {
 /// Measures all pairs.
 ///
 /// # Errors
-/// The broker cannot be reached or refuses; it knows no transactions.
+/// The broker is unreachable, rejects a request or does not support transactions.
 pub async fn run(options: &TransactionsOptions) -> Result<Report, BenchError> {
     let load = &options.load;
     let target = Target::open(load).await?;
@@ -79,7 +80,7 @@ pub async fn run(options: &TransactionsOptions) -> Result<Report, BenchError> {
     Ok(Report::of(&pairs, options.commit_every))
 }
 
-/// Cuts records out of what values are made of.
+/// Creates records from the payload pool.
 struct Records {
     pool: Bytes,
     sizes: std::ops::RangeInclusive<usize>,
@@ -149,7 +150,7 @@ impl Bench<'_> {
         options
     }
 
-    /// Megabytes a second, and how long the commits took.
+    /// Returns the throughput in MB/s and the commit latencies.
     async fn in_transactions(
         &self,
         producer: &mut TransactionalProducer,
@@ -227,7 +228,7 @@ fn rate(bytes: usize, time: Duration) -> f64 {
     bytes as f64 / 1e6 / time.as_secs_f64()
 }
 
-/// In microseconds.
+/// Returns the median in microseconds.
 fn median(latencies: &Latencies) -> f64 {
     latencies.quantile(0.5).as_secs_f64() * 1e6
 }

@@ -1,5 +1,5 @@
-//! The two ways to a broker, as one: batches go out, acknowledgements and batches come in. What
-//! is written above this does not know which protocol carries it.
+//! A common interface to the native and Kafka protocols, for sending batches and receiving
+//! acknowledgements and batches.
 
 use std::ops::ControlFlow;
 
@@ -11,8 +11,8 @@ use crate::BenchError;
 use crate::follow::{FollowingAcks, FollowingFrames, FollowingSender};
 use crate::kafka::{FetchStream, ProduceAcks, ProduceSender};
 
-/// Most bytes that one batch may decompress to: the largest frame, far above what the load
-/// makes.
+/// Maximum decompressed size of a batch. It equals the largest frame, far above what the load
+/// produces.
 const BATCH_LIMIT: usize = 256 << 20;
 
 /// The sending half of a producer of one partition.
@@ -24,7 +24,7 @@ pub(crate) enum BatchSender {
 }
 
 impl BatchSender {
-    /// Sends a batch in the form that the transport takes.
+    /// Sends a batch that is already in the transport's form.
     pub(crate) async fn send(&mut self, batch: Bytes) -> Result<(), BenchError> {
         match self {
             Self::Quic(sender) => Ok(sender.send(batch).await?),
@@ -32,7 +32,7 @@ impl BatchSender {
         }
     }
 
-    /// Says that no more will come; acknowledgements end after the last one.
+    /// Signals that no more batches follow. The acknowledgements end after the last batch.
     pub(crate) async fn finish(&mut self) {
         match self {
             Self::Quic(sender) => sender.finish().await,
@@ -43,14 +43,14 @@ impl BatchSender {
 
 /// The acknowledgements of a producer, in the order of its batches.
 pub(crate) enum Acknowledgements {
-    /// Of a produce stream.
+    /// From a native produce stream.
     Quic(FollowingAcks),
-    /// Of produce requests.
+    /// From Kafka Produce responses.
     Kafka(ProduceAcks),
 }
 
 impl Acknowledgements {
-    /// What became of the next batch, or `None` after the last one.
+    /// Returns the result of the next batch, or `None` after the last one.
     pub(crate) async fn next(&mut self) -> Result<Option<ErrorCode>, BenchError> {
         match self {
             Self::Quic(acks) => Ok(acks.next().await?),
@@ -63,13 +63,12 @@ impl Acknowledgements {
 pub(crate) enum BatchReceiver {
     /// A consume stream of the native protocol.
     Quic(FollowingFrames),
-    /// Fetch requests of the Kafka protocol, one after the other.
+    /// Sequential Fetch requests of the Kafka protocol.
     Kafka(FetchStream),
 }
 
 impl BatchReceiver {
-    /// The next batch, or `None` when the broker has ended the stream. Nothing is lost when
-    /// this is given up half way.
+    /// Returns the next batch, or `None` once the broker has ended the stream. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Received>, BenchError> {
         match self {
             Self::Quic(frames) => {
@@ -81,16 +80,16 @@ impl BatchReceiver {
     }
 }
 
-/// A batch that came from the broker.
+/// A batch received from the broker.
 pub(crate) enum Received {
-    /// In its frame.
+    /// A native frame.
     Frame(LogId, ReceivedFrame),
-    /// Bare, with its header read.
+    /// A bare batch with its parsed header.
     Batch(crate::kafka::FetchedBatch),
 }
 
 impl Received {
-    /// Its records.
+    /// Returns the number of records.
     pub(crate) fn records(&self) -> u64 {
         u64::from(match self {
             Self::Frame(_, frame) => frame.header.record_count,
@@ -98,7 +97,7 @@ impl Received {
         })
     }
 
-    /// The offset after its last record.
+    /// Returns the offset after the last record.
     pub(crate) fn next_offset(&self) -> Offset {
         match self {
             Self::Frame(_, frame) => frame.header.next_offset(),
@@ -106,8 +105,7 @@ impl Received {
         }
     }
 
-    /// Checks the batch, and calls `read` with the value of each record, until it says that it
-    /// has seen enough.
+    /// Validates the batch and calls `read` with each record's value, until `read` breaks.
     pub(crate) fn values(
         self,
         scratch: &mut Decompressor,

@@ -1,5 +1,5 @@
-//! What the machine gave: CPU time of the broker, of this process and of everything else, the
-//! broker's memory, and what machine it is. All from `/proc`, by the kernel's own account.
+//! Resource usage from `/proc`: CPU time of the broker, of this process and of everything else, the
+//! broker's memory, and a description of the machine.
 
 use std::fmt;
 use std::fs;
@@ -10,27 +10,27 @@ use std::time::{Duration, Instant};
 use millrace_engine::tune::Host;
 use serde::{Deserialize, Serialize};
 
-/// The kernel shows CPU time to processes in this unit, on every architecture that Rust's
-/// standard library serves on Linux.
+/// The unit of CPU time in `/proc`, on every Linux architecture that Rust's standard library
+/// supports.
 const TICK: Duration = Duration::from_millis(10);
 
-/// How often the usage is looked at, so that little is lost of a process that ends.
+/// The sampling interval. It is short so that little is lost if a process exits.
 const SAMPLE: Duration = Duration::from_millis(250);
 
-/// How long a stretch of a usage's series is, as long as the run has no more than [`MAX_STRETCHES`].
+/// Initial interval of the usage series, used until the run needs more than [`MAX_STRETCHES`].
 const FIRST_STRETCH: Duration = Duration::from_secs(1);
 
-/// Stretches that a series has at most. A chart shows no more.
+/// Maximum number of intervals in a series. A chart cannot show more.
 const MAX_STRETCHES: usize = 600;
 
-/// The process whose CPU time and memory are those of the broker.
+/// The processes whose CPU time and memory are attributed to the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrokerProcess {
-    /// Others on this machine, all brokers of one cluster: their sum counts.
+    /// Other processes on this machine, the brokers of one cluster. Their usage is summed.
     Pids(Vec<u32>),
-    /// This one: the broker is embedded, and what is measured is broker and load together.
+    /// This process. The broker is embedded, so its usage includes the load generator.
     This,
-    /// Somewhere else, or not said.
+    /// A remote or unspecified process.
     Unknown,
 }
 
@@ -48,66 +48,68 @@ struct Reading {
 pub struct Usage {
     /// Wall time between the two readings, in seconds.
     pub seconds: f64,
-    /// What the broker took, if it runs here. That of an embedded broker has the load in it.
+    /// The broker's usage, if it runs on this machine. An embedded broker's includes the load
+    /// generator.
     pub broker: Option<BrokerUsage>,
-    /// CPU-seconds that this process took, an embedded broker with it.
+    /// CPU seconds of this process, including an embedded broker.
     pub load_cpu_seconds: f64,
-    /// CPU-seconds that all other processes and the kernel's own work took: interference.
+    /// CPU seconds of all other processes and the kernel, which is interference.
     pub other_cpu_seconds: f64,
-    /// CPU-seconds that the host gave to other machines than this virtual one.
+    /// CPU seconds that the host gave to other virtual machines (steal time).
     pub stolen_cpu_seconds: f64,
-    /// The same by the second, so that a peak of latency can be held against it.
+    /// The same values per second, for correlation with latency spikes.
     #[serde(default)]
     pub series: Vec<Stretch>,
 }
 
-/// What the processors did in a part of a measurement, in CPU-seconds as in [`Usage`].
+/// CPU usage in one interval of a measurement, in CPU seconds as in [`Usage`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stretch {
-    /// When it began, in seconds since the measurement did.
+    /// The start, in seconds since the measurement began.
     pub at: f64,
-    /// How long it was, in seconds.
+    /// The length, in seconds.
     pub seconds: f64,
-    /// What the broker took, if it runs here; that of an embedded one has the load in it.
+    /// CPU time of the broker, if it runs on this machine. An embedded broker's includes the load
+    /// generator.
     pub broker_cpu_seconds: Option<f64>,
-    /// What this process took.
+    /// CPU time of this process.
     pub load_cpu_seconds: f64,
-    /// What all else on this machine took.
+    /// CPU time of everything else on this machine.
     pub other_cpu_seconds: f64,
-    /// What the host gave to other machines.
+    /// CPU time that the host gave to other virtual machines.
     pub stolen_cpu_seconds: f64,
 }
 
-/// What the broker's process took.
+/// The resource usage of the broker's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct BrokerUsage {
-    /// Whether it is this process, which the load is in too.
+    /// Whether the broker shares this process with the load generator.
     pub embedded: bool,
-    /// CPU-seconds, of all its threads, in user mode and in the kernel.
+    /// User and system CPU seconds of all threads.
     pub cpu_seconds: f64,
     /// Resident bytes at the end.
     pub resident_bytes: u64,
-    /// Most resident bytes at any time since the process began.
+    /// Peak resident bytes since the process started.
     pub peak_resident_bytes: u64,
 }
 
-/// Reads the usage of a broker's process between two moments.
+/// Measures the usage of a broker's process over an interval.
 #[derive(Clone, Debug)]
 pub struct Meter {
     process: BrokerProcess,
 }
 
 impl Meter {
-    /// A meter of that process.
+    /// Creates a meter for `process`.
     ///
     /// # Errors
-    /// There is no such process, or `/proc` cannot be read.
+    /// The process does not exist, or `/proc` cannot be read.
     pub fn new(process: BrokerProcess) -> io::Result<Self> {
         let meter = Self { process };
         meter.read().map(|_| meter)
     }
 
-    /// Begins to read at `from`, beside the load.
+    /// Starts sampling in a background task at `from`.
     #[must_use]
     pub fn start(self, from: Instant) -> Metering {
         let (end, mut ended) = tokio::sync::oneshot::channel();
@@ -120,7 +122,7 @@ impl Meter {
                     _ = &mut ended => true,
                     () = tokio::time::sleep(SAMPLE) => false,
                 };
-                // A broker that dies has taken what it had at the last look.
+                // If the broker has died, keep its last sample.
                 match self.read() {
                     Ok(reading) => last = reading,
                     Err(_) => last = last.without_news()?,
@@ -160,7 +162,7 @@ impl Meter {
 }
 
 impl Reading {
-    /// The same of the broker, and what is new of everything else.
+    /// Takes a new reading but keeps the previous values of the broker.
     fn without_news(&self) -> io::Result<Self> {
         Ok(Self {
             at: Instant::now(),
@@ -171,8 +173,8 @@ impl Reading {
     }
 }
 
-/// The readings between which the stretches of a series lie. A long run has stretches of 2, 4, 8
-/// and so on seconds, so that it never has more than [`MAX_STRETCHES`].
+/// The readings at the interval boundaries of a series. For a long run the width doubles as needed
+/// to stay within [`MAX_STRETCHES`].
 #[derive(Debug)]
 struct Marks {
     width: Duration,
@@ -191,7 +193,7 @@ impl Marks {
         self.readings.last().expect("it began with one")
     }
 
-    /// Keeps this reading if the last one that was kept is old enough.
+    /// Keeps the reading if a full interval has passed since the last one kept.
     fn see(&mut self, reading: Reading) {
         if reading.at - self.newest().at < self.width {
             return;
@@ -205,8 +207,8 @@ impl Marks {
         }
     }
 
-    /// The stretches until `last`. The rest of a run joins the one before where it is short: the
-    /// kernel counts in ticks.
+    /// Returns the intervals up to `last`. A short final interval is merged into the previous one,
+    /// because the kernel counts in coarse ticks.
     fn stretches(mut self, last: Reading) -> Vec<Stretch> {
         if self.readings.len() > 1 && last.at - self.newest().at < self.width / 2 {
             self.readings.pop();
@@ -228,7 +230,7 @@ impl Marks {
     }
 }
 
-/// A meter that reads.
+/// A running measurement.
 #[derive(Debug)]
 pub struct Metering {
     end: tokio::sync::oneshot::Sender<()>,
@@ -236,12 +238,12 @@ pub struct Metering {
 }
 
 impl Metering {
-    /// The usage from the start until now.
+    /// Stops sampling and returns the usage since the start.
     ///
     /// # Errors
-    /// The broker's process had gone before the start.
+    /// The broker's process had exited before the start.
     pub async fn end(self) -> io::Result<Usage> {
-        // It has ended already when it failed, and says why.
+        // If the task has already failed, awaiting it returns the error.
         let _ = self.end.send(());
         self.reading.await.map_err(io::Error::other)?
     }
@@ -270,7 +272,7 @@ fn usage(before: &Reading, after: &Reading) -> Usage {
     }
 }
 
-/// What `/proc/PID` says of a process.
+/// A process's usage, from `/proc/PID`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Process {
     embedded: bool,
@@ -290,7 +292,7 @@ impl Process {
         Ok(Self {
             embedded: false,
             cpu: process_cpu(&file("stat")?).ok_or_else(|| unreadable("stat"))?,
-            // A process that has ended, and waits for its parent, has no memory any more.
+            // A zombie process has no memory fields.
             resident_bytes: kilobytes(&status, "VmRSS:").ok_or_else(gone)?,
             peak_resident_bytes: kilobytes(&status, "VmHWM:").ok_or_else(gone)?,
         })
@@ -321,7 +323,7 @@ impl Machine {
     }
 }
 
-/// `utime` and `stime`. The name of the process, in parentheses, may contain anything.
+/// Returns `utime` plus `stime`. The process name, in parentheses, may contain any character.
 fn process_cpu(stat: &str) -> Option<Duration> {
     let after_name = &stat[stat.rfind(')')? + 1..];
     let mut fields = after_name.split_ascii_whitespace().skip(11);
@@ -329,7 +331,7 @@ fn process_cpu(stat: &str) -> Option<Duration> {
     Some(TICK * (ticks()? + ticks()?))
 }
 
-/// The line of all CPUs: user, nice, system, idle, iowait, irq, softirq, steal.
+/// Parses the line for all CPUs: user, nice, system, idle, iowait, irq, softirq, steal.
 fn machine_cpu(stat: &str) -> Option<Machine> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let ticks: Vec<f64> = line
@@ -362,7 +364,7 @@ fn unreadable(file: &str) -> io::Error {
     )
 }
 
-/// Where a run took place, and what ran.
+/// The machine and the build of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// CPUs that this process may use.
@@ -373,13 +375,12 @@ pub struct Place {
     pub kernel: String,
     /// This program's version.
     pub version: String,
-    /// The commit it was built from, if the build could tell; with `-dirty` when files
-    /// differed from it.
+    /// The commit of the build, if known, with `-dirty` if there were uncommitted changes.
     pub commit: Option<String>,
 }
 
 impl Place {
-    /// This machine, now.
+    /// Describes this machine and build.
     #[must_use]
     pub fn here() -> Self {
         let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -412,13 +413,13 @@ impl fmt::Display for Place {
     }
 }
 
-/// The file system of a directory, as the kernel names it.
+/// Returns the kernel's name for the file system of a directory.
 #[must_use]
 pub fn file_system(directory: &Path) -> Option<String> {
     Host::this().file_system(directory)
 }
 
-/// Whether a file system of this name keeps nothing beyond the power.
+/// Returns whether the named file system keeps its data only in memory.
 #[must_use]
 pub fn is_in_memory(file_system: &str) -> bool {
     matches!(file_system, "tmpfs" | "ramfs")
@@ -452,7 +453,7 @@ mod tests {
         assert_eq!(kilobytes(status, "VmSwap:"), None);
     }
 
-    /// What the kernel's account could be: CPU-seconds of the broker, of this process and of all.
+    /// Builds a reading from the CPU seconds of the broker, this process and the whole machine.
     fn reading(at: Instant, broker: u64, this: u64, busy: u64) -> Reading {
         let process = |cpu| Process {
             embedded: false,

@@ -1,22 +1,22 @@
-//! The time of a run. Every moment is a time since the run's epoch on the monotonic clock: the wall
-//! clock may step while a run lasts and nothing here would notice.
+//! The clock and measurement window of a run. Times are offsets from the run's start on the
+//! monotonic clock, so wall-clock steps have no effect.
 
 use std::time::{Duration, Instant};
 
 use crate::options::Load;
 
-/// How long after its end a run waits for what was due before: a stall at the very end is still
-/// measured whole, and a broker that cannot keep up, or is gone, does not hold the run for ever.
+/// How long a run waits for outstanding records after its window ends. A stall at the very end is
+/// still measured in full, but a slow or dead broker cannot block the run forever.
 pub const DRAIN: Duration = Duration::from_secs(5);
 
-/// The zero of a run's moments.
+/// A clock relative to the start of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     epoch: Instant,
 }
 
 impl Clock {
-    /// A clock that starts now.
+    /// Starts a clock at the current instant.
     #[must_use]
     pub fn start() -> Self {
         Self {
@@ -24,30 +24,30 @@ impl Clock {
         }
     }
 
-    /// Now.
+    /// Returns the time since the start.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.epoch.elapsed()
     }
 
-    /// A moment, as the system's timers take it.
+    /// Converts a run time to an `Instant`.
     #[must_use]
     pub fn at(&self, moment: Duration) -> Instant {
         self.epoch + moment
     }
 }
 
-/// The part of a run that counts.
+/// The measured part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// From here on it counts.
+    /// The start, inclusive.
     pub from: Duration,
-    /// Up to here; none when the run ends by a count of records.
+    /// The end, exclusive, or `None` if the run ends by record count.
     pub to: Option<Duration>,
 }
 
 impl Window {
-    /// The window of a load that has a warm-up.
+    /// Returns the load's window, which starts after the warm-up.
     #[must_use]
     pub fn new(load: &Load) -> Self {
         let from = load.warm_up();
@@ -58,7 +58,7 @@ impl Window {
         Self { from, to }
     }
 
-    /// All there is.
+    /// Returns a window that covers the whole run.
     #[must_use]
     pub fn all() -> Self {
         Self {
@@ -67,26 +67,26 @@ impl Window {
         }
     }
 
-    /// Whether what was due at this moment counts.
+    /// Returns whether a record scheduled at `due` is measured.
     #[must_use]
     pub fn counts(&self, due: Duration) -> bool {
         self.from <= due && self.open(due)
     }
 
-    /// Whether the end has not come.
+    /// Returns whether `due` is before the end of the window.
     #[must_use]
     pub fn open(&self, due: Duration) -> bool {
         self.to.is_none_or(|to| due < to)
     }
 
-    /// When the run waits no longer; none when it ends by a count.
+    /// Returns when the run stops waiting, or `None` if it ends by count.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
         Some(self.to? + DRAIN)
     }
 
-    /// The wall time over which the bytes of a track are counted whose last record got there at
-    /// `until`: the whole window, and longer when the answers took longer.
+    /// Returns the wall time for computing throughput: the window's length, or `until` if the last
+    /// record arrived later.
     #[must_use]
     pub fn wall(&self, until: Duration) -> Duration {
         let length = self.to.map_or(Duration::ZERO, |to| to - self.from);

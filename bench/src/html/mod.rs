@@ -1,5 +1,5 @@
-//! The page of one run or of several over one another: one file that needs nothing else, no
-//! script, no network. Charts are SVG made here from the reports.
+//! The HTML report for one run, or for several runs overlaid. It is a self-contained file with SVG
+//! charts and needs no scripts or network access.
 
 mod rows;
 mod stages;
@@ -15,7 +15,7 @@ use crate::usage::Stretch;
 pub(crate) use rows::{Row, figure_rows};
 use rows::{limit_rows, load_rows, place_rows, ramp_rows};
 
-/// The page of these reports, whose labels tell them apart.
+/// Renders the page for the reports, which are identified by their labels.
 #[must_use]
 pub fn page(reports: &[Report]) -> String {
     let mut out = String::new();
@@ -91,7 +91,7 @@ fn section(out: &mut String, heading: &str, reports: &[Report], rows: &[Row]) {
     out.push_str("</table></div>\n");
 }
 
-/// The figures that one looks for first.
+/// Renders the headline figures.
 fn figures(report: &Report) -> String {
     let mut shown = vec![
         (
@@ -183,8 +183,8 @@ fn percentiles(reports: &[Report]) -> Chart {
     }
 }
 
-/// The distribution with 1 / (1 - quantile) along the bottom. What is as long as the longest
-/// has no place there; it stands where one in all the count would.
+/// Returns the distribution with 1 / (1 - quantile) as x. The maximum would be at infinity, so x is
+/// capped at the sample count.
 fn distribution(latency: &Summary) -> Vec<(f64, f64)> {
     by_odds(latency.count, &latency.distribution)
 }
@@ -222,7 +222,7 @@ fn throughput(reports: &[Report]) -> Chart {
     }
 }
 
-/// One figure of a stretch of time.
+/// Extracts one value from a point of the time series.
 type Figure = fn(&Point) -> Option<f64>;
 
 fn latency(reports: &[Report]) -> Chart {
@@ -260,7 +260,8 @@ fn latency(reports: &[Report]) -> Chart {
     }
 }
 
-/// What kept the cores busy, beside the latency of the same time: a peak of that is often the host's.
+/// Charts CPU usage over time, for comparison with latency: latency spikes are often caused by the
+/// host.
 fn processors(reports: &[Report]) -> Chart {
     type Share = fn(&Stretch) -> Option<f64>;
     let broker: (&str, Stroke, Share) = ("broker", Stroke::Solid, |of| of.broker_cpu_seconds);
@@ -310,7 +311,7 @@ fn processors(reports: &[Report]) -> Chart {
     }
 }
 
-/// A value in the middle of each stretch of time.
+/// Returns one value per interval, placed at the interval's midpoint.
 fn over_time(report: &Report, of: impl Fn(&Point) -> Option<f64>) -> Vec<(f64, f64)> {
     let points = report.series().iter();
     points
@@ -328,7 +329,7 @@ mod tests {
         Report::new(Kind::Produce, &load, &measured())
     }
 
-    /// Nothing may be fetched: no address, no reference to a file, no script.
+    /// Asserts that the page has no URL, file reference or script.
     fn refers_to_nothing(page: &str) {
         for sign in [
             "http:", "https:", "//", "src=", "href=", "url(", "@import", "<script",

@@ -1,4 +1,4 @@
-//! The rows of the tables, for the page and for the terminal.
+//! Table rows for the HTML page and the terminal.
 
 use millrace_latency::Stage;
 use millrace_latency::words::{grouped, mebibytes, micros, utc};
@@ -7,16 +7,16 @@ use crate::limits::{Item, Measure};
 use crate::ramp::Ramp;
 use crate::report::{Report, Summary, Throughput};
 
-/// A row of a table: its name, and what each report has.
+/// A table row: its name and one cell per report.
 pub(crate) type Row = (String, Vec<String>);
 
-/// One figure of a distribution.
+/// Extracts one value from a distribution.
 type Figure = fn(&Summary) -> f64;
 
-/// One figure of a stage of the broker.
+/// Extracts one value from the summary of a broker stage.
 type StageFigure = fn(&millrace_latency::Summary) -> f64;
 
-/// What each report found.
+/// Returns the rows with each report's results.
 pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
     let row = |name: &str, of: &dyn Fn(&Report) -> Option<String>| {
         let values = reports.iter().map(|report| of(report).unwrap_or_default());
@@ -122,14 +122,14 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
     rows
 }
 
-/// What went in and what came out, in a load of both.
+/// Returns the produce and consume throughput of a run that has both.
 fn both_ways(report: &Report) -> Option<(String, String)> {
     let megabytes = |of: Throughput| format!("{:.1}", of.megabytes_per_second);
     let both = report.produced.zip(report.consumed);
     both.map(|(into, out)| (megabytes(into), megabytes(out)))
 }
 
-/// The rates that ramps tried, each in a row.
+/// Returns one row per ramp step.
 pub(super) fn ramp_rows(reports: &[Report]) -> Vec<Row> {
     let ramps: Vec<_> = reports.iter().map(|r| r.ramp.as_ref()).collect();
     let longest = ramps.iter().flatten().map(|ramp| ramp.steps.len()).max();
@@ -147,13 +147,13 @@ pub(super) fn ramp_rows(reports: &[Report]) -> Vec<Row> {
     (0..longest.unwrap_or(0)).map(row).collect()
 }
 
-/// Says so where the broker's figures have the load in them.
+/// Returns a suffix if the broker's figures include the load generator.
 fn with_load(report: &Report) -> &'static str {
     let embedded = report.usage.broker.is_some_and(|of| of.embedded);
     if embedded { " (with load)" } else { "" }
 }
 
-/// What the machine could do at most, beside each report that measured it.
+/// Returns the machine limits of the reports that measured them.
 pub(super) fn limit_rows(reports: &[Report]) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     let limits = reports.iter().filter_map(|report| report.limits.as_ref());
@@ -216,7 +216,7 @@ fn limit_figures(item: &Item) -> String {
     both.join("; ")
 }
 
-/// What load each report is of.
+/// Returns the rows with each report's load options.
 pub(super) fn load_rows(reports: &[Report]) -> Vec<Row> {
     let names = reports.iter().flat_map(|report| report.load.keys());
     let mut names: Vec<&String> = names.collect();
@@ -237,7 +237,7 @@ pub(super) fn load_rows(reports: &[Report]) -> Vec<Row> {
     rows
 }
 
-/// Where each report was made.
+/// Returns the rows that describe each report's machine and build.
 pub(super) fn place_rows(reports: &[Report]) -> Vec<Row> {
     let row = |name: &str, of: &dyn Fn(&Report) -> String| {
         (name.to_owned(), reports.iter().map(of).collect::<Vec<_>>())

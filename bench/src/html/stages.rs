@@ -1,4 +1,5 @@
-//! Where the time goes inside the broker: the stages' distributions, and how they make up the client's median.
+//! Charts of the time spent inside the broker: the latency distribution of each stage, and each
+//! stage's share of the client's median.
 
 use std::fmt::Write;
 
@@ -9,13 +10,14 @@ use millrace_latency::words::{escape, micros, percentile};
 use super::{LATENCY, by_odds};
 use crate::report::Report;
 
-/// The picture's size, in its own units; the page scales it.
+/// Chart width in SVG units; the page scales it.
 const WIDTH: f64 = 900.0;
-/// Height of a bar, with the space above it.
+/// Height of a bar. `GAP` is the space above it.
 const BAR: f64 = 26.0;
 const GAP: f64 = 22.0;
 
-/// The distribution of each stage. Of one run only: with more the lines could not be told apart.
+/// Charts the distribution of each stage. The chart is empty for several runs, because their lines
+/// would be indistinguishable.
 pub(super) fn percentiles(reports: &[Report]) -> Chart {
     let broker = match reports {
         [one] => one.broker.as_ref(),
@@ -42,15 +44,15 @@ pub(super) fn percentiles(reports: &[Report]) -> Chart {
     }
 }
 
-/// A part of a bar.
+/// A segment of a bar.
 struct Part {
     name: String,
     us: f64,
     class: String,
 }
 
-/// A bar for each run: the medians of the stages that a producer waits for, side by side, and what is left of the
-/// client's median. Nothing when no run has both.
+/// Renders one stacked bar per run: the medians of the produce stages, then the remainder of the
+/// client's median. Returns an empty string if no run has both.
 pub(super) fn medians(reports: &[Report]) -> String {
     let bars: Vec<(&Report, Vec<Part>)> = reports
         .iter()

@@ -1,4 +1,4 @@
-//! What is asked of a cluster before and after the load.
+//! Admin and metadata requests sent before and after the load.
 
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
@@ -14,27 +14,26 @@ use super::connection::Connection;
 use super::{FetchStream, KafkaError, ProduceAcks, ProduceSender, accepted, produce};
 use crate::options::AcksOption;
 
-/// How long a request that changes the cluster may take.
+/// Timeout for requests that change the cluster.
 const CHANGE_MS: i32 = 30_000;
 
-/// How long the partitions of a new topic may be without leaders, and how often they are asked
-/// for.
+/// Timeout for the partitions of a new topic to get leaders. `LEADER_POLL` is the poll interval.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
-/// The offset after the last record, in ListOffsets.
+/// The ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 
-/// From this version on a topic may leave its replication factor to the broker.
+/// First CreateTopics version that can use the broker's default replication factor.
 const DEFAULT_REPLICATION_SINCE: i16 = 4;
 
-/// A cluster by one of its brokers.
+/// A cluster, reached through a bootstrap broker.
 pub(crate) struct Cluster {
     bootstrap: String,
 }
 
 impl Cluster {
-    /// Sees that a broker answers there.
+    /// Checks that a broker responds at `bootstrap`.
     pub(crate) async fn reach(bootstrap: &str) -> Result<Self, KafkaError> {
         Connection::open(bootstrap).await?;
         Ok(Self {
@@ -42,8 +41,8 @@ impl Cluster {
         })
     }
 
-    /// Makes a topic and waits until its partitions have leaders. Its id is zero where the
-    /// broker does not tell.
+    /// Creates a topic and waits until its partitions have leaders. Returns the topic id, or zero
+    /// if the broker does not report one.
     pub(crate) async fn create_topic(
         &self,
         name: &str,
@@ -99,7 +98,7 @@ impl Cluster {
         accepted(ApiKey::DeleteTopics, gone.error_code, gone.error_message)
     }
 
-    /// The offset after the last record that consumers see.
+    /// Returns the offset after the last record visible to consumers.
     pub(crate) async fn end(
         &self,
         topic: &str,
@@ -131,7 +130,7 @@ impl Cluster {
         })?))
     }
 
-    /// A producer of a partition.
+    /// Opens a producer for a partition.
     pub(crate) async fn producer(
         &self,
         topic: &str,
@@ -142,7 +141,7 @@ impl Cluster {
         produce::halves(connection, topic, index(partition), acks)
     }
 
-    /// A consumer of a partition from this offset on, asking for up to `max_bytes` at a time.
+    /// Opens a consumer at `position` that fetches up to `max_bytes` per request.
     pub(crate) async fn consumer(
         &self,
         topic: &str,
@@ -169,8 +168,8 @@ impl Cluster {
         Connection::open(&format!("{}:{}", leader.host, leader.port)).await
     }
 
-    /// Waits until each partition answers at its leader: the metadata may name a leader that
-    /// does not know of it yet.
+    /// Waits until every partition's leader serves requests. Metadata can name a leader before that
+    /// broker knows of the partition.
     async fn await_leaders(&self, topic: &str, partitions: u32) -> Result<(), KafkaError> {
         let deadline = Instant::now() + LEADER_WAIT;
         for partition in (0..partitions).map(PartitionId) {
@@ -188,7 +187,7 @@ impl Cluster {
     }
 }
 
-/// Whether the reason is that the topic is new.
+/// Returns whether the error is expected for a newly created topic.
 fn not_yet(error: &KafkaError) -> bool {
     match error {
         KafkaError::NoLeader => true,
@@ -208,7 +207,8 @@ async fn metadata(
         name: Some(topic.to_owned()),
         ..MetadataRequestTopic::default()
     };
-    // Versions below 4 cannot say so, and there the topic has been made already.
+    // Versions below 4 cannot disable auto-creation. That is harmless because the topic already
+    // exists.
     let allow_auto_topic_creation = connection.version(ApiKey::Metadata)? < 4;
     let request = MetadataRequest {
         topics: Some(vec![asked]),

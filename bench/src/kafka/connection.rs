@@ -1,4 +1,4 @@
-//! A connection: requests out, answers in, in the same order.
+//! A Kafka connection. Responses arrive in request order.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
@@ -13,21 +13,21 @@ use tokio::net::TcpStream;
 
 use super::{KafkaError, accepted};
 
-/// What the broker knows this client as.
+/// The client id sent to the broker.
 const CLIENT_ID: &str = "millrace-bench";
 
-/// Longest frame that is taken: far above what any request here asks for.
+/// Maximum accepted frame length, far above any response that these requests produce.
 const MAX_FRAME_LEN: usize = 256 << 20;
 
-/// Room that is made for what arrives while no frame's length is known.
+/// Buffer space reserved while the length of the next frame is unknown.
 const READ_ROOM: usize = 64 << 10;
 
-/// How long a broker may take until it has said what it serves. Its answer takes a fraction of
-/// a millisecond; one that is busy with a load is given its time.
+/// Timeout for connecting and receiving the ApiVersions response. It is generous to allow for a
+/// broker under load.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The highest versions used. Above these a topic is named by an id that older brokers do not
-/// have, and nothing is gained by it.
+/// The highest versions used. Later versions identify topics by id, which older brokers lack and
+/// which gains nothing here.
 const NAMED_BY_NAME: [(ApiKey, i16); 3] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -44,7 +44,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects and learns what the broker serves.
+    /// Connects and queries the broker's supported API versions.
     pub(super) async fn open(address: &str) -> Result<Self, KafkaError> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, Self::connect(address)).await;
         opened.unwrap_or_else(|_| {
@@ -67,7 +67,7 @@ impl Connection {
         let mut connection = Self {
             address: address.to_owned(),
             stream,
-            // Version 0 of the question is one that every broker answers.
+            // Every broker supports ApiVersions v0.
             versions: HashMap::from([(api.key(), (0, 0))]),
             answers: Frames::default(),
             next_correlation: 0,
@@ -84,7 +84,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The highest version of an API that both sides know.
+    /// Returns the highest version of an API that both sides support.
     pub(super) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
         let capped = NAMED_BY_NAME.iter().find(|(capped, _)| *capped == api);
         let known = capped.map_or(api.max_version(), |(_, version)| *version);
@@ -96,7 +96,7 @@ impl Connection {
             .ok_or(KafkaError::NotServed(api))
     }
 
-    /// Sends a request and waits for its answer. None may be on its way.
+    /// Sends a request and waits for its response. No other request may be in flight.
     pub(super) async fn call(
         &mut self,
         request: impl Into<Request>,
@@ -114,7 +114,7 @@ impl Connection {
     }
 }
 
-/// The frame of a request.
+/// Encodes a request as a frame.
 pub(super) fn encode(
     request: &Request,
     version: i16,
@@ -129,7 +129,7 @@ pub(super) fn encode(
     Ok(encode_request(&header, request)?.into())
 }
 
-/// The answer in a frame, which must be the one to this request.
+/// Decodes a response frame and checks its correlation id.
 pub(super) fn decode(
     api: ApiKey,
     version: i16,
@@ -143,14 +143,14 @@ pub(super) fn decode(
     }
 }
 
-/// Frames as they arrive.
+/// Splits incoming bytes into frames.
 #[derive(Default)]
 pub(crate) struct Frames {
     buffer: BytesMut,
 }
 
 impl Frames {
-    /// The next frame, without its length. Nothing is lost when this is given up half way.
+    /// Returns the next frame without its length prefix. Cancel safe.
     pub(crate) async fn next(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -184,7 +184,7 @@ impl Frames {
     }
 }
 
-/// The pieces of a frame that are still to be sent.
+/// The unsent pieces of a frame.
 #[derive(Default)]
 pub(crate) struct Rope(VecDeque<Bytes>);
 
@@ -263,7 +263,7 @@ mod tests {
         assert!(matches!(answer, Err(KafkaError::Protocol(_))));
     }
 
-    /// The bytes one by one.
+    /// Returns a reader that yields one byte per read.
     fn byte_by_byte(bytes: &[u8]) -> impl AsyncRead + Unpin {
         let mut stream: Box<dyn AsyncRead + Unpin> = Box::new(tokio::io::empty());
         for byte in bytes.iter().rev() {

@@ -1,5 +1,5 @@
-//! A consumer of one partition: one request after the other, the next one as soon as the answer
-//! to the last is there, so that the broker works while the batches are looked at.
+//! A consumer of one partition, with one Fetch in flight. The next request is sent as soon as a
+//! response arrives, so the broker works while the batches are processed.
 
 use std::collections::VecDeque;
 
@@ -12,29 +12,29 @@ use tokio::io::AsyncWriteExt;
 use super::connection::{Connection, Frames, Rope, decode, encode};
 use super::{KafkaError, accepted};
 
-/// How long the broker waits for records, as Kafka's consumers ask by default.
+/// The default `fetch.max.wait.ms` of Kafka consumers.
 const MAX_WAIT_MS: i32 = 500;
 
-/// The broker answers as soon as there is anything.
+/// The broker responds as soon as any data is available.
 const MIN_BYTES: i32 = 1;
 
-/// A batch as it was fetched, with its header read. Its CRC has not been looked at.
+/// A fetched batch with its parsed header. The CRC has not been checked.
 pub(crate) struct FetchedBatch {
-    /// Its header.
+    /// The batch header.
     pub(crate) header: BatchHeader,
     /// The whole batch.
     pub(crate) bytes: Bytes,
 }
 
 impl FetchedBatch {
-    /// The offset after its last record.
+    /// Returns the offset after the batch's last record.
     pub(crate) fn next_offset(&self) -> Offset {
         let count = u64::from(self.header.last_offset_delta) + 1;
         self.header.base_offset.plus(count)
     }
 }
 
-/// The batches of a partition from an offset on.
+/// A stream of a partition's batches, starting at an offset.
 pub(crate) struct FetchStream {
     connection: Connection,
     topic: String,
@@ -42,9 +42,9 @@ pub(crate) struct FetchStream {
     max_bytes: i32,
     version: i16,
     answers: Frames,
-    /// Where the next request reads from.
+    /// The fetch offset of the next request.
     position: Offset,
-    /// The request that is on its way, and what of it is still to be sent.
+    /// Correlation id of the request in flight. `unsent` holds its unsent bytes.
     asked: Option<i32>,
     unsent: Rope,
     next_correlation: i32,
@@ -73,8 +73,7 @@ impl FetchStream {
         })
     }
 
-    /// The next batch, however long it takes until there is one. Nothing is lost when this is
-    /// given up half way.
+    /// Waits for the next batch, with no timeout. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<FetchedBatch, KafkaError> {
         loop {
             let correlation = match self.asked {
@@ -102,7 +101,7 @@ impl FetchStream {
         }
     }
 
-    /// Makes the next request.
+    /// Encodes the next request and returns its correlation id.
     fn ask(&mut self) -> Result<i32, KafkaError> {
         let partition = FetchPartition {
             partition: self.partition,
@@ -128,7 +127,7 @@ impl FetchStream {
         Ok(correlation)
     }
 
-    /// Takes the batches of an answer.
+    /// Queues the batches of a response.
     fn take(&mut self, answer: Response) -> Result<(), KafkaError> {
         let Response::Fetch(mut answer) = answer else {
             unreachable!("an answer is of the API that it was decoded as")
@@ -142,7 +141,7 @@ impl FetchStream {
         let some = !records.is_empty();
         for batch in batches(records)? {
             let next = batch.next_offset();
-            // The batch that holds the offset asked for may begin before it.
+            // The batch that contains the fetch offset may start before it.
             if next > self.position {
                 self.position = next;
                 self.ready.push_back(batch);
@@ -155,7 +154,7 @@ impl FetchStream {
     }
 }
 
-/// The whole batches of a record set. The last one may be cut, and is left out then.
+/// Returns the complete batches of a record set, omitting a truncated last batch.
 fn batches(mut records: Bytes) -> Result<Vec<FetchedBatch>, KafkaError> {
     let mut found = Vec::new();
     while records.len() >= millrace_model::batch::BATCH_HEADER_LEN {

@@ -1,11 +1,11 @@
-//! The Kafka protocol from a client's side, as much as a load needs: topics are made and deleted,
-//! batches produced and fetched, over plain TCP. It drives any broker that speaks the protocol.
+//! A minimal Kafka client for load generation. It creates and deletes topics, produces and fetches
+//! over plain TCP, and works with any broker that implements the protocol.
 //!
-//! Each producer and each consumer has a connection of its own to the leader of its partition, as
-//! clients in processes of their own would. Producers have many requests in flight; a consumer has
-//! one, sent as soon as the answer to the one before is there.
+//! Each producer and consumer has its own connection to the partition leader, as separate client
+//! processes would. A producer has many requests in flight. A consumer has one, sent as soon as the
+//! previous response arrives.
 //!
-//! Not here: groups, transactions, idempotence, retries, a move of the leader during a run.
+//! Not supported: groups, transactions, idempotence, retries and leader changes during a run.
 
 mod cluster;
 mod connection;
@@ -20,54 +20,54 @@ pub(crate) use produce::{ProduceAcks, ProduceSender};
 use millrace_kafka::{ApiKey, DecodeError, EncodeError};
 use millrace_model::{BatchError, ErrorCode};
 
-/// Why a request could not be made, or what its answer said.
+/// An error from a Kafka request or its response.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaError {
-    /// The connection.
+    /// An I/O error on the connection.
     #[error("{address}: {error}")]
     Connection {
         /// The broker's address.
         address: String,
-        /// What happened.
+        /// The underlying error.
         error: std::io::Error,
     },
-    /// The other side has closed the connection.
+    /// The peer closed the connection.
     #[error("the other side closed the connection")]
     Closed,
-    /// The broker does not serve an API in a version that is known here.
+    /// The broker and this client have no version of an API in common.
     #[error("the broker serves {name} in no version that is known here", name = .0.name())]
     NotServed(ApiKey),
-    /// The broker answered a request with an error.
+    /// The broker returned an error code.
     #[error("{name}: {code}{}", why.as_ref().map_or(String::new(), |why| format!(" ({why})")), name = api.name())]
     Refused {
         /// The request's API.
         api: ApiKey,
-        /// The error.
+        /// The error code.
         code: ErrorCode,
-        /// The broker's words.
+        /// The broker's error message.
         why: Option<String>,
     },
-    /// A request that cannot be expressed.
+    /// A request could not be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// An answer that cannot be read.
+    /// A response could not be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A batch that cannot be read.
+    /// A record batch could not be parsed.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The broker's bytes make no sense.
+    /// The broker violated the protocol.
     #[error("{0}")]
     Protocol(&'static str),
-    /// The metadata names no leader of a partition.
+    /// A partition has no leader in the metadata.
     #[error("a partition has no leader")]
     NoLeader,
-    /// The broker did not get there in time.
+    /// An operation timed out.
     #[error("{0} took too long")]
     TimedOut(&'static str),
 }
 
-/// An answer's error code as a result.
+/// Converts a response's error code to a `Result`.
 fn accepted(api: ApiKey, code: i16, why: Option<String>) -> Result<(), KafkaError> {
     match ErrorCode::from_i16(code) {
         ErrorCode::None => Ok(()),

@@ -1,4 +1,4 @@
-//! A producer of one partition: a request for each batch, many of them in flight.
+//! A producer for one partition. It sends one request per batch and pipelines the requests.
 
 use bytes::Bytes;
 use millrace_kafka::{
@@ -12,12 +12,12 @@ use super::KafkaError;
 use super::connection::{Connection, Frames, decode, encode};
 use crate::options::AcksOption;
 
-/// How long the broker may take to replicate a batch.
+/// The Produce request's timeout for replication.
 const REPLICATION_MS: i32 = 30_000;
 
 /// The sending half.
 pub(crate) struct ProduceSender {
-    /// There until this is dropped.
+    /// Always `Some` until drop.
     stream: Option<OwnedWriteHalf>,
     address: String,
     topic: String,
@@ -25,7 +25,7 @@ pub(crate) struct ProduceSender {
     acks: AcksOption,
     version: i16,
     next_correlation: i32,
-    /// Tells the other half what is on its way; none after the last batch.
+    /// Passes the correlation ids in flight to the receiving half. `None` after the last batch.
     sent: Option<flume::Sender<i32>>,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct ProduceAcks {
     sent: flume::Receiver<i32>,
 }
 
-/// Both halves of a producer over this connection.
+/// Splits the connection into the two halves of a producer.
 pub(super) fn halves(
     connection: Connection,
     topic: &str,
@@ -47,7 +47,7 @@ pub(super) fn halves(
 ) -> Result<(ProduceSender, ProduceAcks), KafkaError> {
     let version = connection.version(ApiKey::Produce)?;
     let (read, write) = connection.stream.into_split();
-    // Its length is bounded by the batches that the load has in flight.
+    // The load's in-flight limit bounds the channel's length.
     let (sent, on_their_way) = flume::unbounded();
     let sender = ProduceSender {
         stream: Some(write),
@@ -95,7 +95,7 @@ impl ProduceSender {
         let mut rope = encode(&Request::Produce(request), self.version, correlation)?;
         let answered = !matches!(self.acks, AcksOption::None);
         if let Some(sent) = self.sent.as_ref().filter(|_| answered) {
-            // The other half has failed when it is gone; it says why.
+            // If the receiving half is gone, it has failed and reports the error itself.
             let _ = sent.send(correlation);
         }
         let stream = self
@@ -109,14 +109,14 @@ impl ProduceSender {
         })
     }
 
-    /// Says that no more will come. The connection stays open for the answers.
+    /// Signals that no more batches follow. The connection stays open for the responses.
     pub(crate) fn finish(&mut self) {
         self.sent = None;
     }
 }
 
-/// The connection stays whole until the other half is done with it too: a broker may take the
-/// end of the requests for the end of the connection, and owes no answers then.
+/// Leaves the write side open until the receiving half is done, because a broker may treat a
+/// half-close as a disconnect and drop pending responses.
 impl Drop for ProduceSender {
     fn drop(&mut self) {
         if let Some(stream) = self.stream.take() {
@@ -126,7 +126,7 @@ impl Drop for ProduceSender {
 }
 
 impl ProduceAcks {
-    /// What became of the next batch, or `None` after the last one.
+    /// Returns the result of the next batch, or `None` after the last one.
     pub(crate) async fn next(&mut self) -> Result<Option<ErrorCode>, KafkaError> {
         let Ok(correlation) = self.sent.recv_async().await else {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! The limits of a run, measured just before it and just after, so that they are of the same
-//! machine in the same mood.
+//! Measures the machine's limits immediately before and after a run, so that they reflect the same
+//! conditions.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::BenchError;
 use crate::options::{LimitsArgs, Load};
 use crate::report::{Kind, Report};
 
-/// Limits of which the first half is measured.
+/// A limits measurement whose first half, before the run, is complete.
 pub struct Around {
     binding: Binding,
     gauge: Gauge,
@@ -18,10 +18,11 @@ pub struct Around {
 }
 
 impl Around {
-    /// Measures what binds this load, before it; `None` where that is not asked for.
+    /// Measures the limits relevant to this load, before the run. Returns `None` without
+    /// `--limits`.
     ///
     /// # Errors
-    /// A limit cannot be measured, or it is not known on which device the broker writes.
+    /// A limit cannot be measured, or the broker's device is unknown.
     pub async fn begin(kind: Kind, load: &Load) -> Result<Option<Self>, BenchError> {
         if !load.limits.limits {
             return Ok(None);
@@ -40,7 +41,7 @@ impl Around {
         Ok(Some(around))
     }
 
-    /// Measures them again, after it; `None` where the run has nothing to hold against them.
+    /// Measures the limits again after the run. Returns `None` if the run has no result to compare.
     ///
     /// # Errors
     /// A limit cannot be measured.
@@ -61,7 +62,7 @@ impl Around {
     }
 }
 
-/// Where the broker writes.
+/// Returns a directory on the device that the broker writes to.
 fn directory(load: &Load, binding: &Binding) -> Result<PathBuf, BenchError> {
     let LimitsArgs { limits_dir, .. } = &load.limits;
     if let Some(directory) = limits_dir.as_ref().or(load.data_dir.as_ref()) {

@@ -1,8 +1,8 @@
-//! Which limit binds a load, and how near the load came to it. Pure.
+//! Determines the bottleneck of a load and how close the load came to it. No I/O.
 //!
-//! - One small batch at a time, and every open loop, is about latency: its median is held against the
-//!   sum of the medians of what each batch cannot do without, a round trip and a durable append.
-//! - Everything else is about throughput: it is held against the slower of the ways that all bytes take.
+//! - A load of one small batch at a time, or any open loop, is judged by latency. Its median is
+//!   compared with the summed medians of the unavoidable steps: a round trip and a durable append.
+//! - Any other load is judged by throughput, compared with the slowest path that all bytes take.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,57 +10,58 @@ use super::{AppendSize, Ground, Item, Probe, Quantiles};
 use crate::options::{AcksOption, Load, StartFrom};
 use crate::report::{Kind, Report};
 
-/// What of a batch is no value: the headers of frame, batch and write, and a few bytes a record.
+/// Approximate non-value bytes per batch: the frame, batch and write headers, and a few bytes per
+/// record.
 const OVERHEAD: u64 = 256;
 
-/// The size of the writes that a load of large batches is held against. Larger writes gain little
-/// throughput, and their latency grows.
+/// The write size that loads with large batches are compared with. Larger writes add latency and
+/// little throughput.
 const LARGEST: AppendSize = AppendSize::Kib256;
 
-/// What a run is held against.
+/// The limits that a run is compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
-    /// What counts.
+    /// The metric that is compared.
     pub measure: Measure,
-    /// For a latency all of these, one after the other; for a throughput the least of these.
+    /// The relevant probes. A latency limit is their sum; a throughput limit is their minimum.
     pub probes: Vec<Probe>,
 }
 
-/// What a run is about.
+/// The metric by which a run is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Measure {
-    /// The median latency, in microseconds; the limit is the least that it can be.
+    /// Median latency in microseconds. The limit is a lower bound.
     Latency,
-    /// Value bytes per second, in units of 1,000,000; the limit is the most that it can be.
+    /// Value throughput in MB/s (1,000,000 bytes). The limit is an upper bound.
     Throughput,
 }
 
-/// How near a run came to its limit. Part of a report.
+/// How close a run came to its limit. Part of a report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reached {
-    /// The limit that binds, by the names of its items.
+    /// The bottleneck, as the names of its items.
     pub binding: String,
-    /// What it is a limit of.
+    /// The metric that is limited.
     pub measure: Measure,
     /// The limit, in the unit of `measure`.
     pub limit: f64,
-    /// What the run reached, in the same unit.
+    /// The run's result, in the same unit.
     pub reached: f64,
-    /// Reached over limit: at least 1 for a latency, at most 1 for a throughput, but for noise and
-    /// for what the limit does not see (several partitions write at once, a limit one after
-    /// the other).
+    /// `reached / limit`: at least 1 for latency and at most 1 for throughput, except for noise and
+    /// effects that the probes omit (several partitions write concurrently, while a probe writes
+    /// sequentially).
     pub ratio: f64,
-    /// The figures: means of before and after.
+    /// The means of `before` and `after`.
     pub items: Vec<Item>,
-    /// The figures before the load.
+    /// Measurements before the run.
     pub before: Vec<Item>,
-    /// The figures after it.
+    /// Measurements after the run.
     pub after: Vec<Item>,
 }
 
 impl Binding {
-    /// What binds this load.
+    /// Selects the limits that apply to this load.
     #[must_use]
     pub fn of(kind: Kind, load: &Load) -> Self {
         let batch = batch_bytes(load);
@@ -98,7 +99,7 @@ impl Binding {
         }
     }
 
-    /// How near this report came to it; `None` where nothing was measured.
+    /// Compares the report with the measured limits. Returns `None` if nothing was measured.
     #[must_use]
     pub fn judge(&self, report: &Report, before: Vec<Item>, after: Vec<Item>) -> Option<Reached> {
         let items: Vec<Item> = before.iter().zip(&after).map(mean).collect();
@@ -132,14 +133,14 @@ impl Binding {
     }
 }
 
-/// Bytes of a batch as they are written, about.
+/// Returns the approximate size of a batch on disk.
 fn batch_bytes(load: &Load) -> u64 {
     let values = u64::from(load.batch_records()).saturating_mul(load.record_size.mean());
     values.min(load.batch_bytes.unwrap_or(u64::MAX)) + OVERHEAD
 }
 
-/// The size class of the device's writes under a closed loop: while one is written, what else is in
-/// flight to its partition gathers for the next, and the two take turns.
+/// Returns the size class of device writes in a closed loop. While one write is in progress, the
+/// partition's other in-flight batches accumulate for the next, so each write holds about half.
 fn mean_write(load: &Load, batch: u64) -> AppendSize {
     let producers = load.producers.get().div_ceil(load.places()) as u64;
     let in_flight = load.in_flight.get() as u64 * producers * batch;
@@ -280,7 +281,7 @@ mod tests {
                 item(append, Some(disk), Some(80.0)),
             ]
         };
-        // 1 MB/s was reached. The stream's mean is 5, the disk's 4.
+        // The run reached 1 MB/s. The stream's mean is 5 and the disk's is 4.
         let reached = binding.judge(&report, figures(3.0, 6.0), figures(7.0, 2.0));
         let reached = reached.unwrap();
         assert_eq!(reached.binding, "disk.append.256KiB");

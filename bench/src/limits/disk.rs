@@ -1,7 +1,7 @@
-//! The device, through a file and a ring of its own: O_DIRECT, so that no cache takes part, and
-//! for appends O_DSYNC, so that each write is durable when it completes.
+//! Measures the device with a dedicated file and io_uring. O_DIRECT bypasses the page cache, and
+//! appends use O_DSYNC so that each write is durable on completion.
 //!
-//! Invariant: nothing is in flight between two measurements, so the buffers may be dropped.
+//! Invariant: no operation is in flight between measurements, so the buffers may be dropped.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::fs::{File, OpenOptions};
@@ -19,24 +19,24 @@ use super::{Ground, Item, Probe};
 use crate::BenchError;
 use crate::measure::Latencies;
 
-/// What O_DIRECT wants of addresses, lengths and offsets on every common device.
+/// O_DIRECT alignment of addresses, lengths and offsets that suits all common devices.
 const ALIGNMENT: usize = 4096;
 
-/// A field of zeros: as long as a segment. Writes start again at its beginning.
+/// Length of the zeroed region, equal to a segment. Writes wrap around to its start.
 const ZEROED_LEN: u64 = 128 << 20;
 
-/// A field of reserved blocks for each size. None is written twice: a measurement that comes to
-/// the end of its field is over.
+/// Length of the reserved region for each append size. No block is written twice, so a measurement
+/// stops at the end of its region.
 const RESERVED_LEN: u64 = 128 << 20;
 
-/// Sizes that have a field of their own.
+/// Number of reserved regions, one per append size.
 const RESERVED_FIELDS: u64 = super::AppendSize::ALL.len() as u64;
 
-/// Bytes of a sequential write or read, and how many are in flight.
+/// Size of a sequential write or read. `SEQUENTIAL_DEPTH` of them are in flight.
 const SEQUENTIAL: usize = 1 << 20;
 const SEQUENTIAL_DEPTH: usize = 4;
 
-/// A file whose blocks are prepared.
+/// A file with zeroed or reserved blocks.
 #[derive(Debug)]
 pub(super) struct Field {
     path: TempPath,
@@ -44,7 +44,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// Makes it under `directory`; it is removed when dropped.
+    /// Creates the file in `directory`. It is removed on drop.
     pub(super) fn prepare(directory: &Path, ground: Ground) -> Result<Self, BenchError> {
         let refused = |what: &str, error: io::Error| {
             BenchError::Limits(format!("{what} in {}: {error}", directory.display()))
@@ -66,7 +66,7 @@ impl Field {
         Ok(field)
     }
 
-    /// One item; for less than `time` where reserved blocks come to their end.
+    /// Runs one probe for `time`, or until the reserved blocks run out.
     pub(super) fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
         let done = match probe {
             Probe::Append(size, ground) => {
@@ -116,7 +116,7 @@ impl Field {
         })
     }
 
-    /// Writes zeros everywhere and makes them durable.
+    /// Fills the file with zeros and syncs it.
     fn fill(&self) -> io::Result<()> {
         let file = self.open(Way::Write)?;
         let zeros = AlignedBytes::zeroed(SEQUENTIAL);
@@ -150,7 +150,7 @@ impl Field {
             .open(&self.path)
     }
 
-    /// Latencies, bytes moved, and how long it took.
+    /// Runs the pattern. Returns the latencies, the bytes transferred and the elapsed time.
     fn run(&self, pattern: &Pattern) -> io::Result<(Latencies, u64, Duration)> {
         let file = self.open(pattern.way)?;
         let mut flight = Flight::new(pattern);
@@ -181,7 +181,7 @@ impl Field {
     }
 }
 
-/// Waits for what the file system of this directory has not written yet.
+/// Flushes pending writes of the file system that holds `directory`.
 pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
     let directory = File::open(directory)?;
     // SAFETY: a system call with an open descriptor.
@@ -211,7 +211,7 @@ enum Way {
     Read,
 }
 
-/// What is asked of the device.
+/// An I/O pattern.
 #[derive(Debug)]
 struct Pattern {
     way: Way,
@@ -219,14 +219,14 @@ struct Pattern {
     depth: usize,
     from: u64,
     len: u64,
-    /// Whether to start again at the end of the field.
+    /// Whether to wrap around at the end of the region.
     again: bool,
-    /// Between two.
+    /// Pause between two operations.
     rest: Duration,
     time: Duration,
 }
 
-/// What is in flight: a buffer and a start for each place.
+/// The operations in flight, with a buffer and a start time per slot.
 struct Flight<'a> {
     pattern: &'a Pattern,
     slots: Vec<(AlignedBytes, Instant)>,
@@ -239,7 +239,7 @@ impl<'a> Flight<'a> {
         let mut random = fastrand::Rng::with_seed(1);
         let slots = (0..pattern.depth).map(|_| {
             let mut bytes = AlignedBytes::zeroed(pattern.piece);
-            // A device may know zeros, or blocks that it has already.
+            // Random data, because a device may optimize zeros or duplicate blocks.
             random.fill(bytes.as_mut_slice());
             (bytes, Instant::now())
         });
@@ -251,7 +251,7 @@ impl<'a> Flight<'a> {
         }
     }
 
-    /// Sends the next piece in this place, unless the field has ended.
+    /// Submits the next operation in `slot`, unless the region is exhausted.
     fn submit(&mut self, ring: &mut IoUring, file: &File, slot: usize) -> io::Result<()> {
         let Pattern { piece, len, .. } = *self.pattern;
         if self.next + piece as u64 > len {
@@ -273,15 +273,15 @@ impl<'a> Flight<'a> {
                 .build(),
         };
         *started = Instant::now();
-        // SAFETY: file and buffer outlive the operation: `run` returns when nothing is pending, or
-        // with an error, after which `Drop` leaks the buffers of what is.
+        // SAFETY: the file and the buffer outlive the operation. `run` returns either with nothing
+        // pending or with an error, in which case `Drop` leaks the buffers.
         unsafe { ring.submission().push(&entry.user_data(slot as u64)) }
             .map_err(|_| io::Error::other("the submission queue is full"))?;
         self.pending += 1;
         Ok(())
     }
 
-    /// How long the operation in this place took.
+    /// Completes the operation in `slot` and returns its latency.
     fn landed(&mut self, slot: u64, result: i32, now: Instant) -> io::Result<Duration> {
         self.pending -= 1;
         if result < 0 {
@@ -302,7 +302,7 @@ impl Drop for Flight<'_> {
     }
 }
 
-/// Memory as O_DIRECT wants it.
+/// A buffer aligned for O_DIRECT.
 struct AlignedBytes {
     start: std::ptr::NonNull<u8>,
     layout: Layout,

@@ -1,6 +1,6 @@
-//! A question from one executor to another and the answer back, as shards ask each other: a bounded
-//! channel into the inbox, and a channel made for the one answer. For comparison, the same by
-//! glommio's own channels, of one sender and one receiver each.
+//! Measures a round trip between two executors as shards make it: a bounded channel for the inbox
+//! and a one-shot channel for the reply. For comparison, it also measures glommio's
+//! single-producer, single-consumer channels.
 
 use std::time::{Duration, Instant};
 
@@ -14,17 +14,16 @@ use super::{Item, Probe};
 use crate::BenchError;
 use crate::measure::Latencies;
 
-/// As a shard's inbox has.
+/// The capacity of a shard's inbox.
 const INBOX_SLOTS: usize = 1024;
 
-/// How long an executor stays awake after a message, where it is not to sleep: longer than the
-/// answer takes.
+/// How long an executor spins after a message in the awake variant. Longer than a round trip.
 const AWAKE: Duration = Duration::from_millis(1);
 
-/// A question: where its answer goes.
+/// A request, which consists of its reply channel.
 type Question = flume::Sender<()>;
 
-/// One item.
+/// Runs one mesh probe.
 pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> {
     let spin = match probe {
         Probe::MeshAwake => AWAKE,
@@ -35,28 +34,28 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> 
     Ok(Item::latency(probe, &latencies))
 }
 
-/// What executors talk over.
+/// The kind of channel between the executors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MeshBy {
-    /// As the broker's shards do.
+    /// flume channels, as the broker's shards use.
     Flume,
     /// glommio's shared channels.
     SharedChannels,
 }
 
-/// Whether executors sleep while there is nothing to do.
+/// Whether idle executors sleep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MeshRest {
-    /// They go round.
+    /// The executors spin.
     Awake,
-    /// They sleep in the kernel.
+    /// The executors sleep in the kernel.
     Asleep,
 }
 
-/// How long so many questions and answers take together.
+/// Returns the total time of `count` round trips.
 ///
 /// # Errors
-/// An executor does not start.
+/// An executor fails to start.
 pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Duration, BenchError> {
     let (tell, told) = flume::bounded(1);
     let done = move |asked: u64, since: Duration| {
@@ -78,7 +77,7 @@ pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Durati
         .map_err(|_| BenchError::Limits("an executor of the mesh has ended".to_owned()))
 }
 
-/// Asks until `done` says so, of the number of answers and the time since the start.
+/// Makes round trips until `done`, given the count and the elapsed time, returns true.
 fn round_trips(
     spin: Duration,
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
@@ -104,7 +103,7 @@ fn round_trips(
     Ok(latencies)
 }
 
-/// An executor as a shard has.
+/// Returns an executor builder configured like a shard's.
 pub(super) fn executor(name: &str) -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(Placement::Unbound)
         .preempt_timer(PREEMPTION_TIMER)
@@ -112,10 +111,10 @@ pub(super) fn executor(name: &str) -> LocalExecutorBuilder {
         .name(name)
 }
 
-/// Memory that an executor registers with its ring; nothing here reads a file through it.
+/// Memory that an executor registers with its ring. It is small because no file is read here.
 const IO_MEMORY: usize = 64 << 10;
 
-/// The queue that a shard serves clients in.
+/// Creates a task queue like the one in which a shard serves clients.
 pub(super) fn foreground() -> TaskQueueHandle {
     let latency = Latency::Matters(PREEMPTION_TIMER);
     glommio::executor().create_task_queue(Shares::Static(1000), latency, "foreground")
@@ -158,7 +157,7 @@ async fn ask(
     latencies
 }
 
-/// As [`round_trips`], by glommio's channels: one there, one back.
+/// Like [`round_trips`], but with one glommio channel in each direction.
 fn shared_round_trips(
     spin: Duration,
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,

@@ -1,15 +1,15 @@
-//! What this machine can do at most, measured without a broker: the device, the transport, and
-//! the processor, each alone.
+//! Measures the limits of this machine without a broker: device, transport and CPU, each in
+//! isolation.
 //!
-//! - [`disk`]: durable appends, writes and reads on a ring of its own, no file system cache.
-//! - [`quic`]: a stream and a round trip between a shard's endpoint and a client's, with the
-//!   settings and runtimes that broker and load have, and no protocol on them.
+//! - [`disk`]: durable appends, writes and reads on a dedicated ring, bypassing the page cache.
+//! - [`quic`]: stream throughput and round trips between a shard's endpoint and a client's, with
+//!   the settings and runtimes of the broker and the load generator but no protocol.
 //! - [`processor`]: checksum and copy.
-//! - [`mesh`]: a question to another executor, and its answer.
-//! - [`binding`]: which of them binds a load, and how near the load came.
+//! - [`mesh`]: a round trip to another executor.
+//! - [`binding`]: the bottleneck of a load, and how close the load came to it.
 //!
-//! Figures of a virtual machine wander; those that a run is held against are measured before and
-//! after it ([`Around`]).
+//! Results drift on a virtual machine, so the limits for a run are measured both before and after
+//! it ([`Around`]).
 
 mod around;
 mod binding;
@@ -34,18 +34,18 @@ pub use binding::{Binding, Measure, Reached};
 pub use mesh::{MeshBy, MeshRest, mesh_round_trips};
 pub use probe::{AppendSize, Ground, Probe};
 
-/// One figure, or a few of the same thing.
+/// The result of one probe.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Item {
-    /// What was measured, as [`Probe::name`] gives it.
+    /// The probe's name, from [`Probe::name`].
     pub name: String,
-    /// How often, in the time that was given.
+    /// Number of operations completed.
     pub count: u64,
-    /// Bytes over time, in units of 1,000,000, where bytes are moved.
+    /// Throughput in MB/s (1,000,000 bytes), if the probe moves data.
     pub megabytes_per_second: Option<f64>,
-    /// How long one took, where one was waited for before the next.
+    /// Latency per operation, if the probe runs one operation at a time.
     pub latency: Option<Quantiles>,
-    /// CPU-seconds that the shard's end took for each GB, where a shard sends or receives a stream.
+    /// CPU seconds per GB used by the shard, for stream probes.
     #[serde(default)]
     pub shard_cpu_seconds_per_gb: Option<f64>,
 }
@@ -59,12 +59,12 @@ pub struct Quantiles {
     pub p99_us: f64,
     /// The 99.9th percentile.
     pub p99_9_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
 }
 
 impl Item {
-    /// `count` pieces of together `bytes` in `time`.
+    /// Creates a throughput result from `count` operations that moved `bytes` in `time`.
     fn rate(probe: Probe, count: u64, bytes: u64, time: Duration) -> Self {
         Self {
             name: probe.name(),
@@ -75,7 +75,7 @@ impl Item {
         }
     }
 
-    /// What was waited for one by one.
+    /// Creates a latency result.
     fn latency(probe: Probe, latencies: &Latencies) -> Self {
         Self {
             name: probe.name(),
@@ -105,25 +105,25 @@ impl From<&Latencies> for Quantiles {
 pub struct Limits {
     /// The directory whose device was measured.
     pub directory: PathBuf,
-    /// Its file system.
+    /// The directory's file system.
     #[serde(default)]
     pub file_system: Option<String>,
     /// How long each item was measured, in seconds.
     pub seconds_each: f64,
-    /// The figures.
+    /// The probe results.
     pub items: Vec<Item>,
-    /// CPU time that this process took meanwhile, and what others took of it: where that is much,
-    /// these are not the limits of the machine.
+    /// CPU time used by this process and by others during the measurement. If others used much, the
+    /// results understate the machine.
     pub usage: Usage,
-    /// The machine and the program.
+    /// The machine and the build.
     pub place: Place,
 }
 
 impl Limits {
-    /// Measures everything, each item for `each`; the device under `directory`.
+    /// Runs every probe for `each`, using the device that holds `directory`.
     ///
     /// # Errors
-    /// No file can be made there that bypasses the cache, or no ring or socket.
+    /// A direct I/O file, a ring or a socket cannot be created.
     pub async fn measure(directory: &Path, each: Duration) -> Result<Self, BenchError> {
         let mut gauge = Gauge::new(directory);
         let mut items = Vec::new();
@@ -143,7 +143,7 @@ impl Limits {
     }
 }
 
-/// What measures, with the files that it has prepared for that.
+/// Runs probes and owns the files prepared for them.
 struct Gauge {
     directory: PathBuf,
     zeroed: Option<disk::Field>,
@@ -159,7 +159,7 @@ impl Gauge {
         }
     }
 
-    /// One item, for about `time`.
+    /// Runs one probe for about `time`.
     async fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
         match probe {
             Probe::Append(_, ground) => {
@@ -180,7 +180,8 @@ impl Gauge {
         }
     }
 
-    /// Prepares what `probe` needs, so that it does not take of the time of others.
+    /// Prepares the files for `probe` in advance, so that preparation does not disturb other
+    /// probes.
     async fn prepare(&mut self, probe: Probe) -> Result<(), BenchError> {
         match probe {
             Probe::Append(_, ground) => self.on_disk(ground, |_| Ok(())).await,
@@ -191,8 +192,8 @@ impl Gauge {
         }
     }
 
-    /// Waits until the file system has done what it owes to what was before: the removal of a run's
-    /// segments goes on, and takes of the device, after they are gone.
+    /// Waits for pending file system work. Deleting a run's segments keeps the device busy after
+    /// the files are gone.
     async fn sync_file_system(&self) -> Result<(), BenchError> {
         let directory = self.directory.clone();
         blocking(move || Ok(disk::sync_file_system(&directory)?)).await
@@ -222,7 +223,7 @@ impl Gauge {
     }
 }
 
-/// Runs what blocks on a thread of its own.
+/// Runs blocking work on a separate thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BenchError> + Send + 'static,
 ) -> Result<T, BenchError> {
@@ -235,7 +236,7 @@ async fn blocking<T: Send + 'static>(
 pub(crate) mod tests {
     use super::*;
 
-    /// A run that reached a quarter of what the device can.
+    /// Returns the result of a run that reached a quarter of the device's limit.
     pub(crate) fn reached() -> Reached {
         let append = Item {
             name: "disk.append.256KiB".to_owned(),
@@ -305,7 +306,7 @@ pub(crate) mod tests {
         assert_eq!(row.unwrap().matches("80.0").count(), 6, "{table}");
     }
 
-    /// On whatever device the build is, which tests of the broker need to bypass its cache too.
+    /// Uses the device of the source tree, on which the broker's tests also need direct I/O.
     #[tokio::test(flavor = "multi_thread")]
     async fn everything_can_be_measured() {
         let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();

@@ -1,41 +1,41 @@
-//! The things that are measured, by name.
+//! The available probes and their names.
 
 use std::time::Duration;
 
-/// One of them.
+/// A measurement of one machine limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// Writes that are durable when they complete, one after the other.
+    /// Durable writes, one at a time.
     Append(AppendSize, Ground),
-    /// The same of 4 KiB into written blocks, each [`REST`] after the one before: so one batch at a time comes to a device, which has
-    /// come to rest meanwhile.
+    /// Durable 4 KiB writes to zeroed blocks, with a pause of [`REST`] between them. Models one
+    /// batch at a time, where the device goes idle between writes.
     RestedAppend,
     /// Sequential writes of 1 MiB, several in flight, not made durable.
     Write,
     /// Sequential reads of 1 MiB, several in flight.
     Read,
-    /// Bytes of one QUIC stream from client to shard.
+    /// Throughput of one QUIC stream from client to shard.
     StreamUp,
-    /// Bytes of one QUIC stream from shard to client.
+    /// Throughput of one QUIC stream from shard to client.
     StreamDown,
-    /// 1 KiB from client to shard and back, on a stream that stays.
+    /// A 1 KiB round trip between client and shard, on a long-lived stream.
     RoundTrip,
-    /// The same, each [`REST`] after the one before.
+    /// The same round trip, with a pause of [`REST`] after each.
     RestedRoundTrip,
-    /// CRC-32C of memory that no cache holds.
+    /// CRC-32C of uncached memory.
     Crc,
-    /// Copies of memory that no cache holds.
+    /// Copying of uncached memory.
     Copy,
-    /// A question to another shard and its answer, while neither sleeps.
+    /// A round trip to another shard while both spin.
     MeshAwake,
-    /// The same from sleep.
+    /// A round trip to another shard while both sleep when idle.
     MeshAsleep,
 }
 
-/// Bytes of a durable append.
+/// The size of a durable append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AppendSize {
-    /// 4 KiB, the least that the log writes.
+    /// 4 KiB, the smallest write of a log.
     Kib4,
     /// 16 KiB.
     Kib16,
@@ -47,17 +47,17 @@ pub enum AppendSize {
     Mib1,
 }
 
-/// What the blocks were before an append.
+/// The state of the blocks before an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ground {
-    /// Written with zeros, as a recycled segment or one that was prepared is.
+    /// Filled with zeros, as in a recycled or prepared segment.
     Zeroed,
     /// Reserved (`fallocate`) and never written.
     Reserved,
 }
 
 impl AppendSize {
-    /// All, the smallest first.
+    /// All sizes, in ascending order.
     pub const ALL: [Self; 5] = [
         Self::Kib4,
         Self::Kib16,
@@ -66,7 +66,7 @@ impl AppendSize {
         Self::Mib1,
     ];
 
-    /// In bytes.
+    /// Returns the size in bytes.
     #[must_use]
     pub fn bytes(self) -> usize {
         match self {
@@ -78,7 +78,7 @@ impl AppendSize {
         }
     }
 
-    /// The smallest that holds so many bytes, if any does.
+    /// Returns the smallest size that holds `bytes`, if any.
     #[must_use]
     pub fn holding(bytes: u64) -> Option<Self> {
         Self::ALL
@@ -98,7 +98,7 @@ impl AppendSize {
 }
 
 impl Probe {
-    /// All, in the order in which they are measured and shown.
+    /// Returns all probes, in the order in which they are run and shown.
     #[must_use]
     pub fn all() -> Vec<Self> {
         let appends = |ground| AppendSize::ALL.map(|size| Self::Append(size, ground));
@@ -121,7 +121,7 @@ impl Probe {
         appends.chain(others).collect()
     }
 
-    /// Whether it needs to know on which device.
+    /// Returns whether the probe measures the storage device.
     #[must_use]
     pub fn is_of_the_device(self) -> bool {
         matches!(
@@ -130,7 +130,7 @@ impl Probe {
         )
     }
 
-    /// The name in reports.
+    /// Returns the name used in reports.
     #[must_use]
     pub fn name(self) -> String {
         let name = match self {
@@ -154,11 +154,12 @@ impl Probe {
     }
 }
 
-/// How long all rest between two that are measured so: about as long as each side waits for the other, or for the device, when small
-/// durable batches come one at a time. What has rested takes longer to go on.
+/// The pause between operations in the rested probes. It approximates how long each side is idle
+/// when small durable batches are sent one at a time. An idle device or core takes longer to
+/// resume.
 pub(super) const REST: Duration = Duration::from_micros(200);
 
-/// How the name of an append to reserved blocks ends.
+/// Name suffix of probes that append to reserved blocks.
 pub(super) const RESERVED: &str = ".reserved";
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
-//! What the processor does with each byte of the log at least: a checksum and a copy. Over more
-//! memory than caches hold, in pieces of an append buffer's size.
+//! Measures the minimum CPU work per log byte: a checksum and a copy. The working set exceeds the
+//! CPU caches and is processed in pieces the size of an append buffer.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use super::{Item, Probe};
 
-/// Bytes at a time.
+/// Bytes per operation.
 const PIECE: usize = 256 << 10;
 
-/// Bytes in all.
+/// Size of the working set.
 const FIELD: usize = 64 << 20;
 
-/// One item.
+/// Runs one CPU probe.
 pub(super) fn measure(probe: Probe, time: Duration) -> Item {
     let from = vec![7_u8; FIELD];
     match probe {

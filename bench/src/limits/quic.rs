@@ -1,8 +1,8 @@
-//! The transport without a protocol: a shard's endpoint on a runtime, as the embedded
-//! broker has it (settings, spin, not pinned), and the client's on the runtime of the load.
+//! Measures bare QUIC between a shard's endpoint, configured as in the embedded broker (same
+//! settings and spinning, not pinned), and a client on the load generator's runtime.
 //!
-//! The broker lets nobody open a stream of one direction; a stream of two of which only one is
-//! used carries the same bytes.
+//! The broker does not allow unidirectional streams, so the probes use one direction of a
+//! bidirectional stream.
 
 use std::time::{Duration, Instant};
 
@@ -27,33 +27,33 @@ use crate::measure::Latencies;
 /// Bytes of a round trip, each way.
 const MESSAGE: usize = 1024;
 
-/// Bytes handed to a stream at a time: those of a large batch.
+/// Bytes per stream write, the size of a large batch.
 const CHUNK: usize = 256 << 10;
 
-/// Bytes taken off a stream at a time by a shard.
+/// Maximum bytes per stream read on the shard.
 const SHARD_READ: usize = 256 << 10;
 
-/// Chunks taken off a stream at a time by a client.
+/// Maximum chunks per stream read on the client.
 const CLIENT_READ: usize = 64;
 
-/// How much of the time passes before it counts: windows have grown by then.
+/// Warm-up as a fraction of the measured time, so that the windows can grow.
 const WARM_UP: f64 = 0.2;
 
-/// How long a shard waits for its clients to know that it ends.
+/// How long the shard waits at shutdown for clients to be notified.
 const FAREWELL: Duration = Duration::from_millis(100);
 
-/// What the shard does with a stream, by its first byte.
+/// The service requested by the first byte of a stream.
 #[repr(u8)]
 enum Service {
-    /// Takes everything and ends when the client does.
+    /// Discards all data until the client ends the stream.
     Swallow = b's',
-    /// Sends for as many nanoseconds as the next eight bytes say.
+    /// Sends data for the number of nanoseconds given in the next eight bytes.
     Pour = b'p',
-    /// Sends back what comes.
+    /// Echoes all data.
     Echo = b'e',
 }
 
-/// One item. Must run on the runtime of the load.
+/// Runs one QUIC probe. Must be called on the load generator's runtime.
 pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> {
     let shard = Shard::start()?;
     let client = tokio::spawn({
@@ -85,7 +85,7 @@ fn refused(error: &dyn std::fmt::Display) -> BenchError {
     BenchError::Limits(format!("a bare QUIC connection: {error}"))
 }
 
-/// Why a stream ended too soon.
+/// The error that ended a stream early.
 type Broken = Box<dyn std::error::Error + Send + Sync>;
 
 async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Broken> {
@@ -103,7 +103,7 @@ async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Brok
     }
     send.finish()?;
     receive.read_to_end(0).await?;
-    // As many bytes were in flight when the time began as were left when it ended.
+    // The bytes in flight at the start and at the end of the measurement cancel out.
     let bytes = chunks * CHUNK as u64;
     Ok(Item::rate(Probe::StreamUp, chunks, bytes, began.elapsed()))
 }
@@ -155,17 +155,18 @@ async fn round_trips(
             latencies.record(began.elapsed());
         }
         if probe == Probe::RestedRoundTrip {
-            // The runtime's own timer is too coarse, and nothing else is to be done.
+            // The runtime's timer is too coarse, and there is no other work to block.
             std::thread::sleep(REST);
         }
     }
 }
 
-/// The other side: a shard with an endpoint.
+/// The server side: a shard with an endpoint.
 struct Shard {
     directory: tempfile::TempDir,
     address: std::net::SocketAddr,
-    /// CPU-seconds for each GB of a stream that it sent or swallowed, before that ended.
+    /// CPU seconds per GB, reported for each stream that the shard sent or discarded before it ends
+    /// that stream.
     spent: flume::Receiver<f64>,
     stop: flume::Sender<()>,
     running: Running<()>,
@@ -238,7 +239,7 @@ async fn serve(endpoint: ShardEndpoint, stopped: flume::Receiver<()>, tell: flum
             spawn(Class::Foreground, async move {
                 while let Ok((send, receive)) = connection.accept_bi().await {
                     let tell = tell.clone();
-                    // What breaks is seen, and told, at the client's end.
+                    // The client sees and reports any failure.
                     let stream = async move { drop(stream(send, receive, &tell).await) };
                     spawn(Class::Foreground, stream).detach();
                 }

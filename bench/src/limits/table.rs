@@ -1,4 +1,4 @@
-//! The limits as a table for the terminal.
+//! Formats the limits as a table for the terminal.
 
 use std::fmt;
 
@@ -51,7 +51,7 @@ impl fmt::Display for Reached {
 }
 
 impl Measure {
-    /// The unit of limit and reached.
+    /// Returns the unit of `limit` and `reached`.
     #[must_use]
     pub fn unit(self) -> &'static str {
         match self {
@@ -61,7 +61,8 @@ impl Measure {
     }
 }
 
-/// A row for each item; appends to reserved blocks stand beside those to zeroed ones.
+/// Writes one row per item. Appends to reserved blocks share the row of the matching append to
+/// zeroed blocks.
 pub(super) fn write_items(f: &mut fmt::Formatter<'_>, items: &[Item]) -> fmt::Result {
     let reserved = |name: &str| {
         items

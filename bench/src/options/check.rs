@@ -1,18 +1,18 @@
-//! Which options go together. What is refused here could only have been misread: an option that the
-//! chosen load has no use for, or two that contradict each other.
+//! Validates option combinations. It rejects only what would otherwise mislead: an option that the
+//! mode does not use, or two options that conflict.
 
 use super::{AcksOption, Load, StartFrom, TransactionsOptions};
 use crate::payload::STAMP_LEN;
 use crate::report::Kind;
 
-/// What an option would have meant, and why it cannot.
+/// A check: whether it failed, and its error message.
 type Refusal = (bool, &'static str);
 
 impl TransactionsOptions {
-    /// Sees that the options make sense for one producer that is measured in transactions.
+    /// Checks that the options suit a single transactional producer.
     ///
     /// # Errors
-    /// A sentence that says which do not.
+    /// A message that names the unsupported options.
     pub fn check(&self) -> Result<(), String> {
         let load = &self.load;
         load.check(Kind::Produce)?;
@@ -32,7 +32,7 @@ impl TransactionsOptions {
 }
 
 impl Load {
-    /// Where consumers of this kind of load start.
+    /// Returns where consumers start in this mode.
     #[must_use]
     pub fn start(&self, kind: Kind) -> StartFrom {
         self.from.unwrap_or(match kind {
@@ -41,10 +41,10 @@ impl Load {
         })
     }
 
-    /// Sees that the options make sense for this kind of load.
+    /// Checks that the options are valid for this mode.
     ///
     /// # Errors
-    /// A sentence that says which do not, and what to do instead.
+    /// A message that names the invalid options and suggests a fix.
     pub fn check(&self, kind: Kind) -> Result<(), String> {
         let refused = self
             .sizes()
@@ -191,7 +191,7 @@ impl Load {
         ]
     }
 
-    /// Whether the topics are filled before they are read.
+    /// Returns whether the topics are filled before they are read.
     #[must_use]
     pub fn filled(&self, kind: Kind) -> bool {
         let consumes = matches!(kind, Kind::Consume | Kind::Mixed);
@@ -199,10 +199,11 @@ impl Load {
     }
 }
 
-/// More partitions than a machine of today could serve, so that a slip of the finger is told.
+/// Maximum total partitions. It exceeds what one machine can serve and only catches typos.
 const MAX_PLACES: usize = 100_000;
 
-/// More producers than one process drives with sense: each has streams and tasks of its own.
+/// Maximum producers that one process can reasonably drive, since each has its own streams and
+/// tasks.
 const MAX_CLIENTS: usize = 10_000;
 
 #[cfg(test)]
@@ -230,7 +231,7 @@ mod tests {
         load.check(kind)
     }
 
-    /// A variable that was set for another command is no contradiction.
+    /// An environment variable set for another command must not cause a conflict.
     #[test]
     fn the_environment_gives_way_to_options_of_an_embedded_broker() {
         let named = "--broker-of-the-environment 127.0.0.1:9";

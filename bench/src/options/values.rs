@@ -1,4 +1,4 @@
-//! Values as they stand on the command line.
+//! Parsers for command-line values.
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use crate::measure::Quantile;
 
-/// Sizes that a record's value may have, both ends among them.
+/// The inclusive range of record value sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeRange {
-    /// The smallest.
+    /// The smallest size.
     pub from: usize,
-    /// The largest.
+    /// The largest size.
     pub to: usize,
 }
 
 impl SizeRange {
-    /// Whether all values have one size.
+    /// Returns whether all values have the same size.
     #[must_use]
     pub fn is_fixed(&self) -> bool {
         self.from == self.to
     }
 
-    /// The size in the middle.
+    /// Returns the mean size, rounded up.
     #[must_use]
     pub fn mean(&self) -> u64 {
         (self.from as u64 + self.to as u64).div_ceil(2)
@@ -60,12 +60,12 @@ impl fmt::Display for SizeRange {
     }
 }
 
-/// How many connections the clients have.
+/// The number of connections that the clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connections {
-    /// This many, shared.
+    /// A fixed number, shared by all clients.
     Shared(usize),
-    /// One for each client.
+    /// One connection per client.
     Each,
 }
 
@@ -90,14 +90,14 @@ impl fmt::Display for Connections {
     }
 }
 
-/// What values are made of.
+/// The content of record values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Bytes that do not compress.
+    /// Incompressible random bytes.
     Random,
-    /// Words, which do.
+    /// Compressible text.
     Text,
-    /// The bytes of a file, one piece after the other.
+    /// Consecutive pieces of a file.
     File(PathBuf),
 }
 
@@ -124,12 +124,12 @@ impl fmt::Display for Payload {
     }
 }
 
-/// A setting of a topic.
+/// A topic configuration entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its value.
+    /// The value.
     pub value: String,
 }
 
@@ -147,12 +147,12 @@ impl FromStr for Setting {
     }
 }
 
-/// The longest that a latency may be at one quantile.
+/// An upper bound on the latency at one quantile.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bound {
-    /// Where it is looked at.
+    /// The quantile that is checked.
     pub quantile: Quantile,
-    /// The longest there.
+    /// The maximum latency at that quantile.
     pub latency: Duration,
 }
 
@@ -180,12 +180,12 @@ impl fmt::Display for Bound {
     }
 }
 
-/// A time in which nothing is answered.
+/// A period during which the sink acknowledges nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// When it begins.
+    /// The start, relative to the first batch.
     pub after: Duration,
-    /// How long it is.
+    /// The duration.
     pub length: Duration,
 }
 
@@ -203,7 +203,8 @@ impl FromStr for Stall {
     }
 }
 
-/// The first of the brokers that are named: `MILLRACE_BROKER` may have several, and the first tells of the others.
+/// Resolves the first address in the list. `MILLRACE_BROKER` may name several brokers; the others
+/// are discovered through the first.
 pub(super) fn broker(text: &str) -> Result<SocketAddr, String> {
     let first = text.split(',').next().unwrap_or_default();
     let found = first.to_socket_addrs().map(|mut all| all.next());
@@ -214,7 +215,7 @@ pub(super) fn broker(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// `500us`, `250ms`, `10s`, `5m`; a bare number is seconds.
+/// Parses a duration such as `500us`, `250ms`, `10s` or `5m`. A bare number means seconds.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: f64 = digits
@@ -231,7 +232,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
 }
 
-/// `4096`, `64KiB`, `256MiB`, `10GiB`.
+/// Parses a size such as `4096`, `64KiB`, `256MiB` or `10GiB`.
 pub(super) fn bytes(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits
