@@ -1,4 +1,5 @@
-//! Lists what stands in `assets/`, to be part of the program: a new file needs no line of Rust.
+//! Generates the table of embedded files from `assets/`, so that adding a file needs no Rust
+//! change.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ fn main() -> io::Result<()> {
     fs::write(out.join("assets.rs"), table)
 }
 
-/// Adds the files below a directory, by their paths with slashes. Hidden ones are left out.
+/// Adds the slash-separated paths of the files under a directory, skipping hidden ones.
 fn list(directory: &Path, prefix: &str, names: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

@@ -1,6 +1,6 @@
-//! Paths and queries of requests: what stands between slashes, and pairs of names and values.
+//! Parses request paths into segments and query strings into name-value pairs.
 
-/// The text of a part of a path or a query, where `%20` is a space.
+/// Percent-decodes a path segment or query component.
 #[must_use]
 pub fn decoded(text: &str) -> String {
     let bytes = text.as_bytes();
@@ -20,7 +20,7 @@ fn digit(byte: u8) -> Option<u8> {
     u8::try_from(digit).ok()
 }
 
-/// What stands between the slashes of a path.
+/// Returns the decoded segments of a path.
 #[must_use]
 pub fn parts(path: &str) -> Vec<String> {
     path.split('/').map(decoded).collect()
@@ -33,7 +33,7 @@ pub struct Query {
 }
 
 impl Query {
-    /// Reads what stands behind the question mark. Where a name stands twice its first value counts.
+    /// Parses the text after the question mark. If a name is repeated, its first value is used.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter(|pair| !pair.is_empty());
@@ -49,13 +49,13 @@ impl Query {
         }
     }
 
-    /// Whether a name stands there, with a value or without.
+    /// Returns whether the name is present, with or without a value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.pairs.iter().any(|(known, _)| known == name)
     }
 
-    /// The value of a name, unless it is empty.
+    /// Returns the value for a name, unless it is empty.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         let mut pairs = self.pairs.iter();
@@ -63,10 +63,10 @@ impl Query {
         (!value.is_empty()).then_some(value)
     }
 
-    /// The value of a name as a number.
+    /// Parses the value for a name as a number.
     ///
     /// # Errors
-    /// What is wrong with it, for a person.
+    /// A user-facing message if the value is not a number.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         let Some(value) = self.value(name) else {
             return Ok(None);

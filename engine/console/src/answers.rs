@@ -1,4 +1,5 @@
-//! What the API answers. `docs/api.md` says what each field means to a client; names are those of `millctl --json`.
+//! Response types of the HTTP API. `docs/api.md` documents each field; the names match
+//! `millctl --json`.
 
 use std::collections::BTreeMap;
 
@@ -8,35 +9,35 @@ use crate::query::Fault;
 use crate::record::{Long, Record};
 use crate::verdict::Verdict;
 
-/// Something that is left out of an answer.
+/// Data that is missing from a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Missing {
-    /// The broker that has it.
+    /// The broker that holds the data.
     pub broker: Option<u32>,
-    /// Where that is reached.
+    /// That broker's address.
     pub address: Option<String>,
-    /// Partitions that are left out, where it is about some.
+    /// The number of omitted partitions, if applicable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
-    /// Why it is left out.
+    /// The reason for the omission.
     pub why: String,
 }
 
 /// `{"error": ...}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failed {
-    /// Why.
+    /// The error.
     pub error: Problem,
 }
 
-/// Why a request is refused.
+/// The reason why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// Kafka's name.
+    /// The Kafka error name.
     pub code: &'static str,
-    /// For a person.
+    /// A user-facing message.
     pub message: String,
-    /// What the person can do.
+    /// A suggested fix.
     pub hint: Option<&'static str>,
     /// Whether the same request may succeed later.
     pub again: bool,
@@ -45,15 +46,16 @@ pub struct Problem {
 /// `GET session`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Session {
-    /// Who has logged in.
+    /// The authenticated user.
     pub user: Option<String>,
-    /// Whether this client may change anything at all.
+    /// Whether this client may make any changes.
     pub may_change: bool,
-    /// Why not.
+    /// The reason if it may not.
     pub why_not: Option<String>,
     /// Whether clients have to log in.
     pub logins: bool,
-    /// Whether it may see the cluster; else lists have what its user has a right to.
+    /// Whether the client may see the whole cluster. Otherwise, lists contain only what its user is
+    /// authorized for.
     pub sees_all: bool,
 }
 
@@ -90,7 +92,7 @@ pub struct Changes {
     pub missing: Vec<Missing>,
 }
 
-/// Something that was changed.
+/// A recorded change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Change {
@@ -104,7 +106,7 @@ pub struct Change {
     pub broker: u32,
 }
 
-/// A partition that is on its way to other brokers.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Move {
@@ -134,7 +136,7 @@ pub struct Broker {
     pub rates: Option<Rates>,
 }
 
-/// What passes through a broker, a second.
+/// A broker's throughput per second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Rates {
@@ -145,7 +147,7 @@ pub struct Rates {
     pub out_records: f64,
 }
 
-/// How long producers wait for an acknowledgement.
+/// The acknowledgement latency of producers.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Acknowledged {
@@ -153,17 +155,17 @@ pub struct Acknowledged {
     pub p99_us: f64,
 }
 
-/// How bad a trouble is, the worst first.
+/// The severity of a problem, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Clients are refused something.
+    /// Client requests are being rejected.
     Bad,
-    /// They will be, if nobody does anything.
+    /// Client requests will be rejected unless an operator acts.
     Warn,
 }
 
-/// Something that needs a person.
+/// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Trouble {
@@ -187,7 +189,7 @@ pub struct Access {
     pub rules: Vec<Rule>,
 }
 
-/// Somebody who can log in.
+/// A user who can log in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct User {
@@ -196,7 +198,7 @@ pub struct User {
     pub is_super_user: bool,
 }
 
-/// Who may, or may not, do what.
+/// An access rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Rule {
@@ -307,7 +309,7 @@ pub struct Records {
     pub missing: Vec<Missing>,
 }
 
-/// How much was read.
+/// The amount of data scanned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct LookedAt {
@@ -315,7 +317,7 @@ pub struct LookedAt {
     pub bytes: u64,
 }
 
-/// From where to where a partition can be read.
+/// The readable offset range of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Ends {
@@ -419,7 +421,7 @@ pub struct Member {
     pub partitions: BTreeMap<String, Vec<u32>>,
 }
 
-/// How far a group has come in a partition.
+/// A group's position in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct GroupOffset {
@@ -448,7 +450,7 @@ pub struct Latency {
     pub missing: Vec<Missing>,
 }
 
-/// What a window is compared with.
+/// The baseline that a window is compared with.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Before {
@@ -481,7 +483,7 @@ pub struct CoresTold {
     pub missing: Vec<Missing>,
 }
 
-/// What a shard does.
+/// The activity of a shard.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Core {
@@ -498,12 +500,12 @@ pub struct Core {
     pub stalls: u64,
 }
 
-/// What a change has done, or would do.
+/// The result of a change, or of its dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Done {
-    /// Whether it is done.
+    /// Whether the change was applied.
     pub done: bool,
-    /// The command that does the same.
+    /// The equivalent command.
     pub command: Option<String>,
 }
 
@@ -527,7 +529,7 @@ pub struct Reset {
     pub plan: String,
 }
 
-/// Where a group would go on in a partition.
+/// A group's offset in one partition before and after a reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct ResetRow {
@@ -538,7 +540,7 @@ pub struct ResetRow {
     pub next: Option<Record>,
 }
 
-/// A message of a search or of following: `progress`.
+/// The `progress` message of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Progress {
@@ -549,7 +551,7 @@ pub struct Progress {
     pub hits: u64,
 }
 
-/// A message of following: `progress`.
+/// The `progress` message while following a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md has them")]
 pub struct Following {

@@ -1,10 +1,10 @@
-//! The files of the console, which are part of the program.
+//! The console's static files, embedded in the binary.
 //!
-//! `index.html` is the page for every path that is no file; its links start from a `<base>` that fits the depth of the path. So the
-//! console works below any prefix that a proxy puts before it.
+//! `index.html` is served for every path that is not a file, with a `<base>` that matches the depth
+//! of the path. The console therefore works under any proxy prefix.
 //!
-//! Debug builds read the files from `assets/`, or from the directory that `CONSOLE_ASSETS` names, so that a page is changed by saving
-//! it.
+//! Debug builds read the files from `assets/`, or from the directory in `CONSOLE_ASSETS`, so that
+//! edits take effect without a rebuild.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -15,20 +15,20 @@ use flate2::write::GzEncoder;
 
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
-/// The page for every path that is no file.
+/// The page served for every path that is not a file.
 const INDEX: &str = "index.html";
 
-/// What pages and their files may do, in the words of a `Content-Security-Policy`: nothing from elsewhere, and no text becomes markup.
+/// The `Content-Security-Policy`: no external resources, and no strings interpreted as markup.
 pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'self'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// A shorter body would not become shorter.
+/// Minimum size for compression. Smaller bodies would not shrink.
 const GZIP_FROM: usize = 512;
 
-/// A file as it was when the program was built.
+/// A file embedded at build time.
 struct Embedded {
     name: &'static str,
     bytes: &'static [u8],
-    /// Made at the first use.
+    /// The compressed bytes, computed on first use.
     gzip: OnceLock<Vec<u8>>,
 }
 
@@ -42,18 +42,18 @@ impl Embedded {
     }
 }
 
-/// A file of the console, or its page.
+/// A console file or the index page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asset {
-    /// Its media type.
+    /// The media type.
     pub content_type: &'static str,
-    /// It.
+    /// The content.
     pub bytes: Cow<'static, [u8]>,
-    /// Where it stands among the files of the program.
+    /// The index in `EMBEDDED`, if the content is an embedded file.
     place: Option<usize>,
 }
 
-/// What a browser gets for a path below that of the console, without a slash at its front.
+/// Returns the asset for a path relative to the console's root, without a leading slash.
 #[must_use]
 pub fn find(path: &str) -> Asset {
     if path != INDEX
@@ -70,7 +70,7 @@ pub fn find(path: &str) -> Asset {
 }
 
 impl Asset {
-    /// Tells this content from others, as an `ETag`.
+    /// Returns the `ETag` of the content.
     #[must_use]
     pub fn tag(&self) -> String {
         format!(
@@ -80,7 +80,8 @@ impl Asset {
         )
     }
 
-    /// The same, packed by gzip. Files of the program are packed once. Takes some milliseconds.
+    /// Returns the gzip-compressed content. Compression takes a few milliseconds and is cached for
+    /// embedded files.
     #[must_use]
     pub fn gzip(&self) -> Cow<'static, [u8]> {
         match self.place {
@@ -92,7 +93,7 @@ impl Asset {
         }
     }
 
-    /// Whether it is worth to pack it.
+    /// Returns whether compression is worthwhile.
     #[must_use]
     pub fn is_packable(&self) -> bool {
         let is_text = self.content_type.starts_with("text/") || self.content_type.contains("json");
@@ -122,7 +123,7 @@ fn file(path: &str) -> Option<Asset> {
     })
 }
 
-/// The file as it was saved last. The outer `None`: there is no such directory on this machine.
+/// Reads the file from disk. The outer `None` means that the assets directory does not exist.
 fn saved(path: &str) -> Option<Option<Asset>> {
     let own = concat!(env!("CARGO_MANIFEST_DIR"), "/assets").into();
     let root = std::env::var_os("CONSOLE_ASSETS").unwrap_or(own);
@@ -156,7 +157,7 @@ fn media_type(path: &str) -> &'static str {
     }
 }
 
-/// The page with a `<base>` that leads from this path back to where the console begins.
+/// Returns the page with a `<base>` that points from `path` back to the console's root.
 fn with_base(page: &[u8], path: &str) -> Vec<u8> {
     const BASE: &[u8] = b"<base href=\"";
     let up = "../".repeat(path.matches('/').count());
@@ -179,7 +180,7 @@ fn with_base(page: &[u8], path: &str) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// What the first page loads may have so many bytes, and all files together twice as many.
+    /// Size budget for the first page load. All files together may take twice as much.
     const FIRST_PAGE: usize = 200 << 10;
 
     #[test]

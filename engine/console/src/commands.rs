@@ -1,11 +1,12 @@
-//! The `millctl` command that does what a request does, for a shell.
+//! Builds the `millctl` shell command that is equivalent to a request.
 
-/// A command about something that has a name, which grows by options. Each word is quoted where a shell would read it otherwise.
+/// A builder for a command on a named resource. Words are shell-quoted where needed.
 #[derive(Clone, Debug)]
 struct Command {
     words: String,
     name: String,
-    /// A name with a dash at its front would be read as an option, so it stands behind `--`.
+    /// Whether the name starts with a dash. It then follows `--`, so that it is not parsed as an
+    /// option.
     is_dashed: bool,
     options: String,
 }
@@ -26,7 +27,7 @@ impl Command {
     }
 
     fn flag(mut self, name: &str, value: &str) -> Self {
-        // What begins with a dash would be read as another option.
+        // A separate value that starts with a dash would be parsed as another option.
         let sign = if value.starts_with('-') { '=' } else { ' ' };
         self.options += &format!(" {name}{sign}{}", quoted(value));
         self
@@ -46,7 +47,7 @@ impl Command {
     }
 }
 
-/// A word as a shell reads it back.
+/// Quotes a word for the shell, if necessary.
 #[must_use]
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@%+,".contains(c);
@@ -56,7 +57,7 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
-/// Makes a topic.
+/// Returns the command that creates a topic.
 #[must_use]
 pub fn create_topic(
     name: &str,
@@ -77,7 +78,7 @@ pub fn create_topic(
     configs.iter().fold(command, set).text()
 }
 
-/// Changes settings, or takes them back, and adds partitions.
+/// Returns the command that changes or resets a topic's settings and adds partitions.
 #[must_use]
 pub fn alter_topic(
     name: &str,
@@ -95,25 +96,26 @@ pub fn alter_topic(
     configs.iter().fold(command, change).text()
 }
 
-/// Deletes a topic.
+/// Returns the command that deletes a topic.
 #[must_use]
 pub fn delete_topic(name: &str) -> String {
     Command::new("topic delete", name).text()
 }
 
-/// Describes a topic.
+/// Returns the command that describes a topic.
 #[must_use]
 pub fn describe_topic(name: &str) -> String {
     Command::new("topic describe", name).text()
 }
 
-/// Deletes a group.
+/// Returns the command that deletes a group.
 #[must_use]
 pub fn delete_group(group: &str) -> String {
     Command::new("group delete", group).text()
 }
 
-/// Produces one record of text. `None` where a line of a shell cannot say it.
+/// Returns the command that produces one text record, or `None` if a shell line cannot express the
+/// record.
 #[must_use]
 pub fn produce(
     topic: &str,
@@ -135,7 +137,7 @@ pub fn produce(
     }
     let value = quoted(value);
     Some(match key {
-        // A tab between the two, which neither of them has.
+        // Neither key nor value contains a tab, so a tab can separate them.
         Some(key) => {
             let command = command.option("--key-separator \"$(printf '\\t')\"").text();
             format!("printf '%s\\t%s\\n' {} {value} | {command}", quoted(key))
@@ -144,7 +146,8 @@ pub fn produce(
     })
 }
 
-/// Sends a group elsewhere: `to` is a flag of `millctl group reset-offsets`, with its value if it has one.
+/// Returns the command that resets a group's offsets. `to` is a flag of
+/// `millctl group reset-offsets` and its optional value.
 #[must_use]
 pub fn reset_group(
     group: &str,

@@ -1,9 +1,10 @@
-//! Where producers put the records of a key.
+//! Predicts the partition that producers choose for a key.
 
 use millrace_model::partition_of_key;
 
-/// The partitions where a key is likely: producers of Java choose by murmur2, those of librdkafka (Python, Go, .NET, kcat) by CRC-32. A topic may
-/// have had fewer partitions once, so it may be elsewhere, too.
+/// Returns the likely partitions of a key: by murmur2, as in Java producers, and by CRC-32, as in
+/// librdkafka (Python, Go, .NET, kcat). The key may also be elsewhere if the topic once had fewer
+/// partitions.
 #[must_use]
 pub fn likely_partitions(key: &[u8], partitions: u32) -> [u32; 2] {
     let mut crc = flate2::Crc::new();

@@ -1,19 +1,20 @@
-//! The web console of a broker, as far as it needs no broker: pages, words, and the shapes of answers.
+//! The broker-independent parts of the web console: pages, messages and response types.
 //!
-//! | module | what it has |
+//! | module | contents |
 //! | --- | --- |
-//! | `assets` | the files of `assets/`, which a browser gets |
-//! | `address` | paths and queries of requests |
-//! | `answers` | what the API answers, as JSON |
-//! | `record` | a record as people see it: text where it is text, cut where it is long |
-//! | `query` | the language in which records are searched |
-//! | `keys` | where producers put a key |
+//! | `assets` | the files of `assets/`, served to the browser |
+//! | `address` | request paths and query strings |
+//! | `answers` | the API's JSON responses |
+//! | `record` | records for display: text where possible, truncated if long |
+//! | `query` | the record search language |
+//! | `keys` | the likely partition of a key |
 //! | `verdict` | whether a group keeps up |
-//! | `sentences` | what is told in words |
-//! | `time` | times as people write them |
-//! | `commands` | the `millctl` command that does the same |
+//! | `sentences` | user-facing summaries |
+//! | `time` | parsing of times |
+//! | `commands` | equivalent `millctl` commands |
 //!
-//! Pure: no executor, no socket and no clock. What the broker does with it stands in `engine/src/http`.
+//! The crate is pure: it has no executor, socket or clock. The broker's handlers are in
+//! `engine/src/http`.
 
 pub mod address;
 pub mod answers;

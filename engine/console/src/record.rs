@@ -1,4 +1,5 @@
-//! A record as people see it: text where it is text, hexadecimal where it is not, and cut where it is long.
+//! Formats a record for display: as text if it is valid UTF-8, otherwise as hexadecimal, and
+//! truncated if long.
 
 use std::borrow::Cow;
 
@@ -7,19 +8,19 @@ use millrace_model::batch::BatchHeader;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Bytes of a key and of a value in a list.
+/// Maximum bytes shown of a key or value in a list.
 pub const LISTED_BYTES: usize = 4 << 10;
 
-/// Bytes of the value of a record that is looked at on its own.
+/// Maximum bytes shown of the value when a single record is opened.
 pub const OPENED_BYTES: usize = 256 << 10;
 
-/// Bytes of a header's name or value that are told.
+/// Maximum bytes shown of a header's name or value.
 const HEADER_BYTES: usize = 1 << 10;
 
-/// Headers that are told.
+/// Maximum number of headers shown.
 const HEADERS: usize = 100;
 
-/// A number that may exceed what JavaScript can count: a string in JSON.
+/// A number that may exceed JavaScript's safe integer range, serialized as a JSON string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Long(pub u64);
 
@@ -36,26 +37,26 @@ impl<'de> Deserialize<'de> for Long {
     }
 }
 
-/// Bytes as text, if they are that.
+/// Bytes prepared for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// They as text.
+    /// The bytes as text, if they are valid UTF-8.
     pub text: Option<String>,
-    /// They as hexadecimal digits, if they are no text.
+    /// The bytes in hexadecimal, if they are not valid UTF-8.
     pub hex: Option<String>,
-    /// Whether more follows.
+    /// Whether the bytes were truncated.
     pub is_cut: bool,
 }
 
 impl Shown {
-    /// The first bytes, `most` at most.
+    /// Formats at most the first `most` bytes.
     #[must_use]
     pub fn of(bytes: &[u8], most: usize) -> Self {
         let is_cut = bytes.len() > most;
         let shown = &bytes[..bytes.len().min(most)];
         let whole = match std::str::from_utf8(shown) {
             Ok(text) => Some(text),
-            // The cut went through a letter.
+            // The truncation split a multi-byte character.
             Err(error) if is_cut && error.error_len().is_none() => {
                 std::str::from_utf8(&shown[..error.valid_up_to()]).ok()
             }
@@ -80,7 +81,7 @@ impl Shown {
     }
 }
 
-/// Two digits a byte.
+/// Encodes bytes as hexadecimal.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
@@ -91,7 +92,7 @@ pub fn hex(bytes: &[u8]) -> String {
     digits.collect()
 }
 
-/// The bytes of hexadecimal digits; `None` if they are not that.
+/// Decodes hexadecimal digits, or returns `None` if they are invalid.
 #[must_use]
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     let digit = |digit: char| {
@@ -108,51 +109,51 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
 /// A record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Its partition.
+    /// The partition.
     pub partition: u32,
-    /// Its offset.
+    /// The offset.
     pub offset: Long,
-    /// Milliseconds since 1970.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Its key as text.
+    /// The key as text.
     pub key: Option<String>,
-    /// Its key, if that is no text.
+    /// The key in hexadecimal, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
-    /// Whether the key goes on.
+    /// Whether the key was truncated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub key_cut: bool,
-    /// Its value as text.
+    /// The value as text.
     pub value: Option<String>,
-    /// Its value, if that is no text.
+    /// The value in hexadecimal, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_hex: Option<String>,
-    /// Bytes of the value; none without a value.
+    /// The full length of the value, or `None` for a null value.
     pub value_bytes: Option<u64>,
-    /// Whether the value goes on.
+    /// Whether the value was truncated.
     pub value_cut: bool,
-    /// Its headers, in the producer's order.
+    /// The headers, in the producer's order.
     pub headers: Vec<Header>,
-    /// How its batch is compressed.
+    /// The compression codec of the batch.
     pub compression: Cow<'static, str>,
-    /// Whether it came in a transaction.
+    /// Whether the record was written in a transaction.
     pub transactional: bool,
 }
 
 /// A header of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// Its name. What is no text in it is shown as `\u{fffd}`.
+    /// The name. Invalid UTF-8 is replaced with `\u{fffd}`.
     pub name: String,
-    /// Its value as text.
+    /// The value as text.
     pub value: Option<String>,
-    /// Its value, if that is no text.
+    /// The value in hexadecimal, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_hex: Option<String>,
 }
 
 impl Record {
-    /// A record of a batch, with so many bytes of its value.
+    /// Formats a record of a batch, with at most `most` bytes of its value.
     #[must_use]
     pub fn of(
         partition: u32,
@@ -188,7 +189,7 @@ impl Record {
         }
     }
 
-    /// About how many bytes it takes in an answer.
+    /// Returns the approximate size of the record in a response.
     #[must_use]
     pub fn cost(&self) -> usize {
         let len = |text: &Option<String>| text.as_ref().map_or(0, String::len);
@@ -215,7 +216,7 @@ mod tests {
         let bytes = Shown::of(&[0xff, 0x00, 0x1a], 2);
         assert_eq!(bytes.hex.as_deref(), Some("ff00"));
         assert!(bytes.text.is_none() && bytes.is_cut);
-        // Half a letter at the real end is no text.
+        // An incomplete character at the real end is not valid text.
         assert!(Shown::of(&[b'a', 0xc3], 10).hex.is_some());
     }
 

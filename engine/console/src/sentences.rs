@@ -1,17 +1,17 @@
-//! What is told in words: what is wrong, whether a group keeps up, and where the time of a batch goes.
+//! User-facing summaries of problems, consumer lag and batch latency.
 
 use millrace_latency::words::{grouped, micros, visible};
 use millrace_latency::{Stage, StageCounts};
 
 use crate::verdict::Verdict;
 
-/// Letters of a name that somebody else chose.
+/// Maximum characters shown of a user-supplied name.
 const NAME: usize = 200;
 
-/// More than twice of what it is compared with, and more than this above it, is unusual.
+/// A latency is unusual if it is more than twice its baseline and exceeds it by more than this.
 const UNUSUAL_US: f64 = 100.0;
 
-/// What happens to a batch in a stage.
+/// Describes what happens to a batch in a stage.
 #[must_use]
 pub const fn words(stage: Stage) -> &'static str {
     match stage {
@@ -25,18 +25,18 @@ pub const fn words(stage: Stage) -> &'static str {
     }
 }
 
-/// What is wrong with partitions of a topic.
+/// A problem with a topic's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ill {
-    /// Nobody leads them.
+    /// The partitions have no leader.
     Leaderless,
-    /// Fewer replicas are in sync than `min.insync.replicas` asks for.
+    /// Fewer replicas are in sync than `min.insync.replicas` requires.
     UnderMinInSync,
     /// A replica is not in sync.
     UnderReplicated,
 }
 
-/// What is wrong with some partitions of a topic.
+/// Describes a problem that affects `count` of a topic's partitions.
 #[must_use]
 pub fn ill(topic: &str, ill: Ill, count: u32, partitions: u32) -> String {
     let (have, are, them) = match count {
@@ -57,22 +57,22 @@ pub fn ill(topic: &str, ill: Ill, count: u32, partitions: u32) -> String {
     }
 }
 
-/// The partition of a group that is worst off.
+/// The partition in which a group has the worst verdict.
 #[derive(Clone, Copy, Debug)]
 pub struct Worst<'a> {
-    /// Its topic.
+    /// The topic.
     pub topic: &'a str,
-    /// Its number.
+    /// The partition number.
     pub partition: u32,
-    /// How it stands.
+    /// The group's verdict for the partition.
     pub verdict: Verdict,
     /// The age of the next record to be read.
     pub behind_ms: Option<i64>,
-    /// Records a second that come, and that are read.
+    /// Records per second produced and consumed.
     pub speeds: Option<(f64, f64)>,
 }
 
-/// Whether a group keeps up, and if not, where and why.
+/// Describes whether a group keeps up and, if not, where and why.
 #[must_use]
 pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
     let Some(worst) = worst else {
@@ -116,23 +116,23 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
 /// An access rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule<'a> {
-    /// For whom it is, as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: &'a str,
-    /// Whether it allows or forbids.
+    /// Whether the rule allows or denies.
     pub is_allowed: bool,
-    /// Kafka's name of what is done.
+    /// The Kafka name of the operation.
     pub operation: &'a str,
-    /// With what kind of thing.
+    /// The resource type.
     pub resource: &'a str,
-    /// Its name.
+    /// The resource name.
     pub name: &'a str,
-    /// Whether all are meant whose names begin so.
+    /// Whether `name` is a prefix.
     pub is_prefix: bool,
-    /// From where, or `*`.
+    /// The client host, or `*`.
     pub host: &'a str,
 }
 
-/// Who may do what.
+/// Describes an access rule in a sentence.
 #[must_use]
 pub fn rule(rule: Rule<'_>) -> String {
     let who = match rule.principal.strip_prefix("User:") {
@@ -164,7 +164,7 @@ pub fn rule(rule: Rule<'_>) -> String {
     format!("{who} {may} {what} {with}{from}")
 }
 
-/// `ClusterAction` as `cluster action`.
+/// Splits a name into lowercase words: `ClusterAction` becomes `cluster action`.
 fn apart(name: &str) -> String {
     let mut words = String::new();
     for letter in name.chars() {
@@ -176,7 +176,7 @@ fn apart(name: &str) -> String {
     words
 }
 
-/// Milliseconds in the unit that reads best.
+/// Formats milliseconds in the most readable unit.
 #[must_use]
 pub fn time(ms: i64) -> String {
     let ms = ms.max(0);
@@ -193,7 +193,7 @@ pub fn time(ms: i64) -> String {
     }
 }
 
-/// The sum of the medians of what a producer waits for; none where no batch came.
+/// Returns the sum of the medians of the produce stages, or `None` if no batch arrived.
 #[must_use]
 pub fn total_us(stages: &[StageCounts]) -> Option<f64> {
     let medians = medians(stages).into_iter().map(|(_, median)| median);
@@ -210,7 +210,7 @@ fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
     known.collect()
 }
 
-/// How long producers wait and for what, compared with another time, which has a name.
+/// Describes producer latency and its largest stages, compared with a named baseline period.
 #[must_use]
 pub fn latency(stages: &[StageCounts], before: Option<(&str, &[StageCounts])>) -> String {
     let Some(total) = total_us(stages) else {

@@ -1,6 +1,6 @@
-//! Times as people write them: milliseconds since 1970, RFC 3339, or how long ago.
+//! Parses times: milliseconds since the Unix epoch, RFC 3339, or a duration before now.
 
-/// Units of a time ago, in milliseconds.
+/// Units of relative times, in milliseconds.
 const UNITS: [(&str, i64); 5] = [
     ("ms", 1),
     ("s", 1_000),
@@ -9,10 +9,10 @@ const UNITS: [(&str, i64); 5] = [
     ("d", 86_400_000),
 ];
 
-/// Milliseconds since 1970, where it is `now`.
+/// Parses a time into milliseconds since the Unix epoch. Relative times count back from `now`.
 ///
 /// # Errors
-/// It is no time; for a person.
+/// A user-facing message if the text is not a time.
 pub fn parse(text: &str, now: i64) -> Result<i64, String> {
     let known = text.parse().ok();
     let known = known.or_else(|| Some(now.saturating_sub(ago(text)?)));
@@ -30,7 +30,7 @@ fn ago(text: &str) -> Option<i64> {
     number.checked_mul(*millis)
 }
 
-/// RFC 3339, with a space for the `T` too, and in UTC without a zone.
+/// Parses RFC 3339. A space may replace the `T`, and a missing zone means UTC.
 fn date(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let mut date = date.split('-');
@@ -67,7 +67,8 @@ fn number(text: &str, least: i64, most: i64) -> Option<i64> {
     (least..=most).contains(&number).then_some(number)
 }
 
-/// Days from 1970-01-01 to a day of the Gregorian calendar; years begin in March, so that a leap day is the last one.
+/// Returns the days from 1970-01-01 to a Gregorian date. Years start in March, so that the leap day
+/// comes last.
 const fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

@@ -1,49 +1,49 @@
-//! Whether a group keeps up with a partition, told from a few looks at it.
+//! Classifies a group's progress in a partition from a few samples.
 
 use serde::Serialize;
 
-/// Who is less behind than this keeps up.
+/// A group that lags by less than this keeps up.
 pub const KEEPS_UP_MS: i64 = 5_000;
 
-/// Looks that are compared.
+/// Number of samples compared.
 pub const LOOKS: usize = 3;
 
-/// How a group stands with a partition, the worst last.
+/// A group's status in a partition, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Nobody reads, and nothing waits to be read.
+    /// The group has no members and no lag.
     Idle,
-    /// Less than [`KEEPS_UP_MS`] behind.
+    /// The lag is below [`KEEPS_UP_MS`].
     #[serde(rename = "keeps up")]
     KeepsUp,
-    /// Nothing was committed.
+    /// The group has no committed offset.
     #[serde(rename = "never read")]
     NeverRead,
-    /// Behind, and not known to fall further.
+    /// The group lags, but the lag is not known to be growing.
     Behind,
-    /// Further behind at each look.
+    /// The lag grew with every sample.
     #[serde(rename = "falling back")]
     FallingBack,
-    /// Records wait, and commits stand still.
+    /// Records are waiting, but the committed offset does not advance.
     Stuck,
 }
 
-/// A partition of a group at one moment.
+/// A sample of a group's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Look {
-    /// When it was, in milliseconds.
+    /// The sample time, in milliseconds.
     pub at: i64,
-    /// The next offset to be read; none where nothing was committed.
+    /// The committed offset, if any.
     pub committed: Option<u64>,
-    /// Where committed records end.
+    /// The offset after the partition's last committed record.
     pub end: u64,
-    /// The age of the next record to be read; 0 where there is none, and none where it is not known.
+    /// The age of the next unread record: 0 if there is no such record, `None` if unknown.
     pub behind_ms: Option<i64>,
 }
 
 impl Look {
-    /// Records that wait to be read.
+    /// Returns the number of unread records.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
         self.committed
@@ -55,7 +55,8 @@ impl Look {
     }
 }
 
-/// Judges by some looks, the oldest first. Whether the group has members tells rest from standstill.
+/// Classifies the samples, which are ordered oldest first. `has_members` distinguishes an inactive
+/// group from a stuck one.
 #[must_use]
 pub fn judge(looks: &[Look], has_members: bool) -> Verdict {
     let Some(now) = looks.last() else {
@@ -74,7 +75,7 @@ pub fn judge(looks: &[Look], has_members: bool) -> Verdict {
         return Verdict::KeepsUp;
     }
     let pairs = || looks.iter().zip(looks.iter().skip(1));
-    // Where nobody reads it is no wonder that commits stand still, however often one looks.
+    // A group without members is not stuck just because it does not commit.
     if !has_members && pairs().all(|(one, next)| one.committed == next.committed) {
         return Verdict::Behind;
     }
@@ -92,7 +93,7 @@ pub fn judge(looks: &[Look], has_members: bool) -> Verdict {
     Verdict::Behind
 }
 
-/// Records a second that came, and that were read, between the first look and the last.
+/// Returns the records per second produced and consumed between the first and last sample.
 #[must_use]
 pub fn speeds(looks: &[Look]) -> Option<(f64, f64)> {
     let (first, last) = (looks.first()?, looks.last()?);
@@ -144,7 +145,7 @@ mod tests {
                 false,
                 Verdict::Behind,
             ),
-            // Who chooses his partitions himself commits without being a member.
+            // A consumer with manually assigned partitions commits without being a member.
             (
                 vec![(0, 10, 9_000), (5, 20, 9_000), (9, 40, 9_000)],
                 false,

@@ -1,18 +1,19 @@
-//! Decimal numbers of any length, to be compared: a float would round an id of 17 digits.
+//! Arbitrary-precision decimals for comparisons. A float would round a 17-digit id.
 
 use std::cmp::Ordering;
 
-/// A number as `0.digits` times ten to the power of `exponent`, without zeros at either end of the digits.
+/// The number `0.digits` times ten to the power of `exponent`. The digits have no leading or
+/// trailing zeros.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Decimal {
-    /// Never of zero.
+    /// Always false for zero.
     is_negative: bool,
     digits: Vec<u8>,
     exponent: i64,
 }
 
 impl Decimal {
-    /// Reads a number as JSON writes it; also with a plus, and with zeros at its front.
+    /// Parses a JSON number. A plus sign and leading zeros are also accepted.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (is_negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -48,13 +49,13 @@ impl Decimal {
         })
     }
 
-    /// Without its sign.
+    /// Returns a key that orders numbers by absolute value.
     fn size(&self) -> (bool, i64, &[u8]) {
         (!self.digits.is_empty(), self.exponent, &self.digits)
     }
 }
 
-/// One beyond 64 bits is as good as the largest.
+/// Parses an exponent, saturating at the limits of `i64`.
 fn exponent(text: &str) -> Option<i64> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {

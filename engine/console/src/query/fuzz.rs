@@ -1,14 +1,15 @@
-//! What a fuzzer does with the language.
+//! The fuzz target for the query language.
 
 use millrace_model::batch::{BatchBuilder, BatchSpec, Header, RecordBatch};
 use millrace_model::{Compression, Timestamp};
 
 use super::Query;
 
-/// Takes bytes as a query and a value: neither may bring the search down, and a query that is told in words stays what it is.
+/// Splits the bytes into a query and a value. Checks that neither makes the search panic, that
+/// every term has a description, and that the prefilters drop no match.
 ///
 /// # Panics
-/// A rule of the language does not hold.
+/// If one of these checks fails.
 pub fn fuzz(data: &[u8]) {
     let split = data.iter().position(|byte| *byte == 0);
     let (query, value) = data.split_at(split.unwrap_or(data.len()));

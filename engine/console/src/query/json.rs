@@ -1,17 +1,17 @@
-//! Finds a value inside of JSON without taking the rest apart.
+//! Finds a value in JSON without parsing the whole document.
 //!
-//! Text is walked over once, without recursion and without memory. What is no JSON has nothing in it; behind what is looked for nobody
-//! looks.
+//! The text is scanned once, without recursion or building a tree. Invalid JSON yields no value,
+//! and text after the value is not examined.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// A step into JSON.
+/// One step of a JSON path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// To the member of this name.
+    /// The object member with this name.
     Name(String),
-    /// To the element of this number.
+    /// The array element at this index.
     Index(usize),
 }
 
@@ -24,7 +24,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// A value as it stands in the text.
+/// The source text of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Found<'a>(&'a str);
 
@@ -33,7 +33,7 @@ impl<'a> Found<'a> {
         self.0.starts_with(|c: char| c == '-' || c.is_ascii_digit())
     }
 
-    /// What is in a string, and everything else as it is written.
+    /// Returns the unescaped content of a string, or the source text of any other value.
     pub(super) fn text(&self) -> Cow<'a, str> {
         let inner = self
             .0
@@ -46,7 +46,7 @@ impl<'a> Found<'a> {
     }
 }
 
-/// The value to which these steps lead.
+/// Returns the value at `path`.
 pub(super) fn find<'a>(json: &'a [u8], path: &[Step]) -> Option<Found<'a>> {
     let mut walk = Walk { json, at: 0 };
     for step in path {
@@ -77,7 +77,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes this byte, with spaces before it, if it is the next one.
+    /// Skips whitespace, then consumes `byte` if it is next.
     fn take(&mut self, byte: u8) -> bool {
         self.skip_spaces();
         let is_next = self.peek() == Some(byte);
@@ -120,7 +120,7 @@ impl<'a> Walk<'a> {
         (self.peek() != Some(b']')).then_some(())
     }
 
-    /// What stands between the quotation marks of a string.
+    /// Consumes a string and returns the raw bytes between its quotes.
     fn string(&mut self) -> Option<&'a [u8]> {
         if self.peek() != Some(b'"') {
             return None;
@@ -178,7 +178,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The text of a string of JSON. An escape that is none stays as it is.
+/// Unescapes a JSON string. An unknown escape yields the escaped character.
 fn unescaped(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
@@ -206,7 +206,7 @@ fn unescaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// The letter of four digits, or of two times four.
+/// Decodes the four hex digits of a Unicode escape, or of a surrogate pair.
 fn letter(rest: &mut &str) -> char {
     let unit = |rest: &mut &str| {
         let unit = rest

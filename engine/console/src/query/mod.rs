@@ -1,18 +1,19 @@
-//! The language in which records are searched: words, joined by *and*.
+//! The record search language. A query is a list of terms, all of which must match.
 //!
-//! | word | matches records |
+//! | term | matches records |
 //! | --- | --- |
-//! | `text`, `"any text"` | with these bytes in their key, their value or a header |
-//! | `key:user-17`, `key~17` | whose key is, or contains, this |
-//! | `value~text` | whose value contains this |
-//! | `value.items[0].id=42` | whose value is JSON with this there |
-//! | `header.source=web` | with such a header |
-//! | `partition:3`, `size>1MB` | of this partition; whose value has so many bytes |
+//! | `text`, `"any text"` | with these bytes in the key, the value or a header |
+//! | `key:user-17`, `key~17` | whose key equals, or contains, the text |
+//! | `value~text` | whose value contains the text |
+//! | `value.items[0].id=42` | whose value is JSON with this value at the path |
+//! | `header.source=web` | with this header |
+//! | `partition:3`, `size>1MB` | in this partition; with a value of this size |
 //! | `null` | without a value |
-//! | `-word` | that the word does not match |
+//! | `-word` | that the term does not match |
 //!
-//! There are the comparisons `:` and `=`, `!=`, `<`, `>`, `<=`, `>=`, and `~` for *contains*. Numbers compare as decimals of any length.
-//! Nothing in the language loops or calls, so a search takes time in proportion to what it reads.
+//! The operators are `:` and `=`, `!=`, `<`, `>`, `<=`, `>=`, and `~` for *contains*. Numbers
+//! compare as arbitrary-precision decimals. The language has no loops or calls, so search time is
+//! linear in the data read.
 
 mod decimal;
 mod fuzz;
@@ -29,25 +30,25 @@ use decimal::Decimal;
 pub use fuzz::fuzz;
 use json::{Found, Step};
 
-/// Characters of a query.
+/// Maximum length of a query, in bytes.
 pub const MAX_LEN: usize = 4 << 10;
 
-/// Words of a query.
+/// Maximum number of terms in a query.
 pub const MAX_TERMS: usize = 32;
 
-/// What records must have to be found.
+/// A parsed search query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     terms: Vec<Term>,
     text: String,
 }
 
-/// Why a query cannot be understood.
+/// A syntax error in a query.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Fault {
-    /// Where in the text, in the units in which JavaScript counts.
+    /// The position in the text, in UTF-16 code units as in JavaScript.
     pub at: usize,
-    /// What is wrong there.
+    /// The error message.
     pub message: String,
 }
 
@@ -80,34 +81,34 @@ enum Comparison {
 }
 
 impl Query {
-    /// Reads a query. An empty one finds everything.
+    /// Parses a query. An empty query matches everything.
     ///
     /// # Errors
-    /// The first thing that cannot be understood.
+    /// The first syntax error.
     pub fn parse(text: &str) -> Result<Self, Fault> {
         parse::parse(text)
     }
 
-    /// As it was written.
+    /// Returns the original text.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether it finds everything.
+    /// Returns whether the query has no terms and so matches everything.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// Whether a record of this partition is found.
+    /// Returns whether a record in `partition` matches.
     #[must_use]
     pub fn matches(&self, partition: u32, record: &Record<'_>) -> bool {
         let mut terms = self.terms.iter();
         terms.all(|term| term.test.holds(partition, record) != term.is_negated)
     }
 
-    /// Whether a record of this partition may be found at all.
+    /// Returns whether any record in `partition` can match.
     #[must_use]
     pub fn may_match_in(&self, partition: u32) -> bool {
         self.terms.iter().all(|term| match &term.test {
@@ -118,7 +119,7 @@ impl Query {
         })
     }
 
-    /// Whether a batch may have a record that is found, by the bytes of all its records.
+    /// Returns whether a batch can contain a match, judging by the raw bytes of its records.
     #[must_use]
     pub fn may_match(&self, records: &[u8]) -> bool {
         self.terms.iter().all(|term| match &term.test {
@@ -135,7 +136,7 @@ impl Query {
         })
     }
 
-    /// The key that records must have, if the query names one.
+    /// Returns the exact key that the query requires, if any.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         self.terms.iter().find_map(|term| match &term.test {
@@ -144,7 +145,7 @@ impl Query {
         })
     }
 
-    /// Each word as a person would say it.
+    /// Describes each term in words.
     #[must_use]
     pub fn terms(&self) -> Vec<String> {
         self.terms.iter().map(ToString::to_string).collect()
@@ -204,7 +205,7 @@ impl Comparison {
         }
     }
 
-    /// Of a key or a header. What is not there is nothing but *not* something.
+    /// Compares raw bytes with `text`. An absent field matches only `!=`.
     fn of_bytes(self, found: Option<&[u8]>, text: &str) -> bool {
         let Some(found) = found else {
             return self == Self::IsNot;
@@ -238,7 +239,7 @@ impl Comparison {
         );
         match numbers {
             (true, Some(found), Some(number)) => self.holds(found.cmp(&number)),
-            // A number in quotes is compared by its value where it is to be more or less than another.
+            // A quoted number is compared numerically by the ordering operators.
             (false, Some(found), Some(number)) if !matches!(self, Self::Is | Self::IsNot) => {
                 self.holds(found.cmp(&number))
             }

@@ -1,9 +1,9 @@
-//! From text to a query.
+//! The query parser.
 
 use super::json::Step;
 use super::{Comparison, Fault, MAX_LEN, MAX_TERMS, Query, Term, Test};
 
-/// Units of sizes, the longest first.
+/// Size units, longest first.
 const UNITS: [(&str, u64); 9] = [
     ("kib", 1 << 10),
     ("mib", 1 << 20),
@@ -16,7 +16,7 @@ const UNITS: [(&str, u64); 9] = [
     ("b", 1),
 ];
 
-/// Comparisons, those that begin with another one first.
+/// Comparison operators. An operator precedes any other that is its prefix.
 const COMPARISONS: [(&str, Comparison); 8] = [
     ("!=", Comparison::IsNot),
     ("<=", Comparison::AtMost),
@@ -28,7 +28,7 @@ const COMPARISONS: [(&str, Comparison); 8] = [
     ("~", Comparison::Contains),
 ];
 
-/// What is being read, and how far.
+/// The input text and the current position.
 struct Reader<'a> {
     text: &'a str,
     at: usize,
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A word that stands for itself.
+    /// Parses a bare word: `null` or literal text.
     fn word(&mut self, begin: usize) -> Result<Test, Fault> {
         self.at = begin;
         let word = self.take_while(|c| !c.is_whitespace());
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What stands between quotation marks, where `\"` and `\\` stand for themselves.
+    /// Parses a quoted string, in which `\"` and `\\` are escapes.
     fn text(&mut self) -> Result<String, Fault> {
         let begin = self.at;
         self.skip("\"");
@@ -228,12 +228,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What ends a name that was not put into quotation marks.
+/// Returns whether `c` ends an unquoted name.
 fn is_end_of_name(c: char) -> bool {
     c.is_whitespace() || "=!<>~:.[]\"".contains(c)
 }
 
-/// Bytes, in a unit or not.
+/// Parses a size in bytes, with an optional unit.
 fn size(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let unit = UNITS.iter().find(|(unit, _)| text.ends_with(unit));
