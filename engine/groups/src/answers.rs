@@ -1,7 +1,8 @@
-//! Who waits for an answer, and for which write each answer waits.
+//! Tracks pending requests and holds each response until the writes it depends on are durable.
 //!
-//! **Invariant:** a ticket is answered once, or withdrawn.
-//! **Invariant:** an answer of a group goes out after all writes of that group before it are durable.
+//! **Invariant:** every ticket gets exactly one response, or is withdrawn.
+//! **Invariant:** a group's response is sent only after all earlier writes of that group are
+//! durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,49 +11,49 @@ use millrace_model::ErrorCode;
 use crate::planted::{Planted, is_planted};
 use crate::{Effect, LogBatch, Response, Ticket, WriteId};
 
-/// Tombstones of one write. A group may have more offsets than fit in one batch of the log; removing
-/// them in several steps is as good.
+/// Maximum tombstones per write. A group can have more offsets than fit in one batch, and their
+/// deletion need not be atomic.
 const MAX_TOMBSTONES_PER_WRITE: usize = 1_000;
 
 struct InFlight {
     write: WriteId,
-    /// The groups that it changes: one, unless it ends a transaction.
+    /// The groups that the write changes: exactly one, unless it ends a transaction.
     groups: Vec<String>,
     answers: Vec<(Ticket, Response)>,
 }
 
-/// See the module.
+/// The open requests, and the in-flight writes that their responses wait for.
 #[derive(Default)]
 pub(crate) struct GroupAnswers {
-    /// Tickets that have no answer yet, with the group they ask.
+    /// Tickets without a response yet, mapped to their group.
     open: BTreeMap<Ticket, String>,
     next_write: u64,
     in_flight: VecDeque<InFlight>,
-    /// The newest write in flight of each group that has one.
+    /// The latest in-flight write of each group that has one.
     newest: BTreeMap<String, WriteId>,
 }
 
 impl GroupAnswers {
-    /// A request came in.
+    /// Registers a new request.
     ///
     /// # Panics
-    /// If its ticket is in use: the shell's numbers are broken.
+    /// If the ticket is already in use, which is a bug in the caller.
     pub(crate) fn open(&mut self, ticket: Ticket, group: &str) {
         let before = self.open.insert(ticket, group.to_owned());
         assert!(before.is_none(), "a ticket names one request");
     }
 
-    /// Nobody waits any more. Gives the group that was asked.
+    /// Withdraws a request and returns its group.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> Option<String> {
         self.open.remove(&ticket)
     }
 
-    /// The group that was asked, where there is no answer yet.
+    /// Returns the group of a request that has no response yet.
     pub(crate) fn asked(&self, ticket: Ticket) -> Option<String> {
         self.open.get(&ticket).cloned()
     }
 
-    /// Asks for the append of what a group says.
+    /// Requests the append of a group's batch. A batch of only tombstones may be split.
     pub(crate) fn append(&mut self, group: &str, batch: LogBatch, effects: &mut Vec<Effect>) {
         let groups = || vec![group.to_owned()];
         let records = match batch {
@@ -71,7 +72,7 @@ impl GroupAnswers {
         }
     }
 
-    /// Asks for the append of a marker, which changes these groups, and answers when it is durable.
+    /// Requests the append of a marker that changes `groups`, and responds once it is durable.
     pub(crate) fn append_marker(
         &mut self,
         groups: Vec<String>,
@@ -83,7 +84,7 @@ impl GroupAnswers {
         self.answer_after(write, ticket, Response::Done);
     }
 
-    /// Answers when the group's writes are durable.
+    /// Responds once the group's writes are durable.
     pub(crate) fn answer(
         &mut self,
         group: &str,
@@ -99,7 +100,7 @@ impl GroupAnswers {
         }
     }
 
-    /// Answers when all writes are durable.
+    /// Responds once all writes are durable.
     pub(crate) fn answer_after_all(
         &mut self,
         ticket: Ticket,
@@ -112,7 +113,7 @@ impl GroupAnswers {
         }
     }
 
-    /// This write and all before it are durable.
+    /// Marks this write and all earlier ones as durable, and releases their responses.
     pub(crate) fn written(&mut self, write: WriteId, effects: &mut Vec<Effect>) {
         while self
             .in_flight
@@ -133,7 +134,7 @@ impl GroupAnswers {
         }
     }
 
-    /// Everybody who waits is told the same.
+    /// Fails every open request with `code`.
     pub(crate) fn fail_all(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
         self.in_flight.clear();
         self.newest.clear();
@@ -171,7 +172,7 @@ impl GroupAnswers {
         self.in_flight[at].answers.push((ticket, response));
     }
 
-    /// Silent where the ticket was withdrawn.
+    /// Emits the response, unless the ticket was withdrawn.
     fn respond(&mut self, ticket: Ticket, response: Response, effects: &mut Vec<Effect>) {
         if self.open.remove(&ticket).is_some() {
             effects.push(Effect::Respond { ticket, response });

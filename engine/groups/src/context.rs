@@ -1,4 +1,4 @@
-//! What one group sees while it handles one input, and what it leaves.
+//! The inputs and outputs of a group while it handles one input.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -6,21 +6,21 @@ use crate::consumer::Moment;
 use crate::pending::Producer;
 use crate::{Failure, GroupRecord, GroupSettings, Response, Ticket, TopicsImage};
 
-/// The surroundings of a group for one step. The coordinator appends `records` as one write, and
-/// lets `answers` go when that and all earlier writes of the group are durable.
+/// A group's context for one step. The coordinator appends `records` as one write, and releases
+/// `answers` once that write and all earlier ones of the group are durable.
 pub(crate) struct GroupContext<'a> {
     pub(crate) now: Timestamp,
     pub(crate) settings: &'a GroupSettings,
     pub(crate) topics: &'a TopicsImage,
     pub(crate) ids: &'a mut MemberIds,
     pub(crate) records: Vec<GroupRecord>,
-    /// Whose transaction the records belong to, if any.
+    /// The producer whose transaction the records belong to, if any.
     pub(crate) transaction: Option<Producer>,
     pub(crate) answers: Vec<(Ticket, Response)>,
 }
 
 impl<'a> GroupContext<'a> {
-    /// For the broker-driven protocol.
+    /// Returns the context for a consumer-protocol group.
     pub(crate) const fn moment(&self) -> Moment<'a> {
         Moment {
             now: self.now,
@@ -29,7 +29,7 @@ impl<'a> GroupContext<'a> {
         }
     }
 
-    /// Answers with what came of a request, and keeps its records.
+    /// Queues the response or failure of a request, and its records.
     pub(crate) fn answer_with_records(
         &mut self,
         ticket: Ticket,
@@ -54,7 +54,7 @@ impl<'a> GroupContext<'a> {
 }
 
 impl Response {
-    /// A failure without more words than Kafka's name for it.
+    /// Creates a failure response without a message.
     pub(crate) fn failed(code: ErrorCode) -> Self {
         Self::Failed(code.into())
     }
@@ -69,8 +69,8 @@ impl From<ErrorCode> for Failure {
     }
 }
 
-/// Makes ids of members: the same seed gives the same ids, so that a run can be repeated. (SplitMix64,
-/// Steele, Lea and Flood 2014.) Ids need to differ from each other, not to be secret.
+/// Generates member ids deterministically from a seed, so that runs are reproducible (SplitMix64;
+/// Steele, Lea and Flood 2014). Ids must be unique but need not be secret.
 #[derive(Debug)]
 pub(crate) struct MemberIds(u64);
 
@@ -79,12 +79,12 @@ impl MemberIds {
         Self(seed)
     }
 
-    /// A new id: the client's or the static member's name, then a UUID.
+    /// Returns a new id: the client id or instance id, followed by a UUID.
     pub(crate) fn named(&mut self, name: &str) -> String {
         format!("{name}-{}", self.uuid())
     }
 
-    /// A random UUID (version 4).
+    /// Returns a random UUID (version 4).
     pub(crate) fn uuid(&mut self) -> String {
         let (high, low) = (self.next(), self.next());
         let (high, low) = (high & !0xf000 | 0x4000, low & !(0b11 << 62) | (0b10 << 62));

@@ -1,4 +1,5 @@
-//! The machine: routes inputs to groups, and what groups leave to the log and to clients.
+//! The coordinator state machine. It routes inputs to groups, and their records and responses to
+//! the log and the clients.
 
 mod transactions;
 
@@ -21,28 +22,29 @@ use crate::{
     OwnSettings, RecordError, Request, Response, Ticket, TopicsImage,
 };
 
-/// How often expired offsets are looked for: Kafka's `offsets.retention.check.interval.ms`. Offsets live
-/// for days, so it need not be soon.
+/// Interval between checks for expired offsets, Kafka's `offsets.retention.check.interval.ms`. It
+/// can be long because offsets are retained for days.
 const EXPIRY_CHECK_INTERVAL_MS: i64 = 600_000;
 
-/// The coordinator of the groups of one partition of `__consumer_offsets`.
+/// The coordinator for the groups of one partition of `__consumer_offsets`.
 ///
-/// Feed it all that the log has with [`Coordinator::replay`], [`Coordinator::replay_in_transaction`] and
-/// [`Coordinator::replay_marker`], then call [`Coordinator::loaded`] once, then
-/// [`Coordinator::handle`] for each input. Effects of one call are to be carried out, in order, before the next.
+/// Replay the whole log with [`Coordinator::replay`], [`Coordinator::replay_in_transaction`] and
+/// [`Coordinator::replay_marker`]. Then call [`Coordinator::loaded`] once, and
+/// [`Coordinator::handle`] for each input. The effects of one call must be executed in order before
+/// the next call.
 pub struct Coordinator {
     settings: GroupSettings,
-    /// Those of groups that have some of their own.
+    /// The effective settings of groups that have overrides.
     own_settings: BTreeMap<String, GroupSettings>,
     topics: Arc<TopicsImage>,
     ids: MemberIds,
     groups: BTreeMap<String, Group>,
     transactions: OpenTransactions,
-    /// When something may be due in each group.
+    /// A lower bound on each group's next deadline.
     deadlines: Deadlines<String>,
-    /// When expired offsets are looked for next; `None` while there is no group.
+    /// The time of the next check for expired offsets, or `None` while there are no groups.
     expiry_due: Option<Timestamp>,
-    /// The tick that was asked for last and has not come.
+    /// The time of the requested tick, if it is still pending.
     wake_at: Option<Timestamp>,
     answers: GroupAnswers,
     phase: Phase,
@@ -52,11 +54,11 @@ pub struct Coordinator {
 enum Phase {
     Replaying,
     Serving,
-    /// A write has failed: what is held here is not what the log holds.
+    /// A write has failed, so the in-memory state no longer matches the log.
     Dead,
 }
 
-/// A committed offset, as metrics of lag need it.
+/// A committed offset, for lag metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupOffset<'a> {
     /// The group.
@@ -65,12 +67,13 @@ pub struct GroupOffset<'a> {
     pub topic: &'a str,
     /// The partition.
     pub partition: u32,
-    /// How far the group has come.
+    /// The committed offset.
     pub committed: &'a CommittedOffset,
 }
 
 impl Coordinator {
-    /// A machine that has seen nothing. Members' ids follow from `seed`, which should differ from start to start.
+    /// Creates an empty coordinator. Member ids are derived from `seed`, which should differ on
+    /// every start.
     #[must_use]
     pub fn new(settings: GroupSettings, seed: u64) -> Self {
         Self {
@@ -88,8 +91,8 @@ impl Coordinator {
         }
     }
 
-    /// From now on these settings hold, and these groups, and no others, have some of their own. Sessions that run end when
-    /// they would have: the next heartbeat begins one by the new settings.
+    /// Replaces the settings and all per-group overrides. Running sessions keep their deadlines;
+    /// the new timeout applies from the next heartbeat.
     pub fn configure(&mut self, settings: GroupSettings, own: &BTreeMap<String, OwnSettings>) {
         self.settings = settings;
         let own = own.iter();
@@ -98,13 +101,14 @@ impl Coordinator {
             .collect();
     }
 
-    /// Applies a record of the log that is of no transaction, in the order of the log. `timestamp` is the record's.
+    /// Applies a non-transactional record, in log order. `timestamp` is the record's timestamp.
     ///
     /// # Errors
-    /// The record is damaged, or of a later version. Records of unknown kinds are passed over, as Kafka does.
+    /// The record is malformed or has a newer version. As in Kafka, records of unknown types are
+    /// skipped.
     ///
     /// # Panics
-    /// After [`Coordinator::loaded`].
+    /// If called after [`Coordinator::loaded`].
     pub fn replay(
         &mut self,
         key: &[u8],
@@ -116,8 +120,8 @@ impl Coordinator {
         })
     }
 
-    /// The log has been replayed to its end: from now on requests are served. `topics` must be all topics that
-    /// there are: offsets of others are removed, for their topics were deleted while nobody coordinated.
+    /// Ends the replay and starts serving requests. `topics` must be complete: offsets of other
+    /// topics are removed, because those topics were deleted while no coordinator was active.
     ///
     /// # Panics
     /// If called twice.
@@ -138,7 +142,8 @@ impl Coordinator {
     /// Handles one input.
     ///
     /// # Panics
-    /// Before [`Coordinator::loaded`], or after a failed write: the shell has to start a new machine then.
+    /// If called before [`Coordinator::loaded`], or after a failed write. The caller must then
+    /// create a new coordinator.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         assert_eq!(
             self.phase,
@@ -165,12 +170,13 @@ impl Coordinator {
         self.ask_for_tick(now, effects);
     }
 
-    /// The whole durable state as batches, with all writes that have been asked for: where the log has these
-    /// after all of those, what is before them is not needed any more. Each record repeats what the log says already, so any
-    /// part of them does no harm. A batch may be split into several of its kind; their order must stay.
+    /// Returns the whole durable state as batches, including all requested writes. Once the batches
+    /// are in the log after those writes, earlier records are obsolete. Every record repeats
+    /// existing state, so a partial snapshot is harmless. Batches may be split, but their kind and
+    /// order must be kept.
     ///
-    /// Offsets of open transactions come before the committed ones that have overtaken them, and behind those that they
-    /// will replace.
+    /// A pending transactional offset precedes a committed offset that superseded it, and follows
+    /// one that it will replace.
     #[must_use]
     pub fn snapshot(&self) -> Vec<LogBatch> {
         let mut records = Vec::new();
@@ -187,14 +193,14 @@ impl Coordinator {
         overtaken.chain(records).chain(ahead).collect()
     }
 
-    /// How many groups there are.
+    /// Returns the number of groups.
     #[must_use]
     pub fn groups(&self) -> usize {
         self.groups.len()
     }
 
-    /// All committed offsets, in the order of groups, topics and partitions; also those that are not durable yet, but none
-    /// of an open transaction.
+    /// Returns all committed offsets, ordered by group, topic and partition. Includes offsets that
+    /// are not yet durable, but not those of open transactions.
     pub fn committed(&self) -> impl Iterator<Item = GroupOffset<'_>> {
         self.groups.values().flat_map(|group| {
             group
@@ -404,7 +410,7 @@ impl Coordinator {
         let replaced = before.by_name.difference(&after.by_name);
         let any_gone = replaced.iter().any(|topic| gone(topic));
         let new = after.by_name.difference(&before.by_name);
-        // The broker assigns partitions only in groups of its own protocol.
+        // The broker assigns partitions only in consumer-protocol groups.
         let concerned = self.groups.values();
         let concerned =
             concerned.filter(|group| any_gone || group.members.group_type() == GroupType::Consumer);
@@ -436,7 +442,7 @@ impl Coordinator {
         }
     }
 
-    /// Lets a group do something, and carries out what it leaves.
+    /// Runs `step` on a group, then emits its records and responses.
     fn context(
         &mut self,
         now: Timestamp,
@@ -486,7 +492,7 @@ impl Coordinator {
         self.answers.answer(name, ticket, response, effects);
     }
 
-    /// Applies what a record says to its group.
+    /// Decodes a record and applies it to its group.
     fn replay_with(
         &mut self,
         key: &[u8],
@@ -514,7 +520,7 @@ impl Coordinator {
         assert_eq!(self.phase, Phase::Replaying, "the log is replayed first");
     }
 
-    /// A group may have changed: forgets it where nothing is left of it.
+    /// Updates the transaction index after a group changed, and drops the group if it has no state.
     fn forget_if_empty(&mut self, name: &str) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
@@ -526,7 +532,7 @@ impl Coordinator {
         }
     }
 
-    /// Whoever commits from outside makes the group where it is not there.
+    /// Creates the group if it does not exist and the commit is from a non-member.
     fn create_for_commit(
         &mut self,
         now: Timestamp,
@@ -541,7 +547,7 @@ impl Coordinator {
         }
     }
 
-    /// Makes the group where it is not there. Refuses where there are as many as there may be.
+    /// Creates the group if it does not exist. Returns false if that would exceed the group limit.
     fn create(&mut self, now: Timestamp, name: &str) -> bool {
         let max = usize::try_from(self.settings.max_groups).unwrap_or(usize::MAX);
         if !self.groups.contains_key(name) {
@@ -557,7 +563,7 @@ impl Coordinator {
         self.groups.keys().cloned().collect()
     }
 
-    /// Asks for a tick at the nearest deadline, where that is before the one asked for.
+    /// Requests a tick at the nearest deadline, unless an earlier tick is pending.
     fn ask_for_tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if self.groups.is_empty() {
             self.expiry_due = None;
@@ -582,7 +588,7 @@ impl Coordinator {
     }
 }
 
-/// What the group, if there is one, has committed of what is asked for.
+/// Returns the committed offsets that `fetch` requests. The group may not exist.
 fn offsets(group: Option<&Group>, fetch: &FetchOffsets) -> Vec<DescribedOffset> {
     let describe = |topic: &str, partition: u32| {
         let offsets = group.map(|group| &group.offsets);

@@ -1,10 +1,10 @@
-//! When something is due, ordered by time.
+//! A set of deadlines, ordered by time.
 //!
-//! Deadlines that move on and on, as sessions do with each heartbeat, cost a look-up only: the order
-//! keeps the earlier time, and what comes up too early is put back. So [`Deadlines::next`] may be earlier
-//! than anything that is due, never later.
+//! Postponing a deadline, as every heartbeat does, costs only a lookup. The ordered set keeps the
+//! earlier time, and an entry that surfaces early is reinserted. [`Deadlines::next`] is therefore a
+//! lower bound on the next deadline.
 //!
-//! **Invariant:** one entry a key; memory is bounded by the number of keys.
+//! **Invariant:** there is one entry per key, so memory is bounded by the number of keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,9 @@ use millrace_model::Timestamp;
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// Where the key stands in the order.
+    /// The key's time in `order`.
     armed: Timestamp,
-    /// When it is due; not before `armed`.
+    /// The actual deadline, never before `armed`.
     due: Timestamp,
 }
 
@@ -47,14 +47,14 @@ impl<K: Ord + Clone> Deadlines<K> {
         }
     }
 
-    /// Forgets the key's deadline.
+    /// Cancels the key's deadline.
     pub(crate) fn cancel(&mut self, key: &K) {
         if let Some((key, entry)) = self.entries.remove_entry(key) {
             self.order.remove(&(entry.armed, key));
         }
     }
 
-    /// The next key that is due, which is then forgotten.
+    /// Removes and returns the next key that is due.
     pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<K> {
         while self.next().is_some_and(|next| next <= now) {
             let (_, key) = self.order.pop_first()?;
@@ -72,13 +72,13 @@ impl<K: Ord + Clone> Deadlines<K> {
         None
     }
 
-    /// No deadline is due before this.
+    /// Returns a lower bound on the next deadline.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.order.first().map(|(at, _)| *at)
     }
 }
 
-/// `millis` after `now`; the far future where that leaves the numbers.
+/// Returns the time `millis` after `now`, saturating on overflow.
 pub(crate) const fn after(now: Timestamp, millis: i64) -> Timestamp {
     Timestamp(now.0.saturating_add(millis))
 }

@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out of it.
+//! The inputs and effects of the coordinator.
 
 use std::sync::Arc;
 
@@ -7,56 +7,56 @@ pub use millrace_model::coordinator::{LogBatch, Record, Ticket, WriteId};
 
 use crate::{Client, Request, Response, TopicsImage};
 
-/// One input.
+/// An input to the coordinator.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "one input lives at a time, and nearly all are requests"
 )]
 pub enum Input {
-    /// A client asks for something.
+    /// A client request.
     Request {
-        /// Whom to answer.
+        /// Identifies the request in its response.
         ticket: Ticket,
-        /// Who asks.
+        /// The requesting client.
         client: Client,
-        /// What for.
+        /// The request.
         request: Request,
     },
-    /// Nobody waits for this answer any more: the connection is gone. A join or a sync that waits is
-    /// forgotten; what was decided stays.
+    /// The request's connection has closed. A pending join or sync is dropped, but its changes
+    /// remain.
     Withdrawn(Ticket),
-    /// Whoever asked this wants the answer now. A heartbeat that waits for news is answered; what waits for
-    /// others goes on waiting.
+    /// The client needs the response now. A held heartbeat is released; other requests keep
+    /// waiting.
     Hurry(Ticket),
-    /// The batch of this write, and of all before it, are durable.
+    /// This write and all earlier ones are durable.
     Written(WriteId),
-    /// Nothing of this write or of any after it will be durable. The machine answers what waits for
-    /// them and must not be used again: the shell replays the log into a new one.
+    /// This write and all later ones have failed. The coordinator fails the pending requests and
+    /// must not be used again; the caller replays the log into a new one.
     WriteFailed(WriteId, ErrorCode),
     /// The topics have changed.
     Topics(Arc<TopicsImage>),
-    /// Time has passed: something that [`Effect::WakeAt`] asked for is due.
+    /// The time requested by [`Effect::WakeAt`] has come.
     Tick,
 }
 
-/// What the shell must do, in order.
+/// An action for the caller. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Append this batch to the log, and tell by [`Input::Written`] or [`Input::WriteFailed`] what became of it.
+    /// Append this batch to the log, then report [`Input::Written`] or [`Input::WriteFailed`].
     Append {
-        /// The write's number.
+        /// The id of the write.
         write: WriteId,
-        /// What it says.
+        /// The batch.
         batch: LogBatch,
     },
-    /// Answer.
+    /// Send a response.
     Respond {
-        /// Whom.
+        /// The ticket of the request.
         ticket: Ticket,
-        /// What.
+        /// The response.
         response: Response,
     },
-    /// Give an [`Input::Tick`] at this time, in milliseconds, instead of what was asked before.
+    /// Deliver an [`Input::Tick`] at this time, in milliseconds. Replaces any earlier request.
     WakeAt(millrace_model::Timestamp),
 }

@@ -10,7 +10,7 @@ use crate::planted::{Planted, is_planted};
 use crate::record::OffsetValue;
 use crate::{CommitOffset, Failure, GroupRecord, ListedGroup, TransactionalCommit};
 
-/// See the module.
+/// A group's members and offsets.
 pub(crate) struct Group {
     pub(crate) name: String,
     pub(crate) offsets: Offsets,
@@ -26,7 +26,7 @@ impl Group {
         }
     }
 
-    /// Applies a record of the log.
+    /// Applies a record from the log.
     pub(crate) fn replay(&mut self, record: GroupRecord, timestamp: Timestamp) {
         match record {
             GroupRecord::Offset {
@@ -45,7 +45,7 @@ impl Group {
         }
     }
 
-    /// Applies a record of a producer's transaction. Transactions say nothing but how far groups have come.
+    /// Applies a transactional record. Transactions contain only offset commits.
     pub(crate) fn replay_in_transaction(&mut self, producer: Producer, record: GroupRecord) {
         if let GroupRecord::Offset {
             topic,
@@ -59,7 +59,7 @@ impl Group {
         }
     }
 
-    /// Commits what may be committed, and tells each offset's fate.
+    /// Commits the valid offsets and returns an error code for each offset.
     pub(crate) fn commit(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -70,7 +70,7 @@ impl Group {
         self.write_offsets(context, request)
     }
 
-    /// The same for offsets that hold once the producer's transaction is committed.
+    /// Stages offsets that take effect when the producer's transaction commits.
     pub(crate) fn commit_in_transaction(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -111,7 +111,7 @@ impl Group {
             }
             let mut committed = offset.committed;
             if expire_timestamp.is_some() {
-                // That version of the record has no room for it.
+                // The record version with an expiry has no leader epoch field.
                 committed.leader_epoch = None;
             }
             let value = OffsetValue {
@@ -134,7 +134,7 @@ impl Group {
         Ok(fates)
     }
 
-    /// Forgets offsets of topics that nobody reads, and tells each one's fate.
+    /// Deletes offsets of topics that no member subscribes to, and returns an error code for each.
     pub(crate) fn delete_offsets(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -161,7 +161,7 @@ impl Group {
         Ok(fates)
     }
 
-    /// Removes the group with all that the log holds of it.
+    /// Deletes the group and writes tombstones for all its records.
     pub(crate) fn delete(&mut self, context: &mut GroupContext<'_>) -> Result<(), Failure> {
         if !self.members.has_no_members() {
             return Err(ErrorCode::NonEmptyGroup.into());
@@ -172,7 +172,7 @@ impl Group {
         Ok(())
     }
 
-    /// Forgets offsets of topics that are gone.
+    /// Deletes the offsets of deleted topics.
     pub(crate) fn topics_gone(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -182,7 +182,7 @@ impl Group {
         context.records.extend(tombstones);
     }
 
-    /// Forgets offsets that have expired, and a group that is left with nothing.
+    /// Deletes expired offsets, and the group itself if nothing remains.
     pub(crate) fn expire(&mut self, context: &mut GroupContext<'_>) {
         if let Some(expiry) = self.members.expiry() {
             let is_read = self.members.subscription();
@@ -197,7 +197,7 @@ impl Group {
         }
     }
 
-    /// The whole durable state, as the log holds it, but for what is pending.
+    /// Adds the records of the durable state, excluding pending transactional offsets.
     pub(crate) fn snapshot(&self, records: &mut Vec<GroupRecord>) {
         self.members.snapshot(records);
         let offsets = self.offsets.iter();
@@ -211,7 +211,7 @@ impl Group {
         );
     }
 
-    /// Whether nothing would be lost if the group were forgotten.
+    /// Returns whether the group has no state to keep.
     pub(crate) fn is_vacuous(&self) -> bool {
         self.offsets.is_empty() && self.members.is_vacuous()
     }

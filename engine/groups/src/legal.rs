@@ -1,4 +1,4 @@
-//! What a request must be before any group looks at it.
+//! Request validation that does not depend on group state.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,11 @@ use millrace_model::ErrorCode;
 
 use crate::{GroupSettings, GroupType, JoinGroup, Request, TransactionalCommit};
 
-/// Bytes of a name of any kind: records of the log have 16 bits for their lengths, and so has Kafka's
-/// protocol.
+/// Maximum bytes of any name. Log records and the Kafka protocol both use 16-bit lengths.
 const MAX_NAME_LEN: usize = i16::MAX as usize;
 
 impl Request {
-    /// The group that it asks; empty for those that ask no single one.
+    /// Returns the request's group id, or an empty string if it does not target a single group.
     pub(crate) fn group(&self) -> &str {
         match self {
             Self::Join(request) => &request.group,
@@ -45,7 +44,8 @@ impl Request {
         }
     }
 
-    /// Whether it can be of the group without a name, which may have offsets, as it did before groups had members.
+    /// Checks whether the request allows an empty group id. That group may have offsets, for
+    /// compatibility with clients that predate group membership.
     fn check_nameless(&self) -> Result<(), ErrorCode> {
         match self {
             Self::ConsumerHeartbeat(_) => Err(ErrorCode::InvalidRequest),
@@ -68,7 +68,7 @@ impl Request {
         }
     }
 
-    /// Whether all that may come into a record fits there.
+    /// Returns whether every field that may be stored fits in a record.
     fn has_short_names(&self) -> bool {
         let fits = |name: &String| name.len() <= MAX_NAME_LEN;
         let all_fit =
@@ -105,7 +105,7 @@ impl Request {
 }
 
 impl JoinGroup {
-    /// Without protocols of the same name as one before.
+    /// Removes protocols with duplicate names, keeping the first.
     pub(crate) fn with_distinct_protocols(mut self) -> Self {
         let mut names = BTreeSet::new();
         self.protocols

@@ -1,32 +1,32 @@
-//! Consumer groups: who is a member, who reads which partition, and how far each group has come.
+//! The group coordinator: membership, partition assignment and committed offsets.
 //!
-//! One [`Coordinator`] serves the groups of one partition of `__consumer_offsets`. It is a
+//! One [`Coordinator`] serves the groups of one partition of `__consumer_offsets`. It is a state
 //! machine without I/O: [`Coordinator::handle`] takes the time and one [`Input`], and fills a
-//! caller-owned list of [`Effect`]s. The shell (`millrace-engine`) owns the log: it appends what
-//! [`Effect::Append`] says, tells the machine when that is durable, and replays the log into a new
-//! machine when it starts.
+//! caller-owned list of [`Effect`]s. The caller (`millrace-engine`) owns the log. It executes each
+//! [`Effect::Append`], reports when the write is durable, and replays the log into a new
+//! coordinator at startup.
 //!
-//! **Invariant:** the durable state is a function of the records in the log, in order; a machine that
-//! has replayed them stands where the one that wrote them stood, but for timers.
-//! **Invariant:** a response that promises something is given only when the records behind it
-//! are durable.
+//! **Invariant:** the durable state is a function of the log's records, in order. Replaying them
+//! restores the writer's state, except for timers.
+//! **Invariant:** a response is sent only after the records it depends on are durable.
 //!
-//! How it is laid out:
+//! Modules:
 //!
-//! - `coordinator` routes an input to its group and carries out what the group leaves; `context` is what one group
-//!   sees meanwhile.
-//! - `group` is a group with its offsets (`offsets`, and `pending` for those of open transactions); `members` the group
-//!   without them, of either protocol.
-//! - `classic` is the classic protocol, [`consumer`] the broker-driven one.
-//! - [`record`] is the format of the log.
-//! - `answers` knows who waits for which write, `deadlines` what is due when, `legal` what a request must be.
+//! - `coordinator` routes an input to its group and emits the results; `context` holds a group's
+//!   inputs and outputs for one step.
+//! - `group` combines a group's offsets (`offsets`, and `pending` for open transactions) with its
+//!   `members`, of either protocol.
+//! - `classic` implements the classic protocol, and [`consumer`] the consumer protocol of KIP-848.
+//! - [`record`] defines the log format.
+//! - `answers` holds responses until their writes are durable, `deadlines` orders timers, and
+//!   `legal` validates requests.
 //!
-//! **Limits:** members of a group (`group.max.size`, ids that were given out included), groups, bytes of names and of
-//! metadata, and offsets, for only partitions that exist are committed. For each of those a transaction may have one more,
-//! until it ends.
+//! **Limits:** members per group (`group.max.size`, including pending member ids), the number of
+//! groups, and the length of names and metadata. Offsets are bounded because only existing
+//! partitions can be committed. An open transaction may add one pending offset per partition.
 //!
-//! Absent here: which shard or broker a group belongs to, sockets, the Kafka protocol's bytes, and whether a producer may
-//! write to a transaction or end it.
+//! This crate does not place groups on shards or brokers, use sockets, encode the Kafka protocol,
+//! or decide whether a producer may write to or end a transaction.
 
 mod answers;
 mod classic;

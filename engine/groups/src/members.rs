@@ -1,8 +1,9 @@
-//! A group without its offsets, whichever protocol it runs, and its way from one protocol to the other.
+//! A group's membership under either protocol, and migration between the protocols.
 //!
-//! A group without members takes the protocol of whoever comes first. One with members moves while it runs, where
-//! `group.consumer.migration.policy` lets it: to the broker-driven protocol when its first member of that comes, back
-//! when its last one is gone. The records of either are one write, so that no crash leaves a group in between.
+//! An empty group adopts the protocol of its first member. A non-empty group migrates online if
+//! `group.consumer.migration.policy` allows it: it is upgraded when the first consumer-protocol
+//! member joins, and downgraded when the last one leaves. Each migration is a single write, so a
+//! crash cannot leave a group half migrated.
 
 use millrace_model::{ErrorCode, Timestamp, TopicId};
 
@@ -16,11 +17,11 @@ use crate::{
     TopicsImage,
 };
 
-/// See the module.
+/// The membership state of a group, by protocol.
 pub(crate) enum Members {
-    /// Of the classic protocol, or none: a group that only has offsets.
+    /// A classic group, or a group that only stores offsets.
     Classic(Box<ClassicGroup>),
-    /// Of the broker-driven protocol, some of which may speak the classic one.
+    /// A consumer-protocol group, which may also have classic members.
     Consumer(Box<ConsumerGroup>),
 }
 
@@ -29,7 +30,7 @@ impl Members {
         Self::Classic(Box::new(ClassicGroup::new(name, now)))
     }
 
-    /// Applies a record of the log, other than one of an offset.
+    /// Applies a record from the log. Offset records are ignored.
     pub(crate) fn replay(&mut self, record: GroupRecord, timestamp: Timestamp) {
         let name = record.group().to_owned();
         match (&mut *self, record) {
@@ -44,7 +45,7 @@ impl Members {
                 *self = Self::none(&name, timestamp);
             }
             (Self::Consumer(group), record) => group.replay(&record),
-            // What is left of a group that has gone over to the classic protocol, or is gone.
+            // Leftover tombstones of a group that was downgraded or deleted.
             (Self::Classic(_), record) if record.is_tombstone() => {}
             (Self::Classic(_), record) => {
                 let mut group = ConsumerGroup::new(&name);
@@ -86,7 +87,7 @@ impl Members {
     pub(crate) fn withdrawn(&mut self, context: &GroupContext<'_>, ticket: Ticket) {
         match self {
             Self::Classic(group) => group.withdrawn(context.now, ticket),
-            // Nobody waits there.
+            // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
         }
     }
@@ -94,7 +95,7 @@ impl Members {
     pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         match self {
             Self::Classic(group) => group.hurry(context, ticket),
-            // Nobody waits there.
+            // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
         }
     }
@@ -117,7 +118,7 @@ impl Members {
                 let outcome = group.join_classic(&context.moment(), &client, &request, &new_member);
                 let outcome = outcome.map(|outcome| (outcome.response, outcome.records));
                 context.answer_with_records(ticket, outcome);
-                // A static member may have taken the place of the last of the broker-driven protocol.
+                // A static member may have replaced the last consumer-protocol member.
                 self.downgrade_if_due(context);
             }
         }
@@ -194,7 +195,7 @@ impl Members {
         self.downgrade_if_due(context);
     }
 
-    /// Whether a commit with this identity is allowed; if so, it is a sign of life.
+    /// Checks that the member may commit. In a classic group, the commit also renews its session.
     pub(crate) fn check_commit(
         &mut self,
         now: Timestamp,
@@ -214,8 +215,8 @@ impl Members {
         }
     }
 
-    /// Whether a commit within a transaction is allowed with this identity. It comes from a producer, which need not name
-    /// the member that it writes for, and is no sign of life of that one (KIP-447).
+    /// Checks that a transactional commit is allowed. It comes from a producer, so it need not name
+    /// a member and does not renew a session (KIP-447).
     pub(crate) fn check_transactional_commit(
         &self,
         topics: &TopicsImage,
@@ -231,7 +232,7 @@ impl Members {
             Self::Consumer(group) => group
                 .check_commit(member, epoch, &known_partitions(topics, request))
                 .map_err(|failure| match failure.code {
-                    // Producers do not know that code.
+                    // Producers do not handle this error code.
                     ErrorCode::StaleMemberEpoch => Failure {
                         code: ErrorCode::IllegalGeneration,
                         ..failure
@@ -241,10 +242,10 @@ impl Members {
         }
     }
 
-    /// Whether this member may read the offsets.
+    /// Checks that the member may fetch offsets.
     pub(crate) fn check_fetch(&self, request: &FetchOffsets) -> Result<(), Failure> {
         match self {
-            // Only members of the other protocol name themselves.
+            // Only consumer-protocol members identify themselves in OffsetFetch.
             Self::Classic(_) => Ok(()),
             Self::Consumer(group) => {
                 group.check_fetch(request.member.as_deref(), request.member_epoch)
@@ -252,7 +253,7 @@ impl Members {
         }
     }
 
-    /// Whether it can be told which topics are read.
+    /// Checks that the subscribed topics are known, which deleting offsets requires.
     pub(crate) fn check_delete_offsets(&self) -> Result<(), Failure> {
         match self {
             Self::Classic(group) if !group.has_no_members() && !group.has_consumers() => {
@@ -262,7 +263,7 @@ impl Members {
         }
     }
 
-    /// Removes the group from the log, where it is there.
+    /// Adds tombstones for the group if it is in the log.
     pub(crate) fn erase(&mut self, records: &mut Vec<GroupRecord>, now: Timestamp) {
         match self {
             Self::Classic(group) => group.erase(records),
@@ -276,7 +277,7 @@ impl Members {
         }
     }
 
-    /// What the log holds.
+    /// Adds the records of the durable state.
     pub(crate) fn snapshot(&self, records: &mut Vec<GroupRecord>) {
         match self {
             Self::Classic(group) => records.extend(group.durable()),
@@ -284,7 +285,7 @@ impl Members {
         }
     }
 
-    /// Whether nothing would be lost if it were forgotten.
+    /// Returns whether there is no membership state to keep.
     pub(crate) fn is_vacuous(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_vacuous(),
@@ -292,7 +293,7 @@ impl Members {
         }
     }
 
-    /// Whether there are neither members nor anybody who is about to become one.
+    /// Returns whether there are neither members nor pending members.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_empty(),
@@ -307,16 +308,17 @@ impl Members {
         }
     }
 
-    /// Since when the offsets' clock runs; `None`: none expires.
+    /// Returns how the group's offsets expire, or `None` if they currently do not.
     pub(crate) fn expiry(&self) -> Option<Expiry> {
         match self {
             Self::Classic(group) => group.expiry(),
-            // The log does not hold since when it is empty.
+            // The log does not record when the group became empty.
             Self::Consumer(_) => Some(Expiry::Unsubscribed),
         }
     }
 
-    /// Tells whether a member reads a topic. Where that cannot be known, it says yes.
+    /// Returns a predicate for whether any member subscribes to a topic. It is always true if the
+    /// subscriptions are unknown.
     pub(crate) fn subscription(&self) -> Box<dyn Fn(&str) -> bool + '_> {
         match self {
             Self::Classic(group) => Box::new(group.subscription()),
@@ -352,7 +354,7 @@ impl Members {
         }
     }
 
-    /// Nothing is due before this.
+    /// Returns a lower bound on the next timer.
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         match self {
             Self::Classic(group) => group.next_deadline(),
@@ -360,7 +362,7 @@ impl Members {
         }
     }
 
-    /// A group without members takes the protocol of whoever comes.
+    /// Converts an empty group to the classic protocol.
     fn become_classic(&mut self, context: &mut GroupContext<'_>, name: &str) {
         if let Self::Consumer(group) = self {
             if group.epoch() > 0 {
@@ -370,8 +372,8 @@ impl Members {
         }
     }
 
-    /// The first member of the broker-driven protocol comes to a classic group, or one without members.
-    /// Where it is refused, the group stays as it is.
+    /// Handles the first consumer-protocol member that joins a classic or empty group. If the join
+    /// is rejected, the group is unchanged.
     fn upgrade(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -397,14 +399,14 @@ impl Members {
         classic.send_back(context);
         records.extend(made);
         records.extend(outcome.records);
-        // A static member that took another's place has changed nothing of the group; but what the classic leader
-        // dealt out may not be all that there is.
+        // A static member that replaced another did not bump the epoch, but the classic leader's
+        // assignment may not cover all partitions.
         records.extend(group.topics_changed(&moment));
         *self = Self::Consumer(Box::new(group));
         Ok((outcome.response, records))
     }
 
-    /// The last member of the broker-driven protocol may be gone.
+    /// Downgrades the group if its last consumer-protocol member has left.
     fn downgrade_if_due(&mut self, context: &mut GroupContext<'_>) {
         let moment = context.moment();
         if let Self::Consumer(group) = self
@@ -418,7 +420,7 @@ impl Members {
     }
 }
 
-/// What a commit is of, by ids. Nothing where one of the topics is gone, which nobody reads.
+/// Returns the partitions of a commit by topic id, or an empty list if any topic does not exist.
 fn known_partitions(topics: &TopicsImage, request: &CommitOffset) -> Vec<(TopicId, u32)> {
     let named = request.offsets.iter();
     let known = named.map(|it| Some((topics.by_name.get(&it.topic)?.id, it.partition)));

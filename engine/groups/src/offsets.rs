@@ -1,4 +1,4 @@
-//! How far a group has come, by topic and partition.
+//! A group's committed offsets, by topic and partition.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use crate::record::OffsetValue;
 
 type ByTopic = BTreeMap<String, BTreeMap<u32, OffsetValue>>;
 
-/// A group's committed offsets, and those that wait for the end of a transaction.
+/// A group's committed offsets and its pending transactional offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     by_topic: ByTopic,
     pub(crate) pending: Pending,
 }
 
-/// Since when the clock of a group's offsets runs (KIP-211).
+/// The point from which a group's offset retention is measured (KIP-211).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Expiry {
-    /// Members read; but topics that none of them subscribes to expire by the time of the commit.
+    /// Only offsets of unsubscribed topics expire, measured from their commit time.
     Unsubscribed,
-    /// Nobody has read since then.
+    /// The group has been empty since this time.
     EmptySince(Timestamp),
-    /// There never were members: by the time of the commit.
+    /// The group never had members, so retention is measured from the commit time.
     Commit,
 }
 
 impl Offsets {
-    /// What one record of the log says: of a transaction, or else committed at once.
+    /// Applies an offset record: stages it if it is transactional, otherwise commits it.
     pub(crate) fn apply(
         &mut self,
         topic: &str,
@@ -46,8 +46,8 @@ impl Offsets {
         }
     }
 
-    /// The value, with another time where it would look like a repeat of what is known, which has no place of its own in
-    /// the order. Nobody asks for the order where nothing is pending.
+    /// Returns the value, with a bumped timestamp if it equals a known one. An exact repeat would
+    /// be ignored and lose its position in the order, which matters only while offsets are pending.
     pub(crate) fn distinct(
         &self,
         topic: &str,
@@ -64,14 +64,14 @@ impl Offsets {
         value
     }
 
-    /// A producer's transaction is over.
+    /// Commits or aborts a producer's pending offsets.
     pub(crate) fn end(&mut self, producer: ProducerId, result: TransactionResult) {
         for (topic, partition, value) in self.pending.end(producer, result) {
             self.set(&topic, partition, value);
         }
     }
 
-    /// Removes what is committed and what is pending, and says whether there was anything.
+    /// Removes a partition's committed and pending offsets. Returns whether there were any.
     pub(crate) fn remove(&mut self, topic: &str, partition: u32) -> bool {
         let was_pending = self.pending.remove(topic, partition);
         let Some(partitions) = self.by_topic.get_mut(topic) else {
@@ -84,7 +84,7 @@ impl Offsets {
         was_committed || was_pending
     }
 
-    /// Removes all of the topics that are named, and gives a tombstone for each partition.
+    /// Removes all offsets of the matching topics and returns a tombstone per partition.
     pub(crate) fn remove_topics(
         &mut self,
         group: &str,
@@ -109,8 +109,9 @@ impl Offsets {
         tombstones
     }
 
-    /// Removes what has expired at `now`. `subscribed` tells whether a member reads the topic. Where a transaction may move an
-    /// offset, it is still in use.
+    /// Removes the offsets that have expired at `now` and returns their tombstones. `subscribed`
+    /// reports whether a member subscribes to a topic. A partition with a pending offset does not
+    /// expire.
     pub(crate) fn expire(
         &mut self,
         group: &str,
@@ -141,12 +142,12 @@ impl Offsets {
         self.by_topic.get(topic)?.get(&partition)
     }
 
-    /// Whether neither anything is committed nor pending.
+    /// Returns whether there are no committed or pending offsets.
     pub(crate) fn is_empty(&self) -> bool {
         self.by_topic.is_empty() && self.pending.is_empty()
     }
 
-    /// What is committed, in the order of topics, then partitions.
+    /// Iterates over the committed offsets, ordered by topic and partition.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, u32, &OffsetValue)> {
         self.by_topic.iter().flat_map(|(topic, partitions)| {
             partitions
@@ -168,7 +169,7 @@ impl Offsets {
     }
 }
 
-/// Removes what is not to be kept, and gives a tombstone for each.
+/// Removes the offsets that `keep` rejects and returns a tombstone for each.
 fn retain(
     by_topic: &mut ByTopic,
     group: &str,

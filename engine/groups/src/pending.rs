@@ -1,22 +1,25 @@
-//! A group's offsets that wait for the end of a transaction (KIP-98, KIP-447).
+//! A group's pending transactional offsets (KIP-98, KIP-447).
 //!
-//! They are ordinary records of offsets in batches of their producer. Until its marker comes they move nothing, but a reader
-//! that asks for stable offsets is told to come again, and neither the partition's offset nor the group expires.
+//! They are ordinary offset records in the producer's transactional batches, and take effect when
+//! its marker is written. Until then, a fetch that requires stable offsets must retry, and neither
+//! the partition's offset nor the group expires.
 //!
-//! **Invariant:** of all records of a partition that count, the last one in the log is its committed offset. So a pending
-//! offset replaces a committed one only if it was staged later, wherever the markers are. For that each partition has a
-//! [`Line`]: its pending offsets in the order of the log, and how many of them the committed one has overtaken.
+//! **Invariant:** a partition's committed offset is its last effective record in the log. A pending
+//! offset therefore replaces a committed one only if it was staged later, regardless of where the
+//! markers are. To track this, each partition has a [`Line`]: its pending offsets in log order, and
+//! how many of them are superseded.
 //!
-//! **Invariant:** a record that repeats what is known for its key changes nothing, not even the order. A checkpoint consists
-//! of such records, so one that a crash cuts off does no harm. A client that says the same again means it, however: its
-//! record gets another time ([`Offsets::distinct`](crate::offsets::Offsets::distinct)).
+//! **Invariant:** a record that repeats the known value of its key changes nothing, not even the
+//! order. A checkpoint consists of such records, so a crash may safely truncate it. A client's
+//! repeated commit must take effect, so its record gets a different timestamp
+//! ([`Offsets::distinct`](crate::offsets::Offsets::distinct)).
 //!
-//! Whoever removes an offset removes what is pending for its partition, too. The log says so by an ordinary record without a
-//! value, also where nothing was committed and the offset is only pending: that removes both, and a marker that comes
-//! later finds nothing. What is staged after it counts again.
+//! Deleting an offset also deletes the partition's pending offsets. An ordinary tombstone records
+//! this, even if the offset was only pending, and a later marker then has no effect. Offsets staged
+//! after the tombstone count again.
 //!
-//! **Limits:** one offset for each producer and partition, of [`MAX_PRODUCERS`] producers. Each waits for as long as its
-//! transaction may last.
+//! **Limits:** one offset per producer and partition, for up to [`MAX_PRODUCERS`] producers. Each
+//! is pending for at most the duration of its transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,27 +29,27 @@ use millrace_model::{ProducerEpoch, ProducerId, TransactionResult};
 use crate::planted::{Planted, is_planted};
 use crate::record::OffsetValue;
 
-/// Producers that may have an offset pending for one partition of a group. One member reads it, so there is one, and
-/// perhaps some that it has replaced and whose transactions have not timed out yet.
+/// Maximum producers with a pending offset for one partition of a group. Normally there is one,
+/// plus perhaps predecessors whose transactions have not timed out yet.
 const MAX_PRODUCERS: usize = 1_000;
 
-/// A producer, as its batches name it.
+/// The producer id and epoch of a transactional batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Producer {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
 
-/// What a commit of its transaction makes of a pending offset.
+/// The effect that committing its transaction would have on a pending offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Nothing: another one was committed since.
+    /// No effect, because a later offset has been committed.
     Overtaken,
-    /// The committed offset, unless another one comes.
+    /// It becomes the committed offset, unless a later one is committed first.
     Ahead,
 }
 
-/// A pending offset, and how many of the same standing were staged before it for its partition.
+/// A pending offset. `rank` is its position among the partition's offsets with the same standing.
 pub(crate) struct PendingOffset<'a> {
     pub(crate) topic: &'a str,
     pub(crate) partition: u32,
@@ -58,23 +61,23 @@ pub(crate) struct PendingOffset<'a> {
 /// The pending offsets of one partition.
 #[derive(Debug, Default)]
 struct Line {
-    /// The last one of each producer, in the order of the log.
+    /// The latest offset of each producer, in log order.
     staged: Vec<(Producer, OffsetValue)>,
-    /// So many of them, the first ones, are [`Standing::Overtaken`].
+    /// The number of leading entries that are [`Standing::Overtaken`].
     overtaken: usize,
 }
 
-/// See the module.
+/// A group's pending offsets, indexed by partition and by producer.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     by_topic: BTreeMap<String, BTreeMap<u32, Line>>,
     by_producer: BTreeMap<ProducerId, BTreeSet<(String, u32)>>,
-    /// Producers that have come or gone since [`OpenTransactions::note`] was here.
+    /// Producers added or removed since the last call of [`OpenTransactions::note`].
     changed: Vec<ProducerId>,
 }
 
 impl Pending {
-    /// A transaction says how far the group has come.
+    /// Stages a transactional offset.
     pub(crate) fn stage(
         &mut self,
         topic: &str,
@@ -96,7 +99,7 @@ impl Pending {
         of_producer.insert((topic.to_owned(), partition));
     }
 
-    /// An offset was committed outside of these transactions.
+    /// Marks a partition's pending offsets as superseded by a non-transactional commit.
     pub(crate) fn overtake(&mut self, topic: &str, partition: u32) {
         let partitions = self.by_topic.get_mut(topic);
         if let Some(line) = partitions.and_then(|partitions| partitions.get_mut(&partition)) {
@@ -104,7 +107,7 @@ impl Pending {
         }
     }
 
-    /// A producer's transaction is over. Gives the offsets that are committed by that.
+    /// Ends a producer's transaction and returns the offsets that it commits.
     pub(crate) fn end(
         &mut self,
         producer: ProducerId,
@@ -130,7 +133,7 @@ impl Pending {
         committed
     }
 
-    /// Removes what is pending for a partition, and says whether anything was.
+    /// Removes a partition's pending offsets. Returns whether there were any.
     pub(crate) fn remove(&mut self, topic: &str, partition: u32) -> bool {
         let Some(partitions) = self.by_topic.get_mut(topic) else {
             return false;
@@ -154,7 +157,7 @@ impl Pending {
         true
     }
 
-    /// Partitions with pending offsets, in the order of topics.
+    /// Iterates over the partitions with pending offsets, ordered by topic.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (&str, u32)> {
         self.by_topic.iter().flat_map(|(topic, partitions)| {
             let each = partitions.keys();
@@ -162,7 +165,8 @@ impl Pending {
         })
     }
 
-    /// All of one standing, in the order of topics, and of the log for each partition.
+    /// Iterates over the offsets with this standing, ordered by topic and partition, then in log
+    /// order.
     pub(crate) fn iter(&self, standing: Standing) -> impl Iterator<Item = PendingOffset<'_>> {
         self.partitions().flat_map(move |(topic, partition)| {
             let line = &self.by_topic[topic][&partition];
@@ -182,12 +186,12 @@ impl Pending {
         })
     }
 
-    /// Whether anything is pending for a partition.
+    /// Returns whether a partition has a pending offset.
     pub(crate) fn has(&self, topic: &str, partition: u32) -> bool {
         self.line(topic, partition).is_some()
     }
 
-    /// Whether this is what the producer has staged last.
+    /// Returns whether `value` is the producer's latest staged offset.
     pub(crate) fn holds(
         &self,
         topic: &str,
@@ -201,7 +205,7 @@ impl Pending {
         })
     }
 
-    /// Whether one more producer may stage an offset for a partition.
+    /// Returns whether `producer` may stage an offset for the partition.
     pub(crate) fn has_room(&self, topic: &str, partition: u32, producer: Producer) -> bool {
         self.line(topic, partition).is_none_or(|line| {
             line.staged.len() < MAX_PRODUCERS
@@ -231,7 +235,7 @@ impl Pending {
 }
 
 impl Line {
-    /// Takes out what a producer has staged, with its place.
+    /// Removes a producer's staged offset and returns it with its index and standing.
     fn take(&mut self, producer: ProducerId) -> Option<(usize, Standing, OffsetValue)> {
         let at = self.staged.iter().position(|(by, _)| by.id == producer)?;
         let (_, value) = self.staged.remove(at);
@@ -244,7 +248,7 @@ impl Line {
 }
 
 impl Producer {
-    /// Records that hold once this producer's transaction is committed.
+    /// Wraps records in a batch of this producer's transaction.
     pub(crate) const fn batch(self, records: Vec<Record>) -> LogBatch {
         LogBatch::InTransaction {
             producer: self.id,
@@ -254,14 +258,14 @@ impl Producer {
     }
 }
 
-/// Which groups have pending offsets of a producer, so that a marker finds them.
+/// An index from producers to the groups with their pending offsets, for applying markers.
 #[derive(Debug, Default)]
 pub(crate) struct OpenTransactions {
     groups: BTreeMap<ProducerId, BTreeSet<String>>,
 }
 
 impl OpenTransactions {
-    /// Something may have changed in a group.
+    /// Updates the index after a group may have changed.
     pub(crate) fn note(&mut self, group: &str, pending: &mut Pending) {
         for producer in std::mem::take(&mut pending.changed) {
             if pending.by_producer.contains_key(&producer) {
@@ -276,7 +280,7 @@ impl OpenTransactions {
         }
     }
 
-    /// In the order of their names.
+    /// Returns the groups with pending offsets from `producer`, sorted by name.
     pub(crate) fn groups_of(&self, producer: ProducerId) -> Vec<String> {
         let groups = self.groups.get(&producer).into_iter().flatten();
         groups.cloned().collect()

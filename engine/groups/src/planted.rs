@@ -1,15 +1,15 @@
-//! Faults that a test plants in the coordinator on purpose, to prove that the checkers of the
-//! simulator notice.
+//! Deliberate coordinator faults that tests enable to prove that the simulator's checkers detect
+//! them.
 
 millrace_model::planted_faults! {
-    /// Committed offsets are passed over when the log is replayed.
+    /// Committed offsets are skipped during replay.
     OffsetsNotReplayed,
-    /// Answers leave before what they promise is durable.
+    /// Responses are sent before their records are durable.
     AnswerBeforeWritten,
-    /// A checkpoint leaves out the offsets that wait for the end of a transaction.
+    /// A checkpoint omits pending transactional offsets.
     PendingNotInSnapshot,
-    /// The end of a transaction commits its offsets whatever was committed since.
+    /// A transaction's offsets overwrite offsets that were committed later.
     MarkerOverridesCommit,
-    /// The end of a transaction commits its offsets although it was aborted.
+    /// The offsets of an aborted transaction are committed.
     AbortedOffsetsCount,
 }

@@ -1,4 +1,4 @@
-//! What clients ask of a coordinator, whichever protocol they speak.
+//! Requests to the coordinator, independent of the wire protocol.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use millrace_model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TransactionFlow, TransactionMarker,
 };
 
-/// Who asks, as descriptions of groups show it.
+/// The requesting client, as shown in group descriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     /// `client.id`.
@@ -19,81 +19,84 @@ pub struct Client {
 /// A request to the coordinator of the group it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Classic protocol: join. [`crate::Response::Joined`].
+    /// Classic protocol: join the group. Returns [`crate::Response::Joined`].
     Join(JoinGroup),
-    /// Classic protocol: hand in or fetch the assignment. [`crate::Response::Synced`].
+    /// Classic protocol: submit or fetch the assignment. Returns [`crate::Response::Synced`].
     Sync(SyncGroup),
-    /// Classic protocol: still there. [`crate::Response::Done`].
+    /// Classic protocol: renew the session. Returns [`crate::Response::Done`].
     Heartbeat(Heartbeat),
-    /// Members leave (either protocol, as administrators do too). [`crate::Response::Left`].
+    /// Remove members of either protocol; also used by administrators. Returns
+    /// [`crate::Response::Left`].
     Leave(LeaveGroup),
-    /// Broker-driven protocol (KIP-848): join, stay, reconcile, leave.
+    /// Consumer protocol (KIP-848): join, reconcile or leave. Returns
     /// [`crate::Response::ConsumerHeartbeat`].
     ConsumerHeartbeat(ConsumerHeartbeat),
-    /// Commit offsets. [`crate::Response::Committed`].
+    /// Commit offsets. Returns [`crate::Response::Committed`].
     Commit(CommitOffset),
-    /// Commit offsets that hold once a transaction is committed. [`crate::Response::Committed`].
+    /// Commit offsets within a transaction. Returns [`crate::Response::Committed`].
     CommitInTransaction(TransactionalCommit),
-    /// A producer's transaction is over, in all groups of this coordinator. [`crate::Response::Done`] once the marker is
-    /// durable. Whoever asks has compared its epochs with the log's; a repeat does nothing, but is written, too.
+    /// End a producer's transaction in all groups of this coordinator. Returns
+    /// [`crate::Response::Done`] once the marker is durable. The caller must have checked the
+    /// marker's epochs against the log. A repeated marker has no effect but is still written.
     EndTransaction {
-        /// Whose transaction, and how it ends.
+        /// The producer and the outcome of its transaction.
         marker: TransactionMarker,
-        /// For the log.
+        /// The transaction protocol version, passed on to the log.
         flow: TransactionFlow,
     },
-    /// Read committed offsets. [`crate::Response::Offsets`].
+    /// Fetch committed offsets. Returns [`crate::Response::Offsets`].
     FetchOffsets(FetchOffsets),
-    /// An administrator forgets offsets of topics that no member subscribes to.
+    /// Delete offsets of topics that no member subscribes to. Returns
     /// [`crate::Response::OffsetsDeleted`].
     DeleteOffsets {
         /// The group.
         group: String,
-        /// Topic and partition.
+        /// The topics and partitions.
         partitions: Vec<(String, u32)>,
     },
-    /// An administrator removes an empty group. [`crate::Response::Done`].
+    /// Delete an empty group. Returns [`crate::Response::Done`].
     Delete {
         /// The group.
         group: String,
     },
-    /// The group as it stands. [`crate::Response::Described`].
+    /// Describe a group. Returns [`crate::Response::Described`].
     Describe {
         /// The group.
         group: String,
-        /// `Some`: only a group of this protocol is described, another is `GROUP_ID_NOT_FOUND`.
+        /// If set, a group of another type yields `GROUP_ID_NOT_FOUND`.
         only: Option<crate::GroupType>,
     },
-    /// Every group of this coordinator. [`crate::Response::Listed`].
+    /// List the groups of this coordinator. Returns [`crate::Response::Listed`].
     List,
 }
 
-/// JoinGroup. Names as in Kafka's protocol.
+/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     /// The group.
     pub group: String,
-    /// Empty for a member that has no id yet.
+    /// The member id, or empty for a new member.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// For example `consumer` or `connect`.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
     /// Assignors in the order of the member's preference, with its metadata for each.
     pub protocols: Vec<(String, Bytes)>,
-    /// Milliseconds.
+    /// The session timeout.
     pub session_timeout_ms: i32,
-    /// Milliseconds.
+    /// The rebalance timeout.
     pub rebalance_timeout_ms: i32,
-    /// Whether a member without an id must be told one and come again (version 4 and later).
+    /// Whether a new member must first be given an id and then rejoin (version 4 and later).
     pub needs_member_id: bool,
-    /// Whether the answer can tell a static leader to skip the assignment (version 9 and later).
+    /// Whether the response can instruct a static leader to skip the assignment (version 9 and
+    /// later).
     pub can_skip_assignment: bool,
-    /// Why it joins, for the log.
+    /// The reason for joining, for logging.
     pub reason: Option<String>,
 }
 
-/// SyncGroup.
+/// A SyncGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncGroup {
     /// The group.
@@ -104,15 +107,15 @@ pub struct SyncGroup {
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// What the member thinks (version 5 and later).
+    /// The protocol type that the member expects (version 5 and later).
     pub protocol_type: Option<String>,
-    /// What the member thinks (version 5 and later).
+    /// The protocol name that the member expects (version 5 and later).
     pub protocol_name: Option<String>,
-    /// By the leader: each member's assignment.
+    /// Each member's assignment, sent only by the leader.
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// Heartbeat of the classic protocol.
+/// A Heartbeat request of the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The group.
@@ -123,53 +126,54 @@ pub struct Heartbeat {
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Whether the answer may wait for news of the group: the client sends heartbeats beside all else that it does, and
-    /// whoever gives the request tells by [`crate::Input::Hurry`] when it wants something else.
+    /// Whether the response may be held. This requires that the client sends heartbeats in the
+    /// background, and that the caller sends [`crate::Input::Hurry`] when the client makes another
+    /// request.
     pub can_wait: bool,
 }
 
-/// LeaveGroup.
+/// A LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveGroup {
     /// The group.
     pub group: String,
-    /// Who leaves.
+    /// The members that leave.
     pub members: Vec<LeavingMember>,
 }
 
-/// One of those who leave.
+/// A member in a LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// The member, or empty where the instance names it.
+    /// The member id, or empty if the instance id identifies the member.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Why, for the log.
+    /// The reason for leaving, for logging.
     pub reason: Option<String>,
 }
 
-/// ConsumerGroupHeartbeat (KIP-848). `None` means: as before.
+/// A ConsumerGroupHeartbeat request (KIP-848). `None` means unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
     /// The group.
     pub group: String,
-    /// The member; clients of version 0 leave it empty at first and are given one.
+    /// The member id. Version 0 clients join with an empty id and are assigned one.
     pub member: String,
-    /// 0 to join, -1 to leave, -2 to leave for a while (static), else the member's epoch.
+    /// The member epoch, or 0 to join, -1 to leave, -2 for a static member to leave temporarily.
     pub member_epoch: i32,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
     /// `client.rack`.
     pub rack: Option<String>,
-    /// Milliseconds, `max.poll.interval.ms`; -1: as before.
+    /// The client's `max.poll.interval.ms`, or -1 if unchanged.
     pub rebalance_timeout_ms: i32,
-    /// Names.
+    /// The subscribed topic names.
     pub subscribed_topics: Option<Vec<String>>,
-    /// A regular expression (RE2 syntax). Empty: none any more.
+    /// The subscribed regular expression (RE2 syntax). An empty string removes it.
     pub subscribed_regex: Option<String>,
     /// `group.remote.assignor`.
     pub assignor: Option<String>,
-    /// What the member reads now.
+    /// The partitions that the member currently owns.
     pub owned: Option<Vec<OwnedPartitions>>,
 }
 
@@ -178,68 +182,69 @@ pub struct ConsumerHeartbeat {
 pub struct OwnedPartitions {
     /// The topic.
     pub topic: TopicId,
-    /// Its partitions, each once.
+    /// The partitions, without duplicates.
     pub partitions: Vec<u32>,
 }
 
-/// OffsetCommit.
+/// An OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffset {
     /// The group.
     pub group: String,
-    /// Generation or member epoch; -1 for a commit from outside of the group.
+    /// The generation or member epoch, or -1 for a commit from a non-member.
     pub generation_or_epoch: i32,
     /// The member, or empty.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Retention in milliseconds instead of the broker's (versions up to 4).
+    /// A retention in milliseconds that overrides the broker's (versions up to 4).
     pub retention_ms: Option<u64>,
-    /// What is committed.
+    /// The offsets to commit.
     pub offsets: Vec<AlterOffsets>,
 }
 
-/// TxnOffsetCommit (KIP-98, KIP-447). Whoever asks has found that the producer's transaction is open and has the
-/// partition of this coordinator.
+/// A TxnOffsetCommit request (KIP-98, KIP-447). The caller must have verified that the producer's
+/// transaction is open and includes this coordinator's partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionalCommit {
-    /// What is committed, and the member that it is committed for. That need not be named.
+    /// The offsets, and optionally the member they are committed for.
     pub commit: CommitOffset,
-    /// Whose transaction.
+    /// The producer that owns the transaction.
     pub producer: ProducerId,
-    /// Its epoch.
+    /// The producer's epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// A committed offset of one partition on its way in.
+/// An offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterOffsets {
     /// The topic's name.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// What it shall be.
+    /// The new committed offset.
     pub committed: CommittedOffset,
 }
 
-/// How far a group has come in one partition.
+/// A group's committed position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The next offset to read.
     pub offset: SaidOffset,
     /// Leader epoch of the last record that was read.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's words.
+    /// Client-defined metadata.
     pub metadata: String,
 }
 
-/// An offset as a client says it. Kafka keeps whatever it says and hands it back: KafkaJS resets a group to
-/// the end of a log with -1 and to its start with -2, and finds its own marks again when it resumes.
+/// An offset as sent by a client, which may be negative. Kafka stores and returns any value.
+/// KafkaJS relies on this: it commits -1 for the end of the log and -2 for the start, and reads
+/// them back when it resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SaidOffset(pub i64);
 
 impl SaidOffset {
-    /// The offset, unless it is a mark.
+    /// Returns the offset, or `None` if it is negative.
     #[must_use]
     pub fn offset(self) -> Option<Offset> {
         u64::try_from(self.0).ok().map(Offset)
@@ -247,7 +252,7 @@ impl SaidOffset {
 }
 
 impl From<Offset> for SaidOffset {
-    /// Offsets have 63 bits; one above them is as far from any log as the greatest.
+    /// Saturates at `i64::MAX`, because offsets have 63 bits.
     fn from(offset: Offset) -> Self {
         Self(i64::try_from(offset.0).unwrap_or(i64::MAX))
     }
@@ -259,17 +264,19 @@ impl fmt::Display for SaidOffset {
     }
 }
 
-/// OffsetFetch for one group.
+/// An OffsetFetch request for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOffsets {
     /// The group.
     pub group: String,
-    /// The member, where the request names it (version 9).
+    /// The member id, if the request has one (version 9).
     pub member: Option<String>,
-    /// Its epoch, with `member`.
+    /// The member epoch, used with `member`.
     pub member_epoch: i32,
-    /// Topics and partitions; `None` for all that have a committed offset, and with `require_stable` a pending one.
+    /// The topics and partitions. `None` selects all with a committed offset and, with
+    /// `require_stable`, those with a pending one.
     pub partitions: Option<Vec<(String, Vec<u32>)>>,
-    /// `UNSTABLE_OFFSET_COMMIT` rather than an offset that a transaction may move.
+    /// Whether to return `UNSTABLE_OFFSET_COMMIT` for a partition with a pending transactional
+    /// offset.
     pub require_stable: bool,
 }

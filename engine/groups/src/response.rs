@@ -1,65 +1,64 @@
-//! What a coordinator answers.
+//! Responses of the coordinator.
 
 use bytes::Bytes;
 use millrace_model::{ErrorCode, TopicId};
 
 use crate::{Client, CommittedOffset, OwnedPartitions};
 
-/// Why a request failed as a whole.
+/// An error that fails a whole request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Kafka's code.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// For a person; protocols without room for it drop it.
+    /// A user-facing message. Protocols without a message field drop it.
     pub message: Option<String>,
 }
 
-/// The answer to a [`crate::Request`]. A failure of any of them is [`Response::Failed`].
+/// The response to a [`crate::Request`]. Any request can fail with [`Response::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The request failed as a whole.
     Failed(Failure),
-    /// `MEMBER_ID_REQUIRED`: come again with this id.
+    /// `MEMBER_ID_REQUIRED`: the client must rejoin with this id.
     MemberIdRequired {
         /// The new member's id.
         member: String,
     },
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// To a join, when the generation is complete.
+    /// The response to a join, sent when the join phase completes.
     Joined(JoinedGroup),
-    /// To a sync.
+    /// The response to a sync.
     Synced {
         /// The group's protocol type.
         protocol_type: Option<String>,
-        /// The protocol that was chosen.
+        /// The selected protocol.
         protocol_name: Option<String>,
         /// The member's assignment.
         assignment: Bytes,
     },
-    /// To a leave: the fate of each member, in the order of the request.
+    /// The response to a leave: an error code per member, in request order.
     Left(Vec<ErrorCode>),
-    /// To a heartbeat of the broker-driven protocol.
+    /// The response to a consumer-protocol heartbeat.
     ConsumerHeartbeat {
         /// The member.
         member: String,
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32,
-        /// Milliseconds until it should come again.
+        /// The time until the next heartbeat.
         heartbeat_interval_ms: u32,
-        /// What it shall read from now on; `None`: as before.
+        /// The member's new assignment, or `None` if unchanged.
         assignment: Option<Vec<OwnedPartitions>>,
     },
-    /// To a commit: the fate of each offset, in the order of the request.
+    /// The response to a commit: an error code per offset, in request order.
     Committed(Vec<ErrorCode>),
-    /// To a fetch of offsets: for each partition asked for (or all), what is committed if anything is,
-    /// or why it cannot be told.
+    /// The response to an offset fetch: each partition's committed offset or error.
     Offsets(Vec<DescribedOffset>),
-    /// To a deletion of offsets: the fate of each, in the order of the request.
+    /// The response to an offset deletion: an error code per partition, in request order.
     OffsetsDeleted(Vec<ErrorCode>),
-    /// To a description.
+    /// The response to a describe request.
     Described(DescribedGroup),
-    /// To a list.
+    /// The response to a list request.
     Listed(Vec<ListedGroup>),
 }
 
@@ -70,15 +69,15 @@ pub struct JoinedGroup {
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: Option<String>,
-    /// The assignor that all members know.
+    /// The selected assignor, which all members support.
     pub protocol_name: Option<String>,
     /// The leader's member id.
     pub leader: String,
-    /// A static leader that came back need not assign again.
+    /// Whether a returning static leader must skip the assignment.
     pub skip_assignment: bool,
-    /// The member that is answered.
+    /// The id of the joining member.
     pub member: String,
-    /// For the leader: every member.
+    /// All members, sent only to the leader.
     pub members: Vec<JoinedMember>,
 }
 
@@ -89,34 +88,34 @@ pub struct JoinedMember {
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its metadata for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// What is committed for a partition.
+/// The result of an offset fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedOffset {
     /// The topic's name.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// `None`: nothing is committed.
+    /// The committed offset, if any.
     pub committed: Option<CommittedOffset>,
-    /// Why it cannot be told, or [`ErrorCode::None`].
+    /// The partition's error, or [`ErrorCode::None`].
     pub error: ErrorCode,
 }
 
-/// Which protocol a group runs.
+/// The protocol of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
-    /// Join and sync.
+    /// The classic protocol, with JoinGroup and SyncGroup.
     Classic,
-    /// KIP-848.
+    /// The consumer protocol (KIP-848).
     Consumer,
 }
 
 impl GroupType {
-    /// Kafka's name.
+    /// Returns the type's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -126,27 +125,27 @@ impl GroupType {
     }
 }
 
-/// Where a group stands. The first four are states of classic groups, and `Empty`, `Stable`, `Dead` of both.
+/// The state of a group. `Empty`, `Stable` and `Dead` apply to both protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// No member.
+    /// The group has no members.
     Empty,
-    /// Members join.
+    /// Classic protocol: members are joining.
     PreparingRebalance,
-    /// The leader assigns.
+    /// Classic protocol: the group waits for the leader's assignment.
     CompletingRebalance,
-    /// Everybody reads.
+    /// All members have their assignment.
     Stable,
-    /// No such group.
+    /// The group does not exist.
     Dead,
-    /// Broker-driven: the target is computed.
+    /// Consumer protocol: the target assignment has yet to be computed.
     Assigning,
-    /// Broker-driven: members move to the target.
+    /// Consumer protocol: members are converging on the target assignment.
     Reconciling,
 }
 
 impl GroupState {
-    /// Kafka's name.
+    /// Returns the state's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -161,16 +160,16 @@ impl GroupState {
     }
 }
 
-/// A line of the list of groups.
+/// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
     /// The group.
     pub group: String,
-    /// For example `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
-    /// Which protocol it runs.
+    /// The group's protocol.
     pub group_type: GroupType,
 }
 
@@ -179,17 +178,17 @@ pub struct ListedGroup {
 pub struct DescribedGroup {
     /// The group.
     pub group: String,
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
-    /// Which protocol it runs.
+    /// The group's protocol.
     pub group_type: GroupType,
-    /// For example `consumer`; empty for a group that only has offsets.
+    /// The protocol type, such as `consumer`. Empty for a group that only stores offsets.
     pub protocol_type: String,
     /// The assignor in use.
     pub protocol_name: String,
-    /// Generation, or group epoch.
+    /// The generation or group epoch.
     pub epoch: i32,
-    /// Broker-driven: the epoch of the target assignment.
+    /// Consumer protocol: the epoch of the target assignment.
     pub assignment_epoch: i32,
     /// The members.
     pub members: Vec<DescribedMember>,
@@ -204,29 +203,29 @@ pub struct DescribedMember {
     pub instance: Option<String>,
     /// `client.rack`.
     pub rack: Option<String>,
-    /// Broker-driven: the member's epoch.
+    /// Consumer protocol: the member epoch.
     pub member_epoch: i32,
-    /// Who it is.
+    /// The client's id and host.
     pub client: Client,
-    /// Classic: its metadata for the protocol in use.
+    /// Classic protocol: the metadata for the protocol in use.
     pub metadata: Bytes,
-    /// Classic: its assignment.
+    /// Classic protocol: the assignment.
     pub assignment: Bytes,
-    /// Broker-driven: the names it subscribes to.
+    /// Consumer protocol: the subscribed topic names.
     pub subscribed_topics: Vec<String>,
-    /// Broker-driven: its regular expression.
+    /// Consumer protocol: the subscribed regular expression.
     pub subscribed_regex: Option<String>,
-    /// Broker-driven: what it reads, and what it shall read.
+    /// Consumer protocol: the current and target assignments.
     pub consumer: Option<ConsumerAssignment>,
-    /// Whether it speaks the classic protocol within a group of the broker-driven one.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
 }
 
-/// What a member of the broker-driven protocol reads and shall read.
+/// The current and target assignments of a consumer-protocol member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerAssignment {
-    /// What it reads, with topics' names.
+    /// The current assignment, with topic names.
     pub current: Vec<(TopicId, String, Vec<u32>)>,
-    /// What it shall read.
+    /// The target assignment, with topic names.
     pub target: Vec<(TopicId, String, Vec<u32>)>,
 }

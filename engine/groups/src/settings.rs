@@ -1,22 +1,22 @@
-//! The broker's settings for groups, by Kafka's names.
+//! The broker's group settings, named as in Kafka.
 
 use millrace_model::SHORT_BATCH_LEN;
 
-/// `group.consumer.migration.policy`: between which protocols a group may move while it has members.
+/// `group.consumer.migration.policy`: the protocol changes allowed for a non-empty group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Both ways. Kafka's default.
+    /// Upgrades and downgrades. Kafka's default.
     #[default]
     Bidirectional,
-    /// From the classic protocol to the broker-driven one.
+    /// Only from the classic protocol to the consumer protocol.
     Upgrade,
-    /// From the broker-driven protocol to the classic one.
+    /// Only from the consumer protocol to the classic protocol.
     Downgrade,
-    /// Neither.
+    /// No migration.
     Disabled,
 }
 
-/// An assignor of the broker.
+/// A server-side assignor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AssignorName {
     /// `uniform`: balanced and sticky.
@@ -25,7 +25,7 @@ pub enum AssignorName {
     Range,
 }
 
-/// See each field. Times in milliseconds.
+/// The coordinator's settings. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     /// `group.min.session.timeout.ms`.
@@ -34,18 +34,18 @@ pub struct GroupSettings {
     pub max_session_timeout_ms: u32,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members.
     pub initial_rebalance_delay_ms: u32,
-    /// `group.heartbeat.hold.max.ms`: how long the answer to a heartbeat of a classic member may wait for news of its
-    /// group; 0: it never waits.
+    /// `group.heartbeat.hold.max.ms`: how long a classic member's heartbeat response may be held. 0
+    /// disables holding.
     pub heartbeat_hold_max_ms: u32,
-    /// `group.max.size`: members of a classic group.
+    /// `group.max.size`: maximum members of a classic group.
     pub max_size: u32,
     /// `group.consumer.session.timeout.ms`.
     pub consumer_session_timeout_ms: u32,
-    /// `group.consumer.heartbeat.interval.ms`, which the broker tells to members.
+    /// `group.consumer.heartbeat.interval.ms`, which the broker sends to members.
     pub consumer_heartbeat_interval_ms: u32,
-    /// `group.consumer.max.size`: members of a group of the broker-driven protocol.
+    /// `group.consumer.max.size`: maximum members of a consumer-protocol group.
     pub consumer_max_size: u32,
-    /// `group.consumer.assignors`, the first is the default.
+    /// `group.consumer.assignors`. The first is the default.
     pub consumer_assignors: Vec<AssignorName>,
     /// `group.consumer.migration.policy`.
     pub migration: MigrationPolicy,
@@ -53,13 +53,14 @@ pub struct GroupSettings {
     pub offsets_retention_ms: u64,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: u32,
-    /// Bytes that one write may take in the log. What would take more is refused.
+    /// Maximum bytes of one write to the log. Requests that need more are rejected.
     pub max_write_bytes: usize,
-    /// Groups of one coordinator, a limit of memory. More are refused with `COORDINATOR_NOT_AVAILABLE`.
+    /// Maximum groups per coordinator, to bound memory. Further groups are rejected with
+    /// `COORDINATOR_NOT_AVAILABLE`.
     pub max_groups: u32,
 }
 
-/// What a group has for itself, in place of the broker's settings.
+/// A group's overrides of the broker's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnSettings {
     /// `consumer.session.timeout.ms`.
@@ -69,7 +70,7 @@ pub struct OwnSettings {
 }
 
 impl GroupSettings {
-    /// Those of a group that has some of its own.
+    /// Returns these settings with a group's overrides applied.
     #[must_use]
     pub(crate) fn with(&self, own: OwnSettings) -> Self {
         let session = own.session_timeout_ms;
@@ -83,9 +84,9 @@ impl GroupSettings {
 }
 
 impl Default for GroupSettings {
-    /// Kafka's defaults, but for two that people wait for: the initial delay of an empty group is short,
-    /// and members of the broker-driven protocol come every second instead of every 5 s, for they learn of
-    /// what changed only then.
+    /// Kafka's defaults, except for two that delay rebalances. The initial rebalance delay is
+    /// short, and consumer-protocol members heartbeat every second instead of every 5 s, because
+    /// they learn of changes only from heartbeats.
     fn default() -> Self {
         Self {
             min_session_timeout_ms: 6_000,

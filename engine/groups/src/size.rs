@@ -1,26 +1,27 @@
-//! How large a write can become, before anything is changed for it. A write that the log refuses for its size would be
-//! refused again each time that its client tries: the request is refused instead.
+//! Estimates the size of a write before any state changes. The log would reject an oversized write
+//! on every retry, so the request is rejected instead.
 //!
-//! Sizes are upper bounds, a little above what records take: [`FIELDS`] stands for all of a record, or of a member in it,
-//! that has no length of its own, with what the batch adds.
+//! The estimates are slightly generous upper bounds. [`FIELDS`] covers the fixed-size fields of a
+//! record or member, including the batch's per-record overhead.
 
 use crate::{Client, CommitOffset, GroupSettings};
 
-/// Numbers and lengths of one record, and of its frame in a batch; or of one member in a record of its group.
+/// Upper bound on the fixed-size fields and framing of one record, or of one member in a group
+/// record.
 const FIELDS: usize = 96;
 
-/// The header of the batch, and what a record of a group has besides its members.
+/// Upper bound on the batch header plus the fields of a group record other than its members.
 const BATCH: usize = 256;
 
 impl GroupSettings {
-    /// Whether a write of so many bytes will fit in a batch of the log.
+    /// Returns whether records of this size fit in one batch of the log.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         bytes + BATCH <= self.max_write_bytes
     }
 }
 
 impl CommitOffset {
-    /// The most that its records can take.
+    /// Returns an upper bound on the size of the commit's records.
     pub(crate) fn most_bytes(&self) -> usize {
         let each = self.offsets.iter().map(|offset| {
             FIELDS + self.group.len() + offset.topic.len() + offset.committed.metadata.len()
@@ -29,7 +30,7 @@ impl CommitOffset {
     }
 }
 
-/// The most that a member with these blobs can take in a record of its group.
+/// Returns an upper bound on a member's size in its group's record, given its blob lengths.
 pub(crate) fn most_bytes_of_member(
     id: &str,
     instance: Option<&str>,

@@ -1,4 +1,4 @@
-//! What the log holds of a classic group, and what administrators see of it.
+//! Persistence of a classic group, and its description for administrators.
 
 use millrace_model::Timestamp;
 
@@ -10,7 +10,7 @@ use crate::size::most_bytes_of_member;
 use crate::{DescribedGroup, DescribedMember, GroupRecord, GroupType};
 
 impl ClassicGroup {
-    /// The group as the log holds it: Stable with its members, or Empty.
+    /// Restores a group from its record. It is either Stable with members or Empty.
     pub(crate) fn replayed(name: &str, value: ClassicGroupValue) -> Self {
         let mut group = Self::new(name, value.state_timestamp);
         group.generation = value.generation;
@@ -41,21 +41,23 @@ impl ClassicGroup {
         group
     }
 
-    /// The log has been replayed: sessions start anew, for nothing was heard while nobody listened.
+    /// Restarts all sessions after the log is replayed, because no heartbeats could be received
+    /// meanwhile.
     pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
             self.touch(context.now, id);
         }
         let max_size = usize::try_from(context.settings.max_size).unwrap_or(usize::MAX);
-        // A group without a leader has come from the broker-driven protocol and was not led yet.
+        // A group without a leader was downgraded from the consumer protocol and has not rebalanced
+        // yet.
         let is_leaderless = self.leader.is_none() && !self.members.is_empty();
         if is_leaderless || self.members.len() > max_size {
             self.begin_again(context);
         }
     }
 
-    /// What the log holds.
+    /// Returns the group's last written record.
     pub(crate) fn durable(&self) -> Option<GroupRecord> {
         let value = self.written.clone()?;
         Some(GroupRecord::ClassicGroup {
@@ -64,7 +66,7 @@ impl ClassicGroup {
         })
     }
 
-    /// Removes the group from the log, where it is there.
+    /// Adds a tombstone for the group if it is in the log.
     pub(crate) fn erase(&mut self, records: &mut Vec<GroupRecord>) {
         if self.written.take().is_some() {
             records.push(GroupRecord::ClassicGroup {
@@ -93,7 +95,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Hands the group as it stands to the log.
+    /// Writes the group's current state to the log.
     pub(super) fn write(&mut self, context: &mut GroupContext<'_>) {
         let value = self.value(context.now);
         self.written = Some(value.clone());
@@ -103,7 +105,7 @@ impl ClassicGroup {
         });
     }
 
-    /// Whether the log takes the group as it stands.
+    /// Returns whether the group's record fits in one write.
     pub(super) fn can_be_written(&self, context: &GroupContext<'_>) -> bool {
         let protocol = self.protocol.as_deref();
         let members = self.members.iter().map(|(id, member)| {
@@ -146,7 +148,7 @@ impl ClassicGroup {
 }
 
 impl Member {
-    /// What it wants and has is shown while the group is stable, as Kafka does.
+    /// As in Kafka, metadata and assignment are shown only while the group is stable.
     fn describe(&self, id: &str, protocol: Option<&str>) -> DescribedMember {
         let assignment = protocol.map(|_| self.assignment.clone());
         DescribedMember {

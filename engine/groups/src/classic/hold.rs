@@ -1,15 +1,18 @@
-//! Heartbeats, and those whose answer waits for news.
+//! Classic heartbeats, including held heartbeats.
 //!
-//! A member of the classic protocol learns of a rebalance with the answer to its next heartbeat, 3 s by default. So the
-//! answer to a heartbeat of a stable group may wait: until the group begins to rebalance, until the member is
-//! removed, until the client wants something else of its connection ([`crate::Input::Hurry`]), or until its time is over.
-//! The shell says of which clients a heartbeat may wait ([`Heartbeat::can_wait`]).
+//! A classic member learns of a rebalance from its next heartbeat, sent every 3 s by default. To
+//! notify it sooner, the coordinator may hold the heartbeat response in a stable group. It responds
+//! when a rebalance starts, the member is removed, the client needs its connection for another
+//! request ([`crate::Input::Hurry`]) or the hold times out. The caller decides which clients'
+//! heartbeats may be held ([`Heartbeat::can_wait`]).
 //!
-//! **Invariant:** outside of Stable no heartbeat waits, and of a member at most one.
-//! **Invariant:** a heartbeat waits for no longer than its member's own clock allows: clients count their session from the
-//! last answer, so the next leaves when [`SHARE_OF_SESSION`] of the session has passed since the request before it.
+//! **Invariant:** heartbeats are held only in Stable, and at most one per member.
+//! **Invariant:** a hold never outlasts the client's own session timer. Clients count the session
+//! from the last response, so a held response is sent at the latest when [`SHARE_OF_SESSION`] of
+//! the session has passed since the previous request.
 //!
-//! Static members get their answers at once: they close without leaving, and would wait for the heartbeat before they do.
+//! Heartbeats of static members are never held. They close without leaving the group and would wait
+//! for the response before closing.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -18,23 +21,24 @@ use crate::context::GroupContext;
 use crate::deadlines::after;
 use crate::{Heartbeat, Response, Ticket};
 
-/// How much of a session may pass between a sign of life and the answer to the heartbeat after it. What is left is for the
-/// ways there and back, and for a client that is slow to send its next.
+/// The fraction of the session timeout that may pass between a member's request and the response to
+/// its next heartbeat. The rest allows for network delay and a slow client.
 const SHARE_OF_SESSION: (i64, i64) = (2, 3);
 
-/// What a member's heartbeats wait for.
+/// A member's heartbeat hold state.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
-    /// The heartbeat that waits.
+    /// The held heartbeat, if any.
     pub(super) ticket: Option<Ticket>,
-    /// The member's own clock of its session began here, or later. `None` where that is not known.
+    /// A lower bound on when the client's own session timer started, if known.
     since: Option<Timestamp>,
-    /// Its connection ended while a heartbeat waited: it may not have the patience, and is answered at once from then on.
+    /// Whether the connection closed during a hold. The client may not tolerate holds, so its later
+    /// heartbeats are not held.
     has_hung_up: bool,
 }
 
 impl Hold {
-    /// An answer that begins the member's session leaves now, or later.
+    /// Records that a response which restarts the client's session timer is sent at `now` or later.
     pub(super) const fn session_begins(&mut self, now: Timestamp) {
         self.since = Some(now);
     }
@@ -53,19 +57,19 @@ impl ClassicGroup {
         }
     }
 
-    /// The client wants the answer now.
+    /// Releases a held heartbeat because the client needs the response now.
     pub(crate) fn hurry(&mut self, context: &mut GroupContext<'_>, ticket: Ticket) {
         if let Some(id) = self.waiting.get(&ticket).cloned() {
             self.release(context, &id, |member| *member == Some(ticket));
         }
     }
 
-    /// A heartbeat has waited for as long as it may.
+    /// Releases a held heartbeat that has timed out.
     pub(super) fn hold_is_over(&mut self, context: &mut GroupContext<'_>, id: &str) {
         self.release(context, id, |_| true);
     }
 
-    /// The group begins to rebalance: the members whose heartbeats wait are told so.
+    /// Fails all held heartbeats with `REBALANCE_IN_PROGRESS`.
     pub(super) fn tell_waiting_heartbeats(&mut self, context: &mut GroupContext<'_>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.hold.ticket.take() {
@@ -76,7 +80,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Nobody waits for the answer to a heartbeat any more, if this ticket is one's.
+    /// Drops the member's held heartbeat if it has this ticket. Returns whether it did.
     pub(super) fn withdraw_heartbeat(&mut self, id: &str, ticket: Ticket) -> bool {
         let Some(member) = self.members.get_mut(id) else {
             return false;
@@ -101,7 +105,7 @@ impl ClassicGroup {
         match self.state {
             State::Empty => Err(ErrorCode::UnknownMemberId),
             State::Preparing(_) => Err(ErrorCode::RebalanceInProgress),
-            // Members may begin to send heartbeats before they sync.
+            // Members may start sending heartbeats before they sync.
             State::Completing | State::Stable => Ok(()),
         }
     }
@@ -137,7 +141,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers the member's heartbeat that waits, where it is one that is meant.
+    /// Responds to the member's held heartbeat if `is_meant` accepts its ticket.
     fn release(
         &mut self,
         context: &mut GroupContext<'_>,

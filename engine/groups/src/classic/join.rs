@@ -1,4 +1,4 @@
-//! JoinGroup.
+//! Handles JoinGroup.
 
 use millrace_model::ErrorCode;
 
@@ -8,7 +8,7 @@ use crate::deadlines::after;
 use crate::{Client, JoinGroup, JoinedGroup, JoinedMember, Response, Ticket};
 
 impl ClassicGroup {
-    /// Handles a join whose own fields have been checked.
+    /// Handles a join whose fields have already been validated.
     pub(crate) fn join(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -34,12 +34,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Pending members count: who asks for ids and vanishes takes places, for a session at most.
+    /// Pending members count towards the limit. A client that requests ids and disappears occupies
+    /// them for at most one session timeout.
     fn has_room_for(&self, request: &JoinGroup, max_size: u32) -> bool {
         let max_size = usize::try_from(max_size).unwrap_or(usize::MAX);
         let member = self.members.get(&request.member);
         if matches!(self.state, State::Preparing(_)) && self.members.len() > max_size {
-            // The limit was lowered: the first to come again stay.
+            // The limit was lowered: the first members to rejoin stay.
             return self.joining < max_size
                 || member.is_some_and(|member| member.joining.is_some());
         }
@@ -57,7 +58,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group and the member have a protocol in common.
+    /// Returns whether the joining member has a protocol in common with all members.
     fn can_agree(&self, request: &JoinGroup) -> bool {
         if self.members.is_empty() {
             return true;
@@ -97,7 +98,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member comes with the id that it was told to come with.
+    /// Handles a pending member that rejoins with its assigned id.
     fn join_as_promised(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -106,7 +107,7 @@ impl ClassicGroup {
         request: &JoinGroup,
     ) -> Result<(), ErrorCode> {
         if request.instance.is_some() {
-            // Such an id was never given to a static member.
+            // Pending ids are never given to static members.
             return Err(ErrorCode::UnknownMemberId);
         }
         self.pending.remove(&request.member);
@@ -131,9 +132,9 @@ impl ClassicGroup {
             .is_some_and(|member| member.protocols == request.protocols);
         match self.state {
             State::Empty => return Err(ErrorCode::UnknownMemberId),
-            // The answer to its join may have been lost.
+            // The previous join response may have been lost.
             State::Completing if same => self.answer_current(context, ticket, &request.member),
-            // A leader that joins again asks for a rebalance: it has seen the topics change.
+            // A leader that rejoins requests a rebalance, because it has seen the topics change.
             State::Stable if same && !is_leader => {
                 self.answer_current(context, ticket, &request.member);
             }
@@ -165,7 +166,7 @@ impl ClassicGroup {
         self.rebalance(context);
     }
 
-    /// The generation as it stands, to a member of it.
+    /// Responds to a member's join with the current generation.
     pub(super) fn answer_current(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -243,7 +244,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The member waits for the generation. Where it waited already, the request before was given up.
+    /// Holds the join until the next generation starts. An earlier join of the member is failed.
     pub(super) fn await_join(&mut self, context: &mut GroupContext<'_>, id: &str, ticket: Ticket) {
         let Some(member) = self.members.get_mut(id) else {
             return;

@@ -1,4 +1,4 @@
-//! LeaveGroup.
+//! Handles LeaveGroup.
 
 use millrace_model::ErrorCode;
 
@@ -7,7 +7,7 @@ use crate::LeavingMember;
 use crate::context::GroupContext;
 
 impl ClassicGroup {
-    /// Removes members, and tells each one's fate. However many leave, there is one rebalance.
+    /// Removes members and returns an error code for each. Triggers at most one rebalance.
     pub(crate) fn leave(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -34,7 +34,7 @@ impl ClassicGroup {
         leaving: &LeavingMember,
     ) -> Result<(), ErrorCode> {
         let id = match (&leaving.instance, leaving.member.as_str()) {
-            // An administrator names static members by their instance alone.
+            // An administrator identifies static members by instance id alone.
             (Some(instance), "") => {
                 let id = self.instances.get(instance).cloned();
                 id.ok_or(ErrorCode::UnknownMemberId)?

@@ -6,22 +6,23 @@ use super::hold::Hold;
 use crate::consumer::ConsumerProtocolSubscription;
 use crate::{Client, JoinGroup, Ticket};
 
-/// See the module.
+/// The state of a classic member.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(super) instance: Option<String>,
     pub(super) client: Client,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) session_timeout_ms: i32,
-    /// In the order of its preference.
+    /// The supported protocols with their metadata, in order of preference.
     pub(super) protocols: Vec<(String, Bytes)>,
-    /// What a leader last assigned to it: of an earlier generation until the group is stable.
+    /// The last assignment from a leader. It belongs to an earlier generation until the group is
+    /// stable.
     pub(super) assignment: Bytes,
-    /// It waits for the generation to be complete.
+    /// The pending JoinGroup request.
     pub(super) joining: Option<Ticket>,
-    /// It waits for its assignment.
+    /// The pending SyncGroup request.
     pub(super) syncing: Option<Ticket>,
-    /// What its heartbeats wait for.
+    /// The heartbeat hold state.
     pub(super) hold: Hold,
 }
 
@@ -40,23 +41,24 @@ impl Member {
         }
     }
 
-    /// Whatever it waits for.
+    /// Returns the tickets of all pending requests.
     pub(super) fn tickets(&self) -> impl Iterator<Item = Ticket> + use<> {
         let tickets = [self.joining, self.syncing, self.hold.ticket];
         tickets.into_iter().flatten()
     }
 
-    /// It waits for nothing any more.
+    /// Clears all pending requests.
     pub(super) const fn forget_tickets(&mut self) {
         (self.joining, self.syncing, self.hold.ticket) = (None, None, None);
     }
 
-    /// Whether its connection tells when it is gone, so that its session need not run.
+    /// Returns whether a join or sync is pending. The session timer is then stopped, because a
+    /// closed connection reveals a failure.
     pub(super) const fn is_waiting(&self) -> bool {
         self.joining.is_some() || self.syncing.is_some()
     }
 
-    /// What it says for the protocol; nothing where it does not know it.
+    /// Returns the member's metadata for the protocol, or empty bytes if it is unsupported.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
         self.protocols
             .iter()
@@ -64,8 +66,8 @@ impl Member {
             .map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
     }
 
-    /// Whether it says that it wants the same. Consumers also say what they own, which changes from join
-    /// to join; that is not what they want.
+    /// Returns whether `metadata` has the same subscription. Owned partitions are ignored because
+    /// they change from join to join.
     pub(super) fn wants_the_same(&self, protocol: Option<&str>, metadata: &Bytes) -> bool {
         let before = self.metadata(protocol);
         let topics = |blob: &Bytes| {

@@ -1,4 +1,4 @@
-//! A classic group that becomes one of the broker-driven protocol, and back.
+//! The classic side of migration to and from the consumer protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ use crate::consumer::{
 use crate::context::GroupContext;
 
 impl ClassicGroup {
-    /// The group with its members and all that each of them may read: what it was last assigned, and what it said
-    /// that it owns when it joined. The leader may have taken that away already, but the member has not heard of it.
+    /// Exports the group for an upgrade. Each member gets its last assignment plus the partitions
+    /// it owned when it joined, because it may not yet know that the leader revoked them.
     pub(crate) fn plain(&self) -> ClassicPlain {
         let in_use = self.protocol.as_deref();
         ClassicPlain {
@@ -27,8 +27,9 @@ impl ClassicGroup {
         }
     }
 
-    /// A group that comes back from the broker-driven protocol. It has to rebalance: what the last member of that read
-    /// is nobody's. The log says so by naming no leader, for the case that the coordinator starts again meanwhile.
+    /// Creates a group that was downgraded from the consumer protocol. It must rebalance because
+    /// the partitions of the departed member are unassigned. Its record has no leader, so that a
+    /// restarted coordinator also rebalances.
     pub(crate) fn from_plain(
         name: &str,
         plain: ClassicPlain,
@@ -64,7 +65,7 @@ impl ClassicGroup {
         group
     }
 
-    /// Everybody who waits has to join again.
+    /// Fails all pending requests with `REBALANCE_IN_PROGRESS`, so that the members rejoin.
     pub(crate) fn send_back(&mut self, context: &mut GroupContext<'_>) {
         for ticket in std::mem::take(&mut self.waiting).into_keys() {
             context.fail(ticket, ErrorCode::RebalanceInProgress);
@@ -73,7 +74,7 @@ impl ClassicGroup {
 }
 
 impl Member {
-    /// With the protocol in use first.
+    /// Exports the member, with the protocol in use listed first.
     fn plain(&self, id: &str, in_use: Option<&str>) -> ClassicMemberPlain {
         let mut protocols = self.protocols.clone();
         protocols.sort_by_key(|(name, _)| Some(name.as_str()) != in_use);
@@ -88,7 +89,8 @@ impl Member {
         }
     }
 
-    /// The assignment, and what the member said that it owns. Blobs that cannot be read are left to whoever needs to.
+    /// Returns the union of the assignment and the owned partitions. If either cannot be decoded,
+    /// returns the assignment unchanged.
     fn may_read(&self, in_use: Option<&str>) -> Bytes {
         let said = ConsumerProtocolSubscription::decode(&self.metadata(in_use));
         let assigned = ConsumerProtocolAssignment::decode(&self.assignment);

@@ -1,20 +1,20 @@
-//! A group of the classic protocol: members join, one of them assigns, all sync (KIP-62, with static
-//! membership of KIP-345 and KIP-814, and the required member id of KIP-394).
+//! A classic-protocol group: members join, the leader assigns, and all members sync. Implements
+//! KIP-62, static membership (KIP-345, KIP-814) and the required member id (KIP-394).
 //!
 //! ```text
-//!            join                     all joined, or time is up             leader's sync
+//!            join                     all joined, or timeout                leader's sync
 //!   Empty ----------> Preparing ------------------------------> Completing ---------------> Stable
 //!     ^                |  ^  ^                                      |                          |
-//!     +----------------+  |  +------- a member comes or goes -------+                          |
-//!       nobody joined     +---------- a member comes or goes ----------------------------------+
+//!     +----------------+  |  +------ a member joins or leaves ------+                          |
+//!       no members        +--------- a member joins or leaves ---------------------------------+
 //! ```
 //!
-//! A group without members and without a protocol type is one that only has offsets ("simple").
+//! A group without members or a protocol type only stores offsets (a "simple" group).
 //!
-//! **Invariant:** outside of Preparing nobody waits for a join; outside of Completing nobody waits for a sync.
-//! **Invariant:** a member that waits for either has no session deadline: its connection tells when it is gone
-//! ([`crate::Input::Withdrawn`]), and the rebalance ends in bounded time.
-//! **Invariant:** what is durable of the group is `written`, whatever state it is in.
+//! **Invariant:** joins are pending only in Preparing, and syncs only in Completing.
+//! **Invariant:** a member with a pending join or sync has no session deadline. A closed connection
+//! reveals its failure ([`crate::Input::Withdrawn`]), and the rebalance ends in bounded time.
+//! **Invariant:** in every state, `written` is the group's durable state.
 
 mod durable;
 mod hold;
@@ -38,7 +38,7 @@ use crate::record::ClassicGroupValue;
 use crate::{GroupState, Ticket};
 use member::Member;
 
-/// The protocol type of consumers, whose metadata the coordinator can read.
+/// The protocol type of consumers, whose metadata the coordinator can decode.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// A group of the classic protocol.
@@ -46,7 +46,7 @@ pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 pub(crate) struct ClassicGroup {
     name: String,
     state: State,
-    /// When it came into its state.
+    /// The time of the last state change.
     since: Timestamp,
     generation: i32,
     protocol_type: Option<String>,
@@ -56,18 +56,18 @@ pub(crate) struct ClassicGroup {
     members: BTreeMap<String, Member>,
     /// Static members by `group.instance.id`.
     instances: BTreeMap<String, String>,
-    /// Ids that were given out and have not joined yet. They count towards the group's size.
+    /// Member ids that were issued but have not joined yet. They count towards the group's size.
     pending: BTreeSet<String>,
     /// Members of this generation that have not synced yet.
     unsynced: BTreeSet<String>,
-    /// By protocol, how many members support it.
+    /// The number of members that support each protocol.
     supported: BTreeMap<String, usize>,
-    /// How many members wait for their join.
+    /// The number of members with a pending join.
     joining: usize,
-    /// The members that wait, by their tickets.
+    /// The member id of each pending request, by ticket.
     waiting: BTreeMap<Ticket, String>,
     deadlines: Deadlines<Timer>,
-    /// What the log holds of this group.
+    /// The group's last written record.
     written: Option<ClassicGroupValue>,
 }
 
@@ -81,26 +81,26 @@ enum State {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Preparing {
-    /// The group was empty: it waits a little for more members than the first.
+    /// The initial rebalance of an empty group, which waits briefly for more members.
     First {
-        /// How long it waits still, after the wait that is under way.
+        /// The time left for further delays after the current one.
         remaining_ms: i64,
-        /// Whether somebody has joined during the wait that is under way.
+        /// Whether a member joined during the current delay.
         has_grown: bool,
     },
-    /// It waits for its members to join again.
+    /// A rebalance that waits for the existing members to rejoin.
     Again,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// The wait for joins is over.
+    /// The join phase times out.
     Joins,
-    /// The wait for syncs is over.
+    /// The sync phase times out.
     Syncs,
-    /// Nothing was heard of this member, or pending member, for its session timeout.
+    /// The session of this member, or pending member, times out.
     Session(String),
-    /// A heartbeat of this member has waited for as long as it may.
+    /// The held heartbeat of this member times out.
     Heartbeat(String),
 }
 
@@ -126,7 +126,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Everything that is due.
+    /// Handles all expired timers.
     pub(crate) fn tick(&mut self, context: &mut GroupContext<'_>) {
         while let Some(timer) = self.deadlines.pop_due(context.now) {
             match timer {
@@ -138,14 +138,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Nobody waits for this answer any more: a member that waited is heard of no more, so its session
-    /// runs.
+    /// Handles a withdrawn request. The member is no longer waiting, so its session timer starts.
     pub(crate) fn withdrawn(&mut self, now: Timestamp, ticket: Ticket) {
         let Some(id) = self.waiting.remove(&ticket) else {
             return;
         };
         if self.withdraw_heartbeat(&id, ticket) {
-            // Its session runs already.
+            // The session timer already runs during a held heartbeat.
             return;
         }
         let Some(member) = self.members.get_mut(&id) else {
@@ -160,7 +159,7 @@ impl ClassicGroup {
         self.touch(now, &id);
     }
 
-    /// Whether a commit with this identity is allowed, and the member that it is a sign of life of.
+    /// Checks that this member may commit offsets in the group's current state.
     pub(crate) fn may_commit(
         &self,
         member: &str,
@@ -174,7 +173,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether this is a member of the present generation, or somebody from outside while there are none.
+    /// Checks that the committer is a member of the current generation, or a non-member while the
+    /// group is empty.
     pub(crate) fn check_committer(
         &self,
         member: &str,
@@ -191,7 +191,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member was heard of.
+    /// Restarts a member's session timer, unless it has a pending join or sync.
     pub(crate) fn touch(&mut self, now: Timestamp, id: &str) {
         if let Some(member) = self.members.get(id)
             && !member.is_waiting()
@@ -201,12 +201,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether nothing would be lost if the group were forgotten, but for offsets.
+    /// Returns whether the group has no state to keep, apart from offsets.
     pub(crate) fn is_vacuous(&self) -> bool {
         self.is_empty() && self.written.is_none()
     }
 
-    /// Whether it has neither members nor anybody who is about to become one.
+    /// Returns whether the group has neither members nor pending members.
     pub(crate) fn is_empty(&self) -> bool {
         self.has_no_members() && self.pending.is_empty()
     }
@@ -215,7 +215,7 @@ impl ClassicGroup {
         self.state == State::Empty
     }
 
-    /// Whether its members are consumers: the coordinator can read what they subscribe to.
+    /// Returns whether the members are consumers, whose subscriptions the coordinator can decode.
     pub(crate) fn has_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
@@ -224,7 +224,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref()
     }
 
-    /// Whether a member reads the topic. Where the coordinator cannot know, it says yes.
+    /// Returns a predicate for whether any member subscribes to a topic. It is always true if the
+    /// subscriptions are unknown.
     pub(crate) fn subscription(&self) -> impl Fn(&str) -> bool + use<> {
         let topics = match self.has_no_members() {
             true => Some(BTreeSet::new()),
@@ -233,7 +234,7 @@ impl ClassicGroup {
         move |topic| topics.as_ref().is_none_or(|topics| topics.contains(topic))
     }
 
-    /// Since when its offsets' clock runs; `None`: none expires.
+    /// Returns how the group's offsets expire, or `None` if they currently do not.
     pub(crate) fn expiry(&self) -> Option<Expiry> {
         match (&self.state, &self.protocol_type) {
             (State::Empty, None) => Some(Expiry::Commit),
@@ -252,12 +253,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Nothing is due before this.
+    /// Returns a lower bound on the next timer.
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         self.deadlines.next()
     }
 
-    /// `None` where the members are no consumers, or one's subscription cannot be read.
+    /// Returns `None` if the members are not consumers or a subscription cannot be decoded.
     fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.has_consumers() {
             return None;
@@ -270,7 +271,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// A member by its id and, where it is static, its instance.
+    /// Validates a member id and, for a static member, its instance id.
     fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
@@ -285,7 +286,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Nothing is due of this member any more.
+    /// Cancels the member's timers.
     fn forget_timers(&mut self, id: &str) {
         self.deadlines.cancel(&Timer::Session(id.to_owned()));
         self.deadlines.cancel(&Timer::Heartbeat(id.to_owned()));

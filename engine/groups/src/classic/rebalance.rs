@@ -1,4 +1,4 @@
-//! From one generation to the next.
+//! Rebalancing: the transition from one generation to the next.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,15 +10,15 @@ use crate::Response;
 use crate::context::GroupContext;
 use crate::deadlines::after;
 
-/// A wait of no time at all would come to its end within the tick that began it.
+/// Minimum rebalance timeout. A zero timeout would expire within the tick that set it.
 const MIN_WAIT_MS: i32 = 1;
-/// A wait for static members that are all away is begun again until their sessions end, which can be half
-/// an hour: it must not be begun a thousand times a second.
+/// Minimum wait while only absent static members remain. The wait repeats until their sessions
+/// expire, for up to half an hour, so it must not spin.
 const MIN_WAIT_FOR_ABSENT_MS: i64 = 1_000;
 
 impl ClassicGroup {
-    /// A member came, or came again with other wishes: begin a rebalance, or see whether the one under way
-    /// is complete.
+    /// Starts a rebalance after a member joined or rejoined, or checks whether the current one can
+    /// complete.
     pub(super) fn rebalance(&mut self, context: &mut GroupContext<'_>) {
         match self.state {
             State::Preparing(_) => self.complete_if_all_joined(context),
@@ -27,7 +27,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member is gone.
+    /// Starts or advances a rebalance after a member was removed.
     pub(super) fn after_removal(&mut self, context: &mut GroupContext<'_>) {
         match self.state {
             State::Empty => {}
@@ -36,7 +36,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The timer of the joins.
+    /// Handles the join timeout. The initial delay is extended while members keep arriving.
     pub(super) fn joins_are_over(&mut self, context: &mut GroupContext<'_>) {
         match &mut self.state {
             State::Preparing(Preparing::First {
@@ -55,8 +55,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The timer of the syncs: members that have not synced do not read, so their partitions must go to
-    /// others.
+    /// Handles the sync timeout. Members that have not synced are not consuming, so they are
+    /// removed and their partitions reassigned.
     pub(super) fn syncs_are_over(&mut self, context: &mut GroupContext<'_>) {
         let unsynced = std::mem::take(&mut self.unsynced);
         for id in &unsynced {
@@ -76,7 +76,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Forgets a member and tells it why, where it waits.
+    /// Removes a member and fails its pending requests with `why`.
     pub(super) fn remove_member(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -135,7 +135,7 @@ impl ClassicGroup {
         self.complete_if_all_joined(context);
     }
 
-    /// A rebalance that was waiting for the last of the members, pending ones too, goes on.
+    /// Completes the join phase if all members, including pending ones, have joined.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut GroupContext<'_>) {
         if self.state == State::Preparing(Preparing::Again)
             && self.joining == self.members.len()
@@ -145,8 +145,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the wait for joins: dynamic members that did not come are dropped. Static ones keep their
-    /// places until their sessions end, or until they fail to sync in time.
+    /// Ends the join phase and removes dynamic members that did not rejoin. Static members stay
+    /// until their session expires or they miss the sync timeout.
     fn complete_joins(&mut self, context: &mut GroupContext<'_>) {
         self.deadlines.cancel(&Timer::Joins);
         let absent: Vec<String> = self
@@ -163,7 +163,7 @@ impl ClassicGroup {
         } else if self.elect_leader() {
             self.begin_generation(context);
         } else {
-            // Only static members that are away: none of them could lead.
+            // Only absent static members remain, and none of them can lead.
             self.enter(State::Preparing(Preparing::Again), context.now);
             let wait_ms = self.rebalance_timeout_ms().max(MIN_WAIT_FOR_ABSENT_MS);
             self.deadlines
@@ -176,7 +176,7 @@ impl ClassicGroup {
         self.protocol = None;
         self.leader = None;
         if self.generation == 0 && self.written.is_none() {
-            // Nobody ever got as far as a generation: as if it had not been.
+            // The group never reached a generation, so it leaves no trace.
             self.protocol_type = None;
             return;
         }
@@ -203,7 +203,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader stays where it has joined; else the first of those who have.
+    /// Keeps the leader if it has rejoined, otherwise picks the first member that has. Returns
+    /// whether there is a leader.
     fn elect_leader(&mut self) -> bool {
         let has_joined = |id: &String| self.members.get(id).is_some_and(|m| m.joining.is_some());
         if !self.leader.as_ref().is_some_and(has_joined) {
@@ -212,8 +213,8 @@ impl ClassicGroup {
         self.leader.is_some()
     }
 
-    /// Each member votes for the first of its protocols that all support; the one with most votes wins, of
-    /// several the first by name.
+    /// Selects the protocol by vote. Each member votes for its first protocol that all members
+    /// support. Ties go to the first name.
     pub(super) fn choose_protocol(&self) -> Option<String> {
         let by_all = |name: &str| self.supported.get(name).copied() == Some(self.members.len());
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -229,7 +230,7 @@ impl ClassicGroup {
         Some(winner.to_owned())
     }
 
-    /// Everybody who waits for an assignment is sent back to join.
+    /// Fails all pending syncs, so that the members rejoin.
     fn give_up_syncs(&mut self, context: &mut GroupContext<'_>) {
         let mut given_up = Vec::new();
         for (id, member) in &mut self.members {
@@ -244,7 +245,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The longest of the members', which has time to finish what it reads.
+    /// Returns the longest rebalance timeout of any member, so that every member can finish
+    /// processing.
     fn rebalance_timeout_ms(&self) -> i64 {
         let longest = self.members.values().map(|m| m.rebalance_timeout_ms).max();
         longest.unwrap_or(0).max(MIN_WAIT_MS).into()

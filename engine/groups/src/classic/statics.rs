@@ -1,4 +1,5 @@
-//! A static member that comes back: the same `group.instance.id` with a new member id (KIP-345).
+//! Handles a static member that rejoins with the same `group.instance.id` and gets a new member id
+//! (KIP-345).
 
 use millrace_model::ErrorCode;
 
@@ -7,8 +8,8 @@ use crate::context::GroupContext;
 use crate::{Client, JoinGroup, JoinedGroup, Response, Ticket};
 
 impl ClassicGroup {
-    /// The member `old` becomes `new`. Whoever still uses the old id is fenced. In a stable group whose
-    /// assignment still holds there is no rebalance.
+    /// Replaces member `old` with `new` and fences the old id. A stable group does not rebalance if
+    /// its assignment is still valid.
     pub(super) fn replace_static(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -43,8 +44,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A leader that can be told to skip the assignment is told so; an older one is not told that it leads,
-    /// so that it does not assign.
+    /// Builds the join response. A leader that supports it gets `skip_assignment`. An older client
+    /// gets the previous leader's id, so that it does not assign.
     fn joined_again(
         &self,
         request: &JoinGroup,

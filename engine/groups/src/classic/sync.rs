@@ -1,4 +1,4 @@
-//! SyncGroup.
+//! Handles SyncGroup.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl ClassicGroup {
         self.deadlines.cancel(&Timer::Session(id.to_owned()));
     }
 
-    /// The leader has decided. Members that it left out have nothing to read.
+    /// Applies the leader's assignment. Members that it omits get an empty one.
     fn assign(&mut self, context: &mut GroupContext<'_>, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for (id, member) in &mut self.members {
@@ -99,8 +99,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The group with these assignments is larger than what the log takes: as in Kafka nobody is assigned anything, all are
-    /// told so, and may try again.
+    /// Rejects an assignment that makes the group's record too large. As in Kafka, all pending
+    /// syncs fail and the group rebalances.
     fn refuse_assignment(&mut self, context: &mut GroupContext<'_>) {
         let mut refused = Vec::new();
         for (id, member) in &mut self.members {

@@ -1,8 +1,8 @@
-//! Members of the classic protocol within a group of the broker-driven one, while an application is moved
-//! from one to the other. They have no leader: the broker assigns, and their epoch is their generation.
+//! Classic members in a consumer-protocol group, during an application's migration. They have no
+//! leader: the broker assigns, and the member epoch serves as the generation.
 //!
-//! A join is what a heartbeat is for the others. A member that has to give something up is told so by the
-//! assignment of its sync, and joins again when it has; one that has to join again learns it from its heartbeat.
+//! JoinGroup takes the role of ConsumerGroupHeartbeat. A member learns of revocations from its sync
+//! response and rejoins after revoking. Its heartbeat response indicates when it must rejoin.
 
 use bytes::Bytes;
 use millrace_model::ErrorCode;
@@ -23,11 +23,11 @@ use crate::{
 };
 
 impl ConsumerGroup {
-    /// Serves a join. `new_member` is the id for a member that comes without one. The session timeout's
-    /// bounds are the caller's to check.
+    /// Handles a JoinGroup. `new_member` is the id for a member that has none. The caller checks
+    /// the bounds of the session timeout.
     ///
     /// # Errors
-    /// As Kafka's; the group is as it was then.
+    /// The same errors as in Kafka. The group is then unchanged.
     pub fn join_classic(
         &mut self,
         moment: &Moment<'_>,
@@ -47,7 +47,7 @@ impl ConsumerGroup {
         let subscription = ConsumerProtocolSubscription::decode(metadata)
             .map_err(|error| inconsistent(&error.to_string()))?;
         if admission == Admission::Joins && !is_new && !subscription.owned.is_empty() {
-            // It was removed, and does not know: what it reads others may read by now.
+            // The member was removed without noticing, and its partitions may have been reassigned.
             return Err(unknown(id));
         }
         if is_new && request.needs_member_id && request.instance.is_none() {
@@ -84,10 +84,11 @@ impl ConsumerGroup {
         Ok(Outcome { response, records })
     }
 
-    /// Serves a sync: what the member may read now.
+    /// Handles a SyncGroup and returns the member's current assignment.
     ///
     /// # Errors
-    /// As Kafka's.
+    /// As in Kafka: the member is unknown or fenced, its generation or protocol is wrong, or it
+    /// must rejoin.
     pub fn sync_classic(
         &mut self,
         moment: &Moment<'_>,
@@ -109,7 +110,7 @@ impl ConsumerGroup {
                 "the protocol is not the one that the join was answered with",
             ));
         }
-        // One that gives up has joined already, and joins again by itself when it has.
+        // A member that is revoking partitions rejoins by itself afterwards.
         if self.epoch > member.current.epoch
             && member.current.state != MemberState::UnrevokedPartitions
         {
@@ -129,11 +130,11 @@ impl ConsumerGroup {
         })
     }
 
-    /// Serves a heartbeat of the classic protocol. [`ErrorCode::RebalanceInProgress`]: join again, for
-    /// there is a new target, or something to give up, or what the member waits for is free.
+    /// Handles a classic Heartbeat.
     ///
     /// # Errors
-    /// As Kafka's.
+    /// [`ErrorCode::RebalanceInProgress`] if the member must rejoin because there is a new target,
+    /// it must revoke partitions, or the partitions it waits for are free. Otherwise as in Kafka.
     pub fn heartbeat_classic(
         &mut self,
         moment: &Moment<'_>,
@@ -158,7 +159,8 @@ impl ConsumerGroup {
         Ok(Response::Done)
     }
 
-    /// Serves a leave: of members of either protocol, for administrators remove members so too.
+    /// Handles a LeaveGroup for members of either protocol, because administrators also use it to
+    /// remove members.
     pub fn leave_group(&mut self, moment: &Moment<'_>, request: &LeaveGroup) -> Outcome {
         let mut fates = Vec::new();
         let mut leaving = Vec::new();
@@ -208,7 +210,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Some assignor must be common to all classic members, or they could not go back to a classic group.
+    /// Checks that all classic members share an assignor, which a later downgrade requires.
     fn check_protocols(&self, request: &JoinGroup, admission: &Admission) -> Result<(), Failure> {
         let replaced = match admission {
             Admission::TakesOver(old) => Some(old.as_str()),
@@ -232,7 +234,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A member of the classic protocol at this generation.
+    /// Returns a classic member after checking its generation.
     fn classic(
         &self,
         id: &str,
@@ -254,7 +256,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether something that the member shall read is still read by others.
+    /// Returns whether another member still owns a partition of this member's target.
     fn waits_for_others(&self, id: &str, member: &Member) -> bool {
         let Some(target) = self.targets.get(id) else {
             return false;
@@ -265,7 +267,7 @@ impl ConsumerGroup {
             .any(|(topic, partition)| self.held(topic, partition) > 0)
     }
 
-    /// The member was told to join, and has the time of a rebalance for it.
+    /// Gives a member that must rejoin its rebalance timeout to do so.
     fn await_join(&mut self, moment: &Moment<'_>, id: &str) {
         let ms = i64::from(self.members[id].details.rebalance_timeout_ms);
         self.timers.set_if_absent(id, Duty::Join, moment.after(ms));
@@ -273,7 +275,7 @@ impl ConsumerGroup {
 
     fn identify_leaving(&self, leaving: &LeavingMember) -> Result<String, Failure> {
         match &leaving.instance {
-            // An administrator names the instance only.
+            // An administrator gives only the instance id.
             Some(instance) if leaving.member.is_empty() => {
                 let holder = self.instances.get(instance).cloned();
                 holder.ok_or_else(|| unknown_instance(instance))
@@ -314,8 +316,8 @@ fn described(
     }
 }
 
-/// The member's assignment, in the version of its subscription. Partitions of topics that are gone
-/// are left out.
+/// Encodes the member's assignment in the version of its subscription. Partitions of deleted topics
+/// are omitted.
 pub(super) fn assignment_blob(member: &Member, topics: &TopicsImage) -> Bytes {
     let classic = member.details.classic.as_ref();
     let metadata = classic.and_then(|classic| classic.protocols.first());
@@ -339,7 +341,7 @@ pub(super) fn assignment_blob(member: &Member, topics: &TopicsImage) -> Bytes {
     assignment.encode()
 }
 
-/// By the topics' ids, as far as the partitions exist.
+/// Converts topic names to ids and drops partitions that do not exist.
 pub(super) fn by_id(named: &[(String, Vec<u32>)], topics: &TopicsImage) -> Partitions {
     let known = named
         .iter()

@@ -1,4 +1,4 @@
-//! A group as administrators see it.
+//! Describes a group for administrators.
 
 use bytes::Bytes;
 
@@ -7,11 +7,11 @@ use crate::{
     ConsumerAssignment, DescribedGroup, DescribedMember, GroupSettings, GroupType, TopicsImage,
 };
 
-/// The protocol type that all groups of this protocol have.
+/// The protocol type of all consumer-protocol groups.
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
 
 impl ConsumerGroup {
-    /// The group as it stands. Partitions of topics that are gone are left out.
+    /// Describes the group. Partitions of deleted topics are omitted.
     #[must_use]
     pub fn describe(&self, topics: &TopicsImage, settings: &GroupSettings) -> DescribedGroup {
         let members = self.members.iter();

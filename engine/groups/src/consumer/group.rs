@@ -1,4 +1,4 @@
-//! A group's state, and what its records mean.
+//! The state of a consumer-protocol group, and how records change it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::record::{
 };
 use crate::{GroupRecord, GroupState};
 
-/// One group of the broker-driven protocol.
+/// A group of the consumer protocol (KIP-848).
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerGroup {
     pub(super) name: String,
@@ -22,18 +22,19 @@ pub struct ConsumerGroup {
     pub(super) members: BTreeMap<String, Member>,
     pub(super) targets: BTreeMap<String, Partitions>,
     pub(super) regexes: BTreeMap<String, RegexValue>,
-    /// Member by instance id.
+    /// Member ids by instance id.
     pub(super) instances: BTreeMap<String, String>,
-    /// How many members may read a partition. More than one only where a classic group came like this.
+    /// The number of owners of each partition. It exceeds one only if an upgraded classic group had
+    /// overlapping ownership.
     held: BTreeMap<TopicId, BTreeMap<u32, u32>>,
-    /// Since which epoch each member may read what it may, or later: where the log was compacted, since the
-    /// last record about the member.
+    /// The epoch since which each member has owned each of its partitions. After compaction this is
+    /// an upper bound: the epoch of the member's last record.
     given: BTreeMap<String, BTreeMap<(TopicId, u32), i32>>,
     pub(super) timers: Timers,
 }
 
 impl ConsumerGroup {
-    /// A group without members.
+    /// Creates an empty group.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self {
@@ -42,7 +43,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Applies a record of this group. Records of other kinds change nothing.
+    /// Applies a record of this group. Offset and classic-group records are ignored.
     pub fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::ConsumerGroup { value, .. } => {
@@ -84,8 +85,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The log has been replayed: every member has the time of its session, and of what it must give up,
-    /// from now.
+    /// Starts every member's session and revocation timers after the log is replayed.
     pub fn started(&mut self, moment: &Moment<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
@@ -94,7 +94,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Removes members that did not do in time what they had to. The records are for one batch.
+    /// Removes members that missed a deadline. Returns the records, to be written as one batch.
     pub fn expire(&mut self, moment: &Moment<'_>) -> Vec<GroupRecord> {
         let expired: Vec<String> = self.timers.expired(moment.now).into_iter().collect();
         let mut records = Vec::new();
@@ -102,37 +102,37 @@ impl ConsumerGroup {
         records
     }
 
-    /// When [`ConsumerGroup::expire`] has to be called, if nothing comes before.
+    /// Returns when [`ConsumerGroup::expire`] must be called next.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.timers.next()
     }
 
-    /// Its name.
+    /// Returns the group id.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The group epoch. 0: nothing of the group is in the log.
+    /// Returns the group epoch, which is 0 if the group is not in the log.
     #[must_use]
     pub const fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// The members, by id.
+    /// Returns the members, by id.
     #[must_use]
     pub const fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
-    /// What a member shall read.
+    /// Returns a member's target assignment.
     #[must_use]
     pub fn target(&self, member: &str) -> Option<&Partitions> {
         self.targets.get(member)
     }
 
-    /// Where the group stands.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> GroupState {
         let reconciled = |member: &Member| member.current.is_reconciled_to(self.target_epoch);
@@ -147,7 +147,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The records that make this state from nothing.
+    /// Returns the records that recreate the current state.
     #[must_use]
     pub fn records(&self) -> Vec<GroupRecord> {
         let group = || self.name.clone();
@@ -191,8 +191,8 @@ impl ConsumerGroup {
             .collect()
     }
 
-    /// The records that take all of the group out of the log: before it is deleted, or moves to the
-    /// classic protocol. They are not applied.
+    /// Returns the tombstones that remove the group from the log, for a deletion or downgrade. They
+    /// are not applied.
     #[must_use]
     pub fn tombstones(&self) -> Vec<GroupRecord> {
         let removed = |record| match record {
@@ -224,17 +224,17 @@ impl ConsumerGroup {
             },
             other => other,
         };
-        // What refers to members goes before them, and they before the group.
+        // Delete assignments before members, and members before the group.
         self.records().into_iter().rev().map(removed).collect()
     }
 
-    /// Writes a record, and changes the state by it.
+    /// Applies a record and adds it to `records`.
     pub(super) fn write(&mut self, records: &mut Vec<GroupRecord>, record: GroupRecord) {
         self.replay(&record);
         records.push(record);
     }
 
-    /// Removes members, and lets the group's epoch rise once.
+    /// Removes members and bumps the group epoch once.
     pub(super) fn remove_members(
         &mut self,
         moment: &Moment<'_>,
@@ -255,7 +255,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A static member comes back under another id: it has what the one before had.
+    /// Transfers a static member's assignment and target to its new member id.
     pub(super) fn replace_member(
         &mut self,
         old: &str,
@@ -334,7 +334,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// How many members may read a partition.
+    /// Returns the number of members that own a partition.
     pub(super) fn held(&self, topic: TopicId, partition: u32) -> u32 {
         let holders = self
             .held
@@ -343,12 +343,12 @@ impl ConsumerGroup {
         holders.copied().unwrap_or(0)
     }
 
-    /// The epoch since which a member may read a partition, if it may.
+    /// Returns the epoch since which a member has owned a partition, if it does.
     pub(super) fn reads_since(&self, id: &str, partition: &(TopicId, u32)) -> Option<i32> {
         self.given.get(id)?.get(partition).copied()
     }
 
-    /// The member lives: its session begins anew.
+    /// Restarts a member's session timer.
     pub(super) fn renew_session(&mut self, moment: &Moment<'_>, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
@@ -360,7 +360,8 @@ impl ConsumerGroup {
         self.timers.set(id, Duty::Session, moment.after(ms));
     }
 
-    /// What a member must give up, it must give up in time; a classic one too, however often it joins.
+    /// Sets or clears the member's revocation deadline. It also applies to a classic member,
+    /// however often it rejoins.
     pub(super) fn watch_revocation(&mut self, moment: &Moment<'_>, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
@@ -395,7 +396,7 @@ impl ConsumerGroup {
         self.timers.forget(id);
     }
 
-    /// Unless another member has taken the identity since.
+    /// Removes the member's instance id, unless another member has taken it over.
     fn forget_instance(&mut self, id: &str) {
         let instance = self
             .members

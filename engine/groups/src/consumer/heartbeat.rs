@@ -1,4 +1,4 @@
-//! The heartbeat: join, stay, reconcile, leave.
+//! Handles ConsumerGroupHeartbeat: joining, reconciling and leaving.
 
 use millrace_model::{ErrorCode, TopicId};
 
@@ -11,34 +11,34 @@ use super::{
 use crate::record::ConsumerMemberValue;
 use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response};
 
-/// How a member comes to a group, once it has been found that it may.
+/// How a validated member is admitted to the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// It is new.
+    /// The member is new.
     Joins,
-    /// It is known.
+    /// The member already exists.
     Stays,
-    /// It takes the static identity of this member, who is no more.
+    /// The member takes over the instance id of this member and replaces it.
     TakesOver(String),
 }
 
-/// A member that comes, with what it brings. Nothing can fail any more.
+/// A validated join or heartbeat. Applying it cannot fail.
 pub(super) struct Arrival {
     pub(super) member: String,
     pub(super) admission: Admission,
     pub(super) details: ConsumerMemberValue,
-    /// What a regular expression that is new to the group stands for.
+    /// The topics that match the member's regular expression, if it is new to the group.
     pub(super) regex: Option<Vec<String>>,
-    /// What it says that it reads.
+    /// The partitions that the member reports as owned.
     pub(super) owned: Option<Partitions>,
 }
 
 impl ConsumerGroup {
-    /// Serves a heartbeat. `new_member` is the id for a member that joins without one.
+    /// Handles a heartbeat. `new_member` is the id for a member that joins without one.
     ///
     /// # Errors
-    /// As Kafka's; the group is as it was then. A group that stays without members and without an
-    /// epoch need not be kept.
+    /// The same errors as in Kafka. The group is then unchanged, and may be dropped if it has no
+    /// members and no epoch.
     pub fn heartbeat(
         &mut self,
         moment: &Moment<'_>,
@@ -54,13 +54,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the member may commit offsets of these partitions. An epoch that it had before will do as long as it
-    /// may read all of them since then (KIP-1251): a commit that was on its way while the epoch rose is none of
-    /// a member that has lost them.
+    /// Checks that the member may commit offsets for these partitions. An older epoch is accepted
+    /// if the member has owned all of them since then (KIP-1251), so that a commit in flight during
+    /// an epoch bump is not rejected.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownMemberId`], [`ErrorCode::StaleMemberEpoch`], and
-    /// [`ErrorCode::IllegalGeneration`] for a member of the classic protocol.
+    /// [`ErrorCode::UnknownMemberId`] or [`ErrorCode::StaleMemberEpoch`]; a classic member gets
+    /// [`ErrorCode::IllegalGeneration`] instead of the latter.
     pub fn check_commit(
         &self,
         member: &str,
@@ -82,10 +82,11 @@ impl ConsumerGroup {
         self.check_current_epoch(member, epoch)
     }
 
-    /// Whether the member may read offsets. Who names no member, and no epoch, may.
+    /// Checks that the member may fetch offsets. A request without a member id and epoch always
+    /// may.
     ///
     /// # Errors
-    /// As [`ConsumerGroup::check_commit`], of the present epoch alone.
+    /// As for [`ConsumerGroup::check_commit`], but only the current epoch is accepted.
     pub fn check_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), Failure> {
         match member {
             None if epoch < 0 => Ok(()),
@@ -123,7 +124,7 @@ impl ConsumerGroup {
             self.timers.clear(id, Duty::Sync);
         }
         let current = &self.members[id].current;
-        // A member that names the epoch before has missed an answer.
+        // A member that sends its previous epoch has missed a response.
         let missed = request.member_epoch < before.current.epoch;
         let news = current.assigned != before.current.assigned;
         let response = Response::ConsumerHeartbeat {
@@ -136,8 +137,8 @@ impl ConsumerGroup {
         Ok(Outcome { response, records })
     }
 
-    /// Takes the member in, raises the epoch if need be, computes the target if need be, and leads the
-    /// member one step towards it. Sets its timers.
+    /// Admits the member, bumps the epoch and recomputes the target if needed, reconciles the
+    /// member by one step, and sets its timers.
     pub(super) fn admit_and_reconcile(
         &mut self,
         moment: &Moment<'_>,
@@ -239,7 +240,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether one more member fits.
+    /// Checks that the group has room for another member.
     pub(super) fn check_room(&self, moment: &Moment<'_>) -> Result<(), Failure> {
         let max = moment.settings.consumer_max_size;
         match self.members.len() < max as usize {
@@ -251,7 +252,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Who the one that comes is so far.
+    /// Returns the existing state of the arriving member, if any.
     pub(super) fn arriving(&self, id: &str, admission: &Admission) -> Option<&Member> {
         match admission {
             Admission::Joins => None,
@@ -271,7 +272,8 @@ impl ConsumerGroup {
         Ok(left(request, records))
     }
 
-    /// What it was to give up is free now; what it has is kept for it until its session ends.
+    /// Handles a static member that leaves temporarily. Partitions pending revocation are released,
+    /// and its assignment is kept until its session expires.
     fn leave_for_a_while(
         &mut self,
         moment: &Moment<'_>,
@@ -293,7 +295,7 @@ impl ConsumerGroup {
         Ok(left(request, records))
     }
 
-    /// The member of this id, who must have the instance id if there is one.
+    /// Validates a member id and, if given, its instance id. Returns the member id.
     pub(super) fn identify(&self, id: &str, instance: Option<&str>) -> Result<String, Failure> {
         let Some(instance) = instance else {
             return match self.members.contains_key(id) {
@@ -325,8 +327,8 @@ impl ConsumerGroup {
     }
 }
 
-/// A member that comes again with epoch 0 has given all up. One that names the epoch before, and reads
-/// nothing but what it may, has missed an answer.
+/// Validates the member's epoch. Epoch 0 means that it has given up all partitions. The previous
+/// epoch means a missed response and is accepted if the member owns only assigned partitions.
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Result<(), Failure> {
     let Current {
         epoch: current,
@@ -346,7 +348,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
     }
 }
 
-/// What the member has said of itself by now.
+/// Merges the request's fields into the member's previous metadata.
 fn described(
     before: &ConsumerMemberValue,
     client: &Client,

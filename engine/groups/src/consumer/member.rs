@@ -1,4 +1,4 @@
-//! A member: how it described itself, and how far it has come towards its target.
+//! A consumer-protocol member: its metadata and its current assignment.
 
 use super::{LEAVE_STATIC_EPOCH, Partitions};
 use crate::Client;
@@ -7,35 +7,36 @@ use crate::record::{ConsumerMemberValue, CurrentMemberValue, MemberState};
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// How it described itself. **Invariant:** names are sorted, each once; no regex is empty.
+    /// The member's metadata. **Invariant:** topic names are sorted and unique, and the regex is
+    /// not empty.
     pub details: ConsumerMemberValue,
-    /// How far it has come.
+    /// The member's current assignment.
     pub current: Current,
 }
 
-/// How far a member has come towards its target.
+/// A member's current assignment and reconciliation state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Current {
-    /// Its epoch: that of the last target that it came to, or on its way there.
+    /// The member epoch: that of the last target it reached, or an intermediate one.
     pub epoch: i32,
-    /// The epoch before. A member that names it has missed an answer.
+    /// The previous epoch. A member that sends it has missed a response.
     pub previous_epoch: i32,
-    /// Where it stands.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// What it may read.
+    /// The assigned partitions.
     pub assigned: Partitions,
-    /// What it must give up, and may read until it says that it has.
+    /// Partitions that the member must revoke. It owns them until it confirms the revocation.
     pub pending_revocation: Partitions,
 }
 
 impl Member {
-    /// Whether it speaks the classic protocol.
+    /// Returns whether the member uses the classic protocol.
     #[must_use]
     pub const fn is_classic(&self) -> bool {
         self.details.classic.is_some()
     }
 
-    /// Whether it is a static member that has left for a while.
+    /// Returns whether this is a static member that has left temporarily.
     #[must_use]
     pub const fn is_away(&self) -> bool {
         self.current.epoch == LEAVE_STATIC_EPOCH
@@ -43,7 +44,7 @@ impl Member {
 }
 
 impl Default for Member {
-    /// One of which nothing is known yet.
+    /// Returns a member with no metadata or assignment.
     fn default() -> Self {
         Self {
             details: nobody(),
@@ -52,7 +53,7 @@ impl Default for Member {
     }
 }
 
-/// A description without content.
+/// Returns empty member metadata.
 pub(super) fn nobody() -> ConsumerMemberValue {
     ConsumerMemberValue {
         instance: None,
@@ -67,13 +68,13 @@ pub(super) fn nobody() -> ConsumerMemberValue {
 }
 
 impl Current {
-    /// Whether it reads all that the target of this epoch gives it, and nothing else.
+    /// Returns whether the assignment equals the target of `epoch`.
     #[must_use]
     pub fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// From a record.
+    /// Converts from a record value.
     pub(super) fn from_value(value: &CurrentMemberValue) -> Self {
         Self {
             epoch: value.epoch,
@@ -84,7 +85,7 @@ impl Current {
         }
     }
 
-    /// As a record.
+    /// Converts to a record value.
     pub(super) fn to_value(&self) -> CurrentMemberValue {
         CurrentMemberValue {
             epoch: self.epoch,
@@ -97,7 +98,7 @@ impl Current {
 }
 
 impl Default for Current {
-    /// Epoch 0, nothing to read.
+    /// Returns an empty assignment at epoch 0.
     fn default() -> Self {
         Self {
             epoch: 0,

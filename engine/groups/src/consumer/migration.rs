@@ -1,8 +1,8 @@
-//! Moving a whole group from one protocol to the other, as plain data on the classic side.
+//! Migrates a group between the protocols. The classic side is represented as plain data.
 //!
-//! Upwards, when the first member of the broker-driven protocol comes to a classic group: what members read is
-//! their assignment and their target, and their generation is their epoch. Downwards, when the last such member is
-//! gone: the others go on as a classic group, which has to rebalance.
+//! A classic group is upgraded when the first consumer-protocol member joins. Each member's
+//! partitions become its assignment and its target, and the generation becomes its epoch. The group
+//! is downgraded when the last such member leaves, and must then rebalance as a classic group.
 
 use bytes::Bytes;
 use millrace_model::ErrorCode;
@@ -19,39 +19,40 @@ use crate::{Client, Failure, GroupRecord, MigrationPolicy};
 /// A classic group of consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicPlain {
-    /// Its generation.
+    /// The generation.
     pub generation: i32,
-    /// Its members.
+    /// The members.
     pub members: Vec<ClassicMemberPlain>,
 }
 
-/// A member of it.
+/// A member of a classic group of consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMemberPlain {
-    /// Its id.
+    /// The member id.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Who it is.
+    /// The client's id and host.
     pub client: Client,
-    /// Milliseconds.
+    /// The rebalance timeout.
     pub rebalance_timeout_ms: i32,
-    /// Milliseconds.
+    /// The session timeout.
     pub session_timeout_ms: i32,
-    /// Assignors with the member's metadata for each, the preferred one (upwards: the group's) first.
+    /// Assignors with the member's metadata for each. The preferred one comes first; in an upgrade,
+    /// that is the group's assignor.
     pub protocols: Vec<(String, Bytes)>,
-    /// What it reads.
+    /// The encoded assignment.
     pub assignment: Bytes,
 }
 
 impl MigrationPolicy {
-    /// Whether a classic group may become one of the broker-driven protocol.
+    /// Returns whether a classic group may be upgraded to the consumer protocol.
     #[must_use]
     pub const fn allows_upgrade(self) -> bool {
         matches!(self, Self::Bidirectional | Self::Upgrade)
     }
 
-    /// Whether a group of the broker-driven protocol may become a classic one.
+    /// Returns whether a consumer-protocol group may be downgraded to the classic protocol.
     #[must_use]
     pub const fn allows_downgrade(self) -> bool {
         matches!(self, Self::Bidirectional | Self::Downgrade)
@@ -59,13 +60,14 @@ impl MigrationPolicy {
 }
 
 impl ConsumerGroup {
-    /// A classic group as one of the broker-driven protocol, and the records that make it. Those that take
-    /// the classic group out of the log go before them, and joins and syncs that wait there are answered
-    /// with [`ErrorCode::RebalanceInProgress`]. To be thrown away if what caused it fails.
+    /// Upgrades a classic group and returns the new group with its records. The caller writes the
+    /// classic group's tombstone first and fails its pending joins and syncs with
+    /// [`ErrorCode::RebalanceInProgress`]. If the triggering request fails, the caller discards the
+    /// result.
     ///
     /// # Errors
-    /// [`ErrorCode::GroupIdNotFound`], as Kafka says it: the policy forbids it, there are too many
-    /// members, or their metadata is damaged.
+    /// [`ErrorCode::GroupIdNotFound`], as in Kafka, if the policy forbids the upgrade, the group
+    /// has too many members or their metadata is malformed.
     pub fn from_classic(
         moment: &Moment<'_>,
         name: &str,
@@ -84,14 +86,15 @@ impl ConsumerGroup {
             return Err(refuse("it has more members than group.consumer.max.size"));
         }
         let mut group = Self::new(name);
-        // 0 is no epoch of a member. A group that never came to a generation has given none to anybody.
+        // 0 is not a valid member epoch. A group at generation 0 has not issued a generation to any
+        // member.
         let generation = classic.generation.max(1);
         for member in &classic.members {
             group
                 .take_classic(moment, generation, member)
                 .map_err(|error| refuse(&error.to_string()))?;
         }
-        // The hash is unknown: the next change of topics, or of members, computes it.
+        // The hash is unknown until the next change of topics or members computes it.
         group.replay(&GroupRecord::ConsumerGroup {
             group: name.to_owned(),
             value: Some(ConsumerGroupValue {
@@ -105,8 +108,8 @@ impl ConsumerGroup {
         Ok((group, records))
     }
 
-    /// Whether the group has to move to the classic protocol: all who are left speak that, and it may. To be
-    /// asked after every change of members.
+    /// Returns whether the group must be downgraded: only classic members remain, and the settings
+    /// allow it. Call this after every membership change.
     #[must_use]
     pub fn should_downgrade(&self, moment: &Moment<'_>) -> bool {
         !self.members.is_empty()
@@ -115,8 +118,9 @@ impl ConsumerGroup {
             && moment.settings.migration.allows_downgrade()
     }
 
-    /// The group as a classic one, which has to rebalance, and the records that take this one out of the log.
-    /// Each member has what it reads now, never what another may still read.
+    /// Returns the group as a classic group, which must rebalance, and the tombstones for this
+    /// group. Each member keeps its current assignment, never a partition that another may still
+    /// own.
     #[must_use]
     pub fn to_classic(&self, moment: &Moment<'_>) -> (ClassicPlain, Vec<GroupRecord>) {
         let members = self.members.iter().filter_map(|(id, member)| {
@@ -133,8 +137,8 @@ impl ConsumerGroup {
             })
         });
         let plain = ClassicPlain {
-            // The epoch that members who are up to date have as their generation: they must not be told that
-            // they have lost what they read. The group's own epoch has risen with whoever left, and nobody has it.
+            // Up-to-date members have the target epoch as their generation and must not be fenced.
+            // The group epoch was bumped when the last member left, so no member has it.
             generation: self.target_epoch,
             members: members.collect(),
         };

@@ -1,20 +1,22 @@
-//! The broker-driven protocol of consumer groups (KIP-848): one group as a machine.
+//! The state machine for one group of the consumer protocol (KIP-848).
 //!
-//! A group moves in three steps. Its *epoch* rises when members or what they subscribe to change. The
-//! *target assignment* is computed for that epoch by an [`assignor`]. Then each member is led from what it
-//! reads to its target by its own heartbeats: first it gives up, then it says that it has, then it is given
-//! what others have given up. Nobody waits for anybody but for the very partitions that the other holds.
+//! A rebalance has three steps. The group *epoch* is bumped when members or subscriptions change.
+//! An [`assignor`] computes the *target assignment* for that epoch. Each member then reconciles
+//! through its own heartbeats: it revokes partitions, confirms the revocation, and receives
+//! partitions that others have released. A member waits only for the specific partitions that it
+//! needs.
 //!
-//! **Invariant:** the durable state is a function of the group's records. Every change is written as
-//! records first, and these change the state by the same [`ConsumerGroup::replay`] that reads the log.
-//! **Invariant:** a request that fails changes nothing.
-//! **Invariant:** no partition is given to a member while another may still read it: until that one has said
-//! that it does not, or has been fenced.
+//! **Invariant:** the durable state is a function of the group's records. Every change is expressed
+//! as records, which are applied by the same [`ConsumerGroup::replay`] that reads the log.
+//! **Invariant:** a failed request changes nothing.
+//! **Invariant:** a partition is not assigned until its previous owner has confirmed the revocation
+//! or has been fenced.
 //!
-//! After a replay, and whenever topics change, the coordinator calls [`ConsumerGroup::started`] and
-//! [`ConsumerGroup::topics_changed`]. A response may be given when the group's last records are durable.
+//! The coordinator calls [`ConsumerGroup::started`] after a replay, and
+//! [`ConsumerGroup::topics_changed`] then and whenever topics change. A response may be sent once
+//! the group's latest records are durable.
 //!
-//! Absent here: the coordinator's tickets and writes, committed offsets, which group there is.
+//! This module does not handle tickets, writes, committed offsets or the lookup of groups.
 
 pub mod assignor;
 mod classic;
@@ -52,31 +54,31 @@ use crate::{Failure, GroupRecord, GroupSettings, Response, TopicsImage};
 pub const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves.
 pub const LEAVE_EPOCH: i32 = -1;
-/// The epoch with which a static member leaves for a while, and which it has until it is back.
+/// The epoch with which a static member leaves temporarily, and which it keeps until it returns.
 pub const LEAVE_STATIC_EPOCH: i32 = -2;
 
-/// What holds at the moment of a request.
+/// The context in which a request is handled.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment<'a> {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
-    /// The topics.
+    /// The topic metadata.
     pub topics: &'a TopicsImage,
     /// The broker's settings.
     pub settings: &'a GroupSettings,
 }
 
-/// What came of a request: the answer, and the records that the group has already applied to itself.
+/// The result of a request: the response, and the records that the group has already applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// To be given when the records are durable.
+    /// The response, to be sent once the records are durable.
     pub response: Response,
-    /// One batch; empty where nothing changed.
+    /// The records, to be written as one batch. Empty if nothing changed.
     pub records: Vec<GroupRecord>,
 }
 
 impl Moment<'_> {
-    /// The time so many milliseconds later.
+    /// Returns the time `ms` milliseconds from now.
     fn after(&self, ms: i64) -> Timestamp {
         Timestamp(self.now.0.saturating_add(ms.max(0)))
     }

@@ -6,20 +6,20 @@ use millrace_model::TopicId;
 
 use crate::OwnedPartitions;
 
-/// Partitions by topic.
+/// A set of partitions, grouped by topic.
 ///
-/// **Invariant:** no topic is without partitions, so equal sets are equal values.
+/// **Invariant:** no topic has an empty set, so equal sets compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partitions(BTreeMap<TopicId, BTreeSet<u32>>);
 
 impl Partitions {
-    /// None.
+    /// Creates an empty set.
     #[must_use]
     pub const fn new() -> Self {
         Self(BTreeMap::new())
     }
 
-    /// From the form of requests and records; what is named twice counts once.
+    /// Converts from the list form of requests and records, ignoring duplicates.
     #[must_use]
     pub fn from_list(list: &[OwnedPartitions]) -> Self {
         list.iter()
@@ -27,7 +27,7 @@ impl Partitions {
             .collect()
     }
 
-    /// In the form of responses and records, sorted.
+    /// Converts to the sorted list form of responses and records.
     #[must_use]
     pub fn to_list(&self) -> Vec<OwnedPartitions> {
         let owned = |(topic, partitions): (&TopicId, &BTreeSet<u32>)| OwnedPartitions {
@@ -37,12 +37,12 @@ impl Partitions {
         self.0.iter().map(owned).collect()
     }
 
-    /// Adds one. False: it is there already.
+    /// Adds a partition. Returns false if it was already present.
     pub fn insert(&mut self, topic: TopicId, partition: u32) -> bool {
         self.0.entry(topic).or_default().insert(partition)
     }
 
-    /// Removes one. False: it is not there.
+    /// Removes a partition. Returns false if it was not present.
     pub fn remove(&mut self, topic: TopicId, partition: u32) -> bool {
         let Some(partitions) = self.0.get_mut(&topic) else {
             return false;
@@ -54,7 +54,7 @@ impl Partitions {
         removed
     }
 
-    /// Whether it is there.
+    /// Returns whether the set contains the partition.
     #[must_use]
     pub fn contains(&self, topic: TopicId, partition: u32) -> bool {
         self.0
@@ -62,33 +62,33 @@ impl Partitions {
             .is_some_and(|partitions| partitions.contains(&partition))
     }
 
-    /// How many there are.
+    /// Returns the number of partitions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.values().map(BTreeSet::len).sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All, sorted.
+    /// Iterates over the partitions in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = (TopicId, u32)> + '_ {
         self.0
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
     }
 
-    /// By topic, sorted.
+    /// Iterates over the topics and their partitions in sorted order.
     pub fn by_topic(&self) -> impl Iterator<Item = (TopicId, &BTreeSet<u32>)> {
         self.0
             .iter()
             .map(|(topic, partitions)| (*topic, partitions))
     }
 
-    /// Those that the other has too.
+    /// Returns the partitions that are also in `other`.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         self.iter()
@@ -96,7 +96,7 @@ impl Partitions {
             .collect()
     }
 
-    /// Those that the other does not have.
+    /// Returns the partitions that are not in `other`.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         self.iter()
@@ -104,13 +104,13 @@ impl Partitions {
             .collect()
     }
 
-    /// Whether both have one.
+    /// Returns whether the sets have a partition in common.
     #[must_use]
     pub fn intersects(&self, other: &Self) -> bool {
         self.iter().any(|(t, p)| other.contains(t, p))
     }
 
-    /// Whether the other has all of these.
+    /// Returns whether `other` contains all of these partitions.
     #[must_use]
     pub fn is_subset(&self, other: &Self) -> bool {
         self.iter().all(|(t, p)| other.contains(t, p))

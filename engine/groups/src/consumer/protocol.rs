@@ -1,7 +1,7 @@
-//! The blobs that consumers of the classic protocol hand each other through the broker: what they subscribe
-//! to, and what they are assigned. Versions 0 to 3, a later one reads as 3.
+//! The subscription and assignment blobs that classic consumers exchange through the broker.
+//! Versions 0 to 3 are supported; later versions are read as 3.
 //!
-//! Absent here: the assignors' own data within them, which the broker only passes on.
+//! The assignors' user data is not decoded, because the broker only forwards it.
 
 use ::bytes::Bytes;
 
@@ -14,39 +14,39 @@ const FIRST_WITH_GENERATION: i16 = 2;
 const FIRST_WITH_RACK: i16 = 3;
 const LAST: i16 = 3;
 
-/// What a member subscribes to.
+/// A member's subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerProtocolSubscription {
-    /// The blob's version. An assignment for this member has the same.
+    /// The blob's version. The member's assignment uses the same version.
     pub version: i16,
-    /// Names.
+    /// The subscribed topic names.
     pub topics: Vec<String>,
-    /// What it reads now, by name (version 1 and later). Members of older versions give up all
-    /// before they join.
+    /// The owned partitions, by topic name (version 1 and later). Older members revoke all
+    /// partitions before they join.
     pub owned: Vec<(String, Vec<u32>)>,
     /// `client.rack` (version 3 and later).
     pub rack: Option<String>,
 }
 
-/// What a member is assigned.
+/// A member's assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerProtocolAssignment {
     /// The blob's version.
     pub version: i16,
-    /// Partitions by name.
+    /// The partitions, by topic name.
     pub partitions: Vec<(String, Vec<u32>)>,
 }
 
-/// Why a blob cannot be read. The client is at fault, and a retry does not help.
+/// An error in decoding a blob. The client is at fault, and a retry does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumerProtocolError {
-    /// A length, a number or a text is wrong.
+    /// A length, number or string is invalid.
     #[error("the consumer's metadata is damaged: its lengths or numbers do not hold")]
     Malformed,
-    /// The version is below 0.
+    /// The version is negative.
     #[error("the consumer's metadata has version {0}; versions start at 0")]
     Version(i16),
-    /// More names than a member may subscribe to, or one that no topic can have.
+    /// There are too many topics, or a topic name has an invalid length.
     #[error(
         "a consumer names {MAX_SUBSCRIBED_TOPICS} topics at most, each of 1 to {MAX_TOPIC_NAME_LEN} bytes"
     )]
@@ -60,10 +60,10 @@ impl From<RecordError> for ConsumerProtocolError {
 }
 
 impl ConsumerProtocolSubscription {
-    /// Reads a blob.
+    /// Decodes a subscription.
     ///
     /// # Errors
-    /// See [`ConsumerProtocolError`].
+    /// A [`ConsumerProtocolError`] if the blob is malformed or exceeds the limits.
     pub fn decode(blob: &[u8]) -> Result<Self, ConsumerProtocolError> {
         let (version, mut reader) = versioned(blob)?;
         let topics = reader.array_of(Reader::string)?;
@@ -86,7 +86,7 @@ impl ConsumerProtocolSubscription {
         Ok(subscription)
     }
 
-    /// Writes a blob, without data of an assignor and with generation -1. For tests and clients.
+    /// Encodes the subscription, with no user data and generation -1. For tests and clients.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::new(self.version, Form::Classic);
@@ -107,10 +107,10 @@ impl ConsumerProtocolSubscription {
 }
 
 impl ConsumerProtocolAssignment {
-    /// Reads a blob. An empty one assigns nothing.
+    /// Decodes an assignment. An empty blob is an empty assignment.
     ///
     /// # Errors
-    /// See [`ConsumerProtocolError`].
+    /// A [`ConsumerProtocolError`] if the blob is malformed or exceeds the limits.
     pub fn decode(blob: &[u8]) -> Result<Self, ConsumerProtocolError> {
         if blob.is_empty() {
             return Ok(Self::default());
@@ -122,7 +122,7 @@ impl ConsumerProtocolAssignment {
         })
     }
 
-    /// Writes a blob.
+    /// Encodes the assignment.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::new(self.version, Form::Classic);

@@ -1,24 +1,27 @@
-//! One member's step from what it reads to its target (KIP-848, "Member State Machine").
+//! Reconciles a member's assignment with its target, one step at a time (KIP-848, "Member State
+//! Machine").
 //!
-//! First it gives up what it must (its epoch stays), then it says so, then it has the target's epoch and
-//! whatever of the target is free. What others hold it is given by a later step.
+//! The member first revokes partitions at its old epoch. After it confirms, it moves to the target
+//! epoch and gets the target partitions that are free. Partitions that others still own follow in
+//! later steps.
 
 use millrace_model::TopicId;
 
 use super::{Current, Partitions};
 use crate::record::MemberState;
 
-/// Where a member shall come to.
+/// The target of a member's reconciliation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Goal<'a> {
     /// The epoch of the target assignment.
     pub(super) epoch: i32,
-    /// What the member shall read.
+    /// The member's target assignment.
     pub(super) target: &'a Partitions,
 }
 
-/// The member after its next step; equal to `current` where it has to wait. `owned` is what it says that it
-/// reads, if it says so. `held` says how many members may read a partition, this one included.
+/// Returns the member's state after one step, which equals `current` if it must wait. `owned` holds
+/// the partitions it reported, if any. `held` returns the number of owners of a partition,
+/// including this member.
 pub(super) fn reconcile(
     current: &Current,
     goal: Goal<'_>,
@@ -30,7 +33,7 @@ pub(super) fn reconcile(
         MemberState::UnrevokedPartitions if still_reads(owned, &current.pending_revocation) => {
             current.clone()
         }
-        // What was pending is given up: that is the next epoch's beginning.
+        // The pending revocation is confirmed, which starts the next epoch.
         MemberState::UnrevokedPartitions => step(current, current.epoch + 1, goal, owned, held),
         MemberState::Stable | MemberState::UnreleasedPartitions => {
             step(current, current.epoch, goal, owned, held)
@@ -77,7 +80,7 @@ fn step(
     }
 }
 
-/// A member that says nothing of what it reads is believed to read it all.
+/// A member that does not report its partitions is assumed to still own them.
 fn still_reads(owned: Option<&Partitions>, revoked: &Partitions) -> bool {
     owned.is_none_or(|owned| owned.intersects(revoked))
 }
@@ -166,7 +169,7 @@ mod tests {
         let again = run(&asked, 4, &[1, 2], Some(&[0, 1]), &[]);
         assert_eq!(again.state, MemberState::UnrevokedPartitions);
         assert_eq!((again.epoch, &again.pending_revocation), (2, &set(&[0])));
-        // What it gave up it may have again at once, for nobody else was given it.
+        // A revoked partition can be returned immediately because no other member received it.
         let done = run(&again, 4, &[1, 2], Some(&[1]), &[]);
         assert_eq!((done.epoch, &done.assigned), (4, &set(&[1, 2])));
     }

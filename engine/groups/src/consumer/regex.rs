@@ -1,7 +1,7 @@
-//! What a regular expression stands for: the topics whose whole name matches.
+//! Resolves a regular expression to the topics whose whole name matches.
 //!
-//! The syntax is that of RE2, as Kafka's, in its ASCII part: names of topics are ASCII. Matching takes time
-//! linear in the names, whatever the expression; its program is bounded.
+//! The syntax is RE2, as in Kafka, restricted to ASCII because topic names are ASCII. Matching is
+//! linear in the length of the names, and the compiled size is bounded.
 
 use millrace_model::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
@@ -10,15 +10,15 @@ use super::failure;
 use super::limits::{INTERNAL_TOPICS, MAX_REGEX_LEN, MAX_REGEX_NESTING, MAX_REGEX_PROGRAM};
 use crate::{Failure, TopicsImage};
 
-/// The topics that the expression stands for, sorted.
+/// Returns the matching topics, sorted.
 ///
 /// # Errors
-/// [`ErrorCode::InvalidRegularExpression`].
+/// [`ErrorCode::InvalidRegularExpression`] if the expression is invalid or too large.
 pub(super) fn resolve(expression: &str, topics: &TopicsImage) -> Result<Vec<String>, Failure> {
     matching(expression, topics.by_name.keys())
 }
 
-/// As [`resolve`], given what the expression has matched before and the topics that are new since.
+/// Like [`resolve`], but starts from the `known` matches and tests only the `new` topics.
 pub(super) fn update(
     expression: &str,
     known: &[String],
@@ -54,11 +54,12 @@ fn compile(expression: &str) -> Result<Regex, Failure> {
             format!("a regular expression has {MAX_REGEX_LEN} bytes at most, not {len}"),
         ));
     }
-    // By itself first: brackets that only close what is put around it would change its meaning.
+    // Compile the bare expression first: unbalanced parentheses could otherwise escape the
+    // anchoring group.
     build(expression)
         .and_then(|_| build(&format!("^(?:{expression})$")))
         .map_err(|error| {
-            // What is wrong stands in the last line, below a drawing of where.
+            // The last line holds the message; the lines above it mark the position.
             let error = error.to_string();
             let what = error.lines().last().unwrap_or_default();
             failure(

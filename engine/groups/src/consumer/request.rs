@@ -1,4 +1,5 @@
-//! Whether a heartbeat is one at all, whatever the group: Kafka's rules, and this broker's limits.
+//! Validates a heartbeat against Kafka's rules and this broker's limits, independently of the
+//! group.
 
 use millrace_model::ErrorCode;
 
@@ -6,8 +7,11 @@ use super::limits::{MAX_ID_LEN, MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_NAME_LEN};
 use super::{JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, failure};
 use crate::{AssignorName, ConsumerHeartbeat, Failure, GroupSettings};
 
+/// Validates a heartbeat's fields.
+///
 /// # Errors
-/// [`ErrorCode::InvalidRequest`], or [`ErrorCode::UnsupportedAssignor`] with those that there are.
+/// [`ErrorCode::InvalidRequest`], or [`ErrorCode::UnsupportedAssignor`] with the supported
+/// assignors in the message.
 pub(super) fn check(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Result<(), Failure> {
     check_ids(request)?;
     match request.member_epoch {
@@ -27,7 +31,7 @@ pub(super) fn check(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Re
     check_assignor(request, settings)
 }
 
-/// Whether it says all that a member can say: then it wants to hear all too.
+/// Returns whether this is a full heartbeat, which requires the full assignment in the response.
 pub(super) const fn is_full(request: &ConsumerHeartbeat) -> bool {
     let subscribes = request.subscribed_topics.is_some() || request.subscribed_regex.is_some();
     request.member_epoch == JOIN_EPOCH

@@ -1,4 +1,4 @@
-//! What a group subscribes to: names, and what its regular expressions stand for.
+//! A group's subscriptions: topic names and resolved regular expressions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,20 +10,20 @@ use super::{ConsumerGroup, Member, Moment, failure, regex};
 use crate::record::{ConsumerGroupValue, ConsumerMemberValue, RegexValue};
 use crate::{Failure, GroupRecord, TopicsImage};
 
-/// What a member says that it subscribes to.
+/// A member's subscription: topic names and an optional regular expression.
 type Spoken<'a> = (&'a [String], Option<&'a str>);
 
 impl ConsumerGroup {
-    /// Topics have come, grown or gone. Where that concerns this group its epoch rises, and the next
-    /// heartbeat of any member computes the target anew. To be called after a replay too.
+    /// Handles created, expanded or deleted topics. If the group is affected, its epoch is bumped
+    /// and the next heartbeat recomputes the target. Call this after a replay too.
     pub fn topics_changed(&mut self, moment: &Moment<'_>) -> Vec<GroupRecord> {
         self.resolve_again(moment, |expression, _| {
             regex::resolve(expression, moment.topics)
         })
     }
 
-    /// As [`Self::topics_changed`], if `new` includes every topic that was created since the previous call. Regular expressions
-    /// are then matched against these only.
+    /// Like [`Self::topics_changed`], but matches regular expressions only against `new`, which
+    /// must include every topic created since the previous call.
     pub(crate) fn topics_changed_by(
         &mut self,
         moment: &Moment<'_>,
@@ -34,7 +34,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// `resolve` gets each expression with the topics that it has matched so far.
+    /// `resolve` receives each expression with the topics that it has matched so far.
     fn resolve_again(
         &mut self,
         moment: &Moment<'_>,
@@ -43,8 +43,8 @@ impl ConsumerGroup {
         let mut records = Vec::new();
         let expressions: Vec<String> = self.regexes.keys().cloned().collect();
         for expression in expressions {
-            // It compiled when it was subscribed to; if a later version of the broker is stricter,
-            // it stands for what it stood for.
+            // The expression compiled when it was subscribed to. If a later broker version rejects
+            // it, it keeps its previous matches.
             if let Ok(topics) = resolve(&expression, &self.regexes[&expression].topics) {
                 self.write_regex(moment, expression, topics, &mut records);
             }
@@ -55,7 +55,7 @@ impl ConsumerGroup {
         records
     }
 
-    /// Whether a member subscribes to the topic.
+    /// Returns whether any member subscribes to the topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| {
@@ -69,7 +69,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The next epoch, with a hash of what is known of the subscribed topics.
+    /// Bumps the group epoch and stores the metadata hash of the subscribed topics.
     pub(super) fn raise_epoch(&mut self, topics: &TopicsImage, records: &mut Vec<GroupRecord>) {
         let raised = GroupRecord::ConsumerGroup {
             group: self.name.clone(),
@@ -81,10 +81,10 @@ impl ConsumerGroup {
         self.write(records, raised);
     }
 
-    /// What a member's regular expression stands for, unless the group knows. Changes nothing.
+    /// Resolves a member's regular expression if it is new to the group. Does not change the group.
     ///
     /// # Errors
-    /// It is none, or one too many.
+    /// The expression is invalid, or the group has too many expressions.
     pub(super) fn resolve_new(
         &self,
         details: &ConsumerMemberValue,
@@ -105,7 +105,7 @@ impl ConsumerGroup {
         regex::resolve(expression, moment.topics).map(Some)
     }
 
-    /// Writes what an expression stands for, if that is new.
+    /// Writes an expression's matching topics if they changed.
     pub(super) fn write_regex(
         &mut self,
         moment: &Moment<'_>,
@@ -128,7 +128,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Expressions that no member has any more.
+    /// Removes expressions that no member uses.
     pub(super) fn drop_unused_regexes(&mut self, records: &mut Vec<GroupRecord>) {
         let members = self.members.values();
         let used: BTreeSet<&String> = members
@@ -150,7 +150,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// What each member subscribes to, as far as it exists. Those that say the same share it.
+    /// Returns each member's subscribed topics that exist. Members with equal subscriptions share
+    /// the set.
     pub(super) fn subscriptions(
         &self,
         topics: &TopicsImage,
@@ -172,8 +173,8 @@ impl ConsumerGroup {
         subscriptions
     }
 
-    /// FNV-1a over all topics that the group subscribes to and that exist. Never 0, which
-    /// stands for unknown.
+    /// Returns the FNV-1a hash of the existing subscribed topics. It is never 0, which means
+    /// unknown.
     fn subscription_hash(&self, topics: &TopicsImage) -> i64 {
         let spoken: BTreeSet<Spoken<'_>> = self.members.values().map(spoken).collect();
         let names: BTreeSet<&str> = spoken.into_iter().flat_map(|s| self.names_of(s)).collect();

@@ -1,11 +1,11 @@
-//! The target assignment: what each member shall read at an epoch.
+//! Computes the target assignment for a group epoch.
 
 use super::assignor::{MemberSpec, Spec, assign};
 use super::{ConsumerGroup, Member, Moment};
 use crate::{AssignorName, GroupRecord, GroupSettings, TopicsImage};
 
 impl ConsumerGroup {
-    /// Computes the target for the group's epoch, unless it has been.
+    /// Computes the target assignment if it is behind the group epoch.
     pub(super) fn retarget(&mut self, moment: &Moment<'_>, records: &mut Vec<GroupRecord>) {
         if self.epoch <= self.target_epoch {
             return;
@@ -21,13 +21,14 @@ impl ConsumerGroup {
         self.write(records, epoch);
     }
 
-    /// The assignor that most members ask for, of those that the broker has; else its default.
+    /// Returns the configured assignor that most members request, or the default.
     pub(super) fn assignor(&self, settings: &GroupSettings) -> AssignorName {
         let asks = |member: &Member, assignor: AssignorName| {
             member.details.assignor.as_deref() == Some(assignor.name())
         };
         let votes = |assignor| self.members.values().filter(|m| asks(m, assignor)).count();
-        // Of equals `max_by_key` takes the last one, and the first one of the settings shall win.
+        // `max_by_key` returns the last of equal elements, but the first configured assignor must
+        // win ties.
         let known = settings.consumer_assignors.iter().rev().copied();
         known
             .max_by_key(|assignor| votes(*assignor))

@@ -1,19 +1,19 @@
-//! When members are fenced unless they do something before. Not durable: all begin anew after a replay.
+//! Deadlines after which members are fenced. They are not durable and restart after a replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::Timestamp;
 
-/// What a member must do in time.
+/// An action that a member must complete before a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Duty {
     /// Send any heartbeat.
     Session,
-    /// Give up what it must.
+    /// Revoke partitions.
     Revoke,
-    /// Classic: join again after it was told that the group rebalances.
+    /// Classic member: rejoin after being notified of a rebalance.
     Join,
-    /// Classic: sync after it joined.
+    /// Classic member: sync after joining.
     Sync,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Sets a deadline, in place of the one before.
+    /// Sets a deadline, replacing any previous one.
     pub(super) fn set(&mut self, member: &str, duty: Duty, at: Timestamp) {
         let duties = self.by_member.entry(member.to_owned()).or_default();
         if let Some(before) = duties.insert(duty, at) {
@@ -36,7 +36,7 @@ impl Timers {
         self.due.insert((at, member.to_owned(), duty));
     }
 
-    /// Sets a deadline unless there is one.
+    /// Sets a deadline unless one is already set.
     pub(super) fn set_if_absent(&mut self, member: &str, duty: Duty, at: Timestamp) {
         let duties = self.by_member.get(member);
         if !duties.is_some_and(|duties| duties.contains_key(&duty)) {
@@ -44,7 +44,7 @@ impl Timers {
         }
     }
 
-    /// The duty is done.
+    /// Clears a deadline.
     pub(super) fn clear(&mut self, member: &str, duty: Duty) {
         let duties = self.by_member.get_mut(member);
         if let Some(at) = duties.and_then(|duties| duties.remove(&duty)) {
@@ -52,19 +52,19 @@ impl Timers {
         }
     }
 
-    /// The member is gone.
+    /// Clears all deadlines of a member.
     pub(super) fn forget(&mut self, member: &str) {
         for (duty, at) in self.by_member.remove(member).into_iter().flatten() {
             self.due.remove(&(at, member.to_owned(), duty));
         }
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub(super) fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, ..)| *at)
     }
 
-    /// Members with a deadline that is not after `now`, sorted, each once.
+    /// Returns the members with a deadline at or before `now`.
     pub(super) fn expired(&self, now: Timestamp) -> BTreeSet<String> {
         self.due
             .iter()

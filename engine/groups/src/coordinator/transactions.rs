@@ -1,4 +1,4 @@
-//! Offsets that producers commit within their transactions, over all groups.
+//! Transactional offset commits, across all groups.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::pending::{Producer, Standing};
 use crate::{Effect, GroupRecord, Record, RecordError, Response, Ticket, TransactionalCommit};
 
 impl Coordinator {
-    /// As [`Coordinator::replay`], for a record of a batch that is part of a producer's transaction.
+    /// Like [`Coordinator::replay`], for a record in a transactional batch.
     ///
     /// # Errors
-    /// As there.
+    /// The record is malformed or has a newer version.
     ///
     /// # Panics
-    /// After [`Coordinator::loaded`].
+    /// If called after [`Coordinator::loaded`].
     pub fn replay_in_transaction(
         &mut self,
         producer: ProducerId,
@@ -34,10 +34,10 @@ impl Coordinator {
         })
     }
 
-    /// Applies a marker of the log, in the order of the log.
+    /// Applies a transaction marker, in log order.
     ///
     /// # Panics
-    /// After [`Coordinator::loaded`].
+    /// If called after [`Coordinator::loaded`].
     pub fn replay_marker(&mut self, marker: &TransactionMarker) {
         self.assert_replaying();
         self.end_in_groups(marker);
@@ -62,7 +62,7 @@ impl Coordinator {
         });
     }
 
-    /// The marker is written whatever is pending here: who reads the log waits for it.
+    /// Writes the marker even if no offsets are pending, because readers of the log wait for it.
     pub(super) fn end_transaction(
         &mut self,
         ticket: Ticket,
@@ -75,8 +75,8 @@ impl Coordinator {
         self.answers.append_marker(groups, marker, ticket, effects);
     }
 
-    /// What is pending in all groups, as the log has it. Of two offsets of one partition, the one that was staged first is in
-    /// an earlier batch.
+    /// Returns the pending offsets of all groups as batches. Of two offsets for one partition, the
+    /// one staged first is in an earlier batch.
     pub(super) fn pending_batches(&self, standing: Standing) -> impl Iterator<Item = LogBatch> {
         let mut batches: BTreeMap<(usize, Producer), Vec<Record>> = BTreeMap::new();
         for group in self.groups.values() {
@@ -95,7 +95,8 @@ impl Coordinator {
         batches.map(|((_, producer), records)| producer.batch(records))
     }
 
-    /// Ends the transaction in every group that has offsets of it, and names these groups.
+    /// Ends the transaction in every group that has pending offsets from it, and returns those
+    /// groups.
     fn end_in_groups(&mut self, marker: &TransactionMarker) -> Vec<String> {
         let names = self.transactions.groups_of(marker.producer);
         for name in &names {
@@ -120,7 +121,7 @@ mod tests {
         SaidOffset, TopicImage, TopicsImage,
     };
 
-    /// Asks, has all written, and gives the answer.
+    /// Sends a request, completes all writes and returns the response.
     fn ask(coordinator: &mut Coordinator, request: Request) -> Response {
         let ask = Input::Request {
             ticket: Ticket(0),

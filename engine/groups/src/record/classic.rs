@@ -1,4 +1,4 @@
-//! The value of a classic group: a generation with all its members.
+//! The record value of a classic group: a generation with all its members.
 
 use ::bytes::Bytes;
 use millrace_model::Timestamp;
@@ -16,15 +16,15 @@ const FIRST_FLEXIBLE: i16 = 4;
 /// A generation of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicGroupValue {
-    /// For example `consumer`; empty for a group that only has offsets.
+    /// The protocol type, such as `consumer`. Empty for a group that only stores offsets.
     pub protocol_type: String,
     /// The generation.
     pub generation: i32,
-    /// The assignor that was chosen; `None` without members.
+    /// The selected assignor, or `None` if the group is empty.
     pub protocol: Option<String>,
-    /// The leader's member id; `None` without members.
+    /// The leader's member id, or `None` if the group is empty.
     pub leader: Option<String>,
-    /// When the group came into its state, which is Empty or Stable.
+    /// When the group entered its state, which is Empty or Stable.
     pub state_timestamp: Timestamp,
     /// The members.
     pub members: Vec<ClassicMemberValue>,
@@ -33,19 +33,19 @@ pub struct ClassicGroupValue {
 /// A member of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMemberValue {
-    /// Its id.
+    /// The member id.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Who it is.
+    /// The client's id and host.
     pub client: Client,
-    /// Milliseconds.
+    /// The rebalance timeout.
     pub rebalance_timeout_ms: i32,
-    /// Milliseconds.
+    /// The session timeout.
     pub session_timeout_ms: i32,
-    /// Its metadata for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: Bytes,
-    /// What the leader assigned to it.
+    /// The assignment from the leader.
     pub assignment: Bytes,
 }
 

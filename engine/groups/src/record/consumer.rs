@@ -1,4 +1,4 @@
-//! The values of groups of the broker-driven protocol (KIP-848).
+//! The record values of consumer-protocol groups (KIP-848).
 
 use ::bytes::Bytes;
 use millrace_model::Timestamp;
@@ -6,97 +6,97 @@ use millrace_model::Timestamp;
 use super::{Form, Reader, RecordError, Writer};
 use crate::{Client, OwnedPartitions};
 
-/// All values here have this version, in the compact form.
+/// The version of all these values, which use the compact encoding.
 const VERSION: i16 = 0;
 
-/// A group.
+/// A group's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupValue {
-    /// Rises whenever the target must be computed again.
+    /// The group epoch, bumped whenever the target must be recomputed.
     pub epoch: i32,
-    /// A hash of what is known of the subscribed topics; 0 where none was computed.
+    /// The metadata hash of the subscribed topics, or 0 if it has not been computed.
     pub metadata_hash: i64,
 }
 
-/// A member, as it described itself.
+/// A member's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerMemberValue {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
     /// `client.rack`.
     pub rack: Option<String>,
-    /// Who it is.
+    /// The client's id and host.
     pub client: Client,
-    /// Names.
+    /// The subscribed topic names.
     pub subscribed_topics: Vec<String>,
-    /// A regular expression.
+    /// The subscribed regular expression.
     pub subscribed_regex: Option<String>,
-    /// Milliseconds.
+    /// The rebalance timeout.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that it prefers.
+    /// The member's preferred assignor.
     pub assignor: Option<String>,
-    /// `Some` while it speaks the classic protocol.
+    /// `Some` if the member uses the classic protocol.
     pub classic: Option<ClassicWithinConsumer>,
 }
 
-/// What is kept of a member that speaks the classic protocol in a group of the broker-driven one.
+/// The extra metadata of a classic member in a consumer-protocol group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicWithinConsumer {
-    /// Milliseconds.
+    /// The session timeout.
     pub session_timeout_ms: i32,
     /// Assignors with the member's metadata for each.
     pub protocols: Vec<(String, Bytes)>,
 }
 
-/// The target assignment as a whole.
+/// The metadata of the target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TargetMetadataValue {
     /// The group epoch that it was computed for.
     pub epoch: i32,
 }
 
-/// What a member shall read.
+/// A member's target assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetMemberValue {
-    /// By topic.
+    /// The partitions, by topic.
     pub partitions: Vec<OwnedPartitions>,
 }
 
-/// How far a member has come towards its target.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum MemberState {
-    /// It reads what it shall read.
+    /// The member's assignment matches its target.
     Stable = 1,
-    /// It has to give up partitions before it may have its next epoch.
+    /// The member must revoke partitions before it moves to the next epoch.
     UnrevokedPartitions = 2,
-    /// It waits for partitions that others have not given up yet.
+    /// The member waits for partitions that others have not released yet.
     UnreleasedPartitions = 3,
 }
 
-/// What a member reads.
+/// A member's current assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentMemberValue {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// The epoch before, which it may still name when an answer was lost.
+    /// The previous epoch, which the member may still send after a lost response.
     pub previous_epoch: i32,
-    /// How far it has come.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// What is its own.
+    /// The assigned partitions.
     pub assigned: Vec<OwnedPartitions>,
-    /// What it has to give up.
+    /// The partitions that the member must revoke.
     pub pending_revocation: Vec<OwnedPartitions>,
 }
 
-/// What a regular expression stands for.
+/// A resolved regular expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegexValue {
     /// The topics that match.
     pub topics: Vec<String>,
-    /// The version of the topics' image that it was matched with.
+    /// The version of the topic metadata that it was resolved against.
     pub version: i64,
-    /// When.
+    /// The time of the resolution.
     pub timestamp: Timestamp,
 }
 
@@ -172,7 +172,7 @@ impl ConsumerMemberValue {
 }
 
 impl ClassicWithinConsumer {
-    /// As a nullable structure in a tagged field: a 1 before it says that it is there.
+    /// Encodes a nullable struct for a tagged field. The leading 1 marks it as present.
     fn encode(&self) -> Bytes {
         let mut value = Writer::bare(Form::Compact);
         value.varint(1);

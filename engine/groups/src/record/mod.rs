@@ -1,24 +1,25 @@
-//! The records of `__consumer_offsets`, in Kafka's format: a key that starts with the number of its kind,
-//! a value that starts with its version. Later records replace earlier ones of the same key, and a record
-//! without a value removes what the key names.
+//! The records of `__consumer_offsets`, in Kafka's format. A key starts with its record type and a
+//! value with its version. A record replaces earlier ones with the same key, and a tombstone
+//! deletes the key.
 //!
-//! | kind | what | value's version written / read |
+//! | type | content | value version written / read |
 //! | --- | --- | --- |
-//! | 1 (and 0) | a committed offset | 3, or 1 with a retention of its own / 0 to 4 |
+//! | 1 (and 0) | a committed offset | 3, or 1 with an explicit retention / 0 to 4 |
 //! | 2 | a classic group with its members | 3 / 0 to 4 |
-//! | 3 | a group of the broker-driven protocol | 0 |
-//! | 5 | a member of it | 0 |
-//! | 6 | the epoch of its target assignment | 0 |
-//! | 7 | a member's target | 0 |
-//! | 8 | what a member reads | 0 |
-//! | 16 | what a regular expression stands for | 0 |
+//! | 3 | a consumer-protocol group | 0 |
+//! | 5 | a member of such a group | 0 |
+//! | 6 | the epoch of the target assignment | 0 |
+//! | 7 | a member's target assignment | 0 |
+//! | 8 | a member's current assignment | 0 |
+//! | 16 | a resolved regular expression | 0 |
 //!
-//! In a batch of a transaction a committed offset holds once that is committed (KIP-98). One without a value, which only
-//! ordinary batches have, removes both the committed offset of its partition and those of open transactions.
+//! An offset in a transactional batch takes effect when the transaction commits (KIP-98). An offset
+//! tombstone, which appears only in ordinary batches, deletes both the partition's committed offset
+//! and its pending ones.
 //!
-//! **Invariant:** decoding what was encoded gives the same record.
+//! **Invariant:** decoding an encoded record yields the same record.
 //!
-//! Absent here: what records mean. `Coordinator::replay` says that.
+//! `Coordinator::replay` defines how records change the state.
 
 mod classic;
 mod consumer;
@@ -45,10 +46,10 @@ const TARGET_MEMBER_KEY: i16 = 7;
 const CURRENT_MEMBER_KEY: i16 = 8;
 const REGEX_KEY: i16 = 16;
 
-/// A record that was read, or one to write. A value of `None` removes.
+/// A decoded record. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRecord {
-    /// How far a group has come in one partition.
+    /// A group's committed offset for one partition.
     Offset {
         /// The group.
         group: String,
@@ -56,30 +57,30 @@ pub enum GroupRecord {
         topic: String,
         /// The partition.
         partition: u32,
-        /// What is committed.
+        /// The committed offset.
         value: Option<OffsetValue>,
     },
     /// A classic group.
     ClassicGroup {
         /// The group.
         group: String,
-        /// It and its members.
+        /// The generation and its members.
         value: Option<ClassicGroupValue>,
     },
-    /// A group of the broker-driven protocol.
+    /// A consumer-protocol group.
     ConsumerGroup {
         /// The group.
         group: String,
-        /// Its epoch.
+        /// The group's metadata.
         value: Option<ConsumerGroupValue>,
     },
-    /// A member of such a group.
+    /// A member of a consumer-protocol group.
     ConsumerMember {
         /// The group.
         group: String,
         /// The member.
         member: String,
-        /// Who it is, and what it subscribes to.
+        /// The member's metadata and subscription.
         value: Option<ConsumerMemberValue>,
     },
     /// The epoch of a group's target assignment.
@@ -89,25 +90,25 @@ pub enum GroupRecord {
         /// The epoch.
         value: Option<TargetMetadataValue>,
     },
-    /// What a member shall read.
+    /// A member's target assignment.
     TargetMember {
         /// The group.
         group: String,
         /// The member.
         member: String,
-        /// Partitions.
+        /// The partitions.
         value: Option<TargetMemberValue>,
     },
-    /// What a member reads.
+    /// A member's current assignment.
     CurrentMember {
         /// The group.
         group: String,
         /// The member.
         member: String,
-        /// Partitions and epochs.
+        /// The partitions and epochs.
         value: Option<CurrentMemberValue>,
     },
-    /// What a regular expression stands for.
+    /// A resolved regular expression.
     Regex {
         /// The group.
         group: String,
@@ -119,7 +120,7 @@ pub enum GroupRecord {
 }
 
 impl GroupRecord {
-    /// The group that it belongs to.
+    /// Returns the record's group id.
     #[must_use]
     pub fn group(&self) -> &str {
         match self {
@@ -134,7 +135,7 @@ impl GroupRecord {
         }
     }
 
-    /// Whether it removes what its key names.
+    /// Returns whether the record is a tombstone.
     #[must_use]
     pub const fn is_tombstone(&self) -> bool {
         match self {
@@ -149,7 +150,7 @@ impl GroupRecord {
         }
     }
 
-    /// As bytes.
+    /// Encodes the key and the value.
     #[must_use]
     pub fn encode(&self) -> Record {
         let (kind, names, value) = match self {
@@ -231,10 +232,10 @@ impl GroupRecord {
         }
     }
 
-    /// From the bytes of a key and a value.
+    /// Decodes a record from its key and value.
     ///
     /// # Errors
-    /// The record is of an unknown kind or version, or damaged.
+    /// The record is malformed or has an unknown type or version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let (kind, mut key) = Reader::versioned(key)?;
         let value = value.map(Reader::versioned).transpose()?;

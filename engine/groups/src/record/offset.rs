@@ -1,4 +1,4 @@
-//! The value of a committed offset.
+//! The record value of a committed offset.
 
 use ::bytes::Bytes;
 use millrace_model::{LeaderEpoch, Timestamp};
@@ -7,7 +7,7 @@ use super::{Form, Reader, RecordError, Writer};
 use crate::{CommittedOffset, SaidOffset};
 
 const KIND: i16 = super::OFFSET_KEY;
-/// The version with an expiry of its own, and without a leader epoch.
+/// The version that has an expiry timestamp but no leader epoch.
 const WITH_EXPIRY: i16 = 1;
 const FIRST_WITH_EPOCH: i16 = 3;
 const FIRST_FLEXIBLE: i16 = 4;
@@ -15,12 +15,12 @@ const FIRST_FLEXIBLE: i16 = 4;
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetValue {
-    /// What the client committed.
+    /// The offset, leader epoch and metadata from the client.
     pub committed: CommittedOffset,
-    /// When.
+    /// The commit time.
     pub commit_timestamp: Timestamp,
-    /// When it expires, where the client said so (requests of old versions). Such a record has no
-    /// room for a leader epoch, and such clients send none.
+    /// The expiry time, if the client set a retention (old request versions). Such a record has no
+    /// leader epoch field, and such clients send none.
     pub expire_timestamp: Option<Timestamp>,
 }
 

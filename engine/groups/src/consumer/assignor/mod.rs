@@ -1,7 +1,8 @@
-//! Who shall read which partition: pure functions of members, topics, and the target so far.
+//! Server-side assignors: pure functions of the members, the topics and the previous target
+//! assignment.
 //!
-//! **Invariant:** each partition of a topic that somebody subscribes to is given to exactly one of those who
-//! do, and no other partition to anybody.
+//! **Invariant:** each partition of a subscribed topic is assigned to exactly one subscriber, and
+//! no other partition is assigned.
 
 mod range;
 #[cfg(test)]
@@ -16,10 +17,10 @@ use millrace_model::TopicId;
 use super::Partitions;
 use crate::AssignorName;
 
-/// What an assignment depends on.
+/// The input of an assignor.
 #[derive(Clone, Debug, Default)]
 pub struct Spec {
-    /// Topics with the number of their partitions.
+    /// The partition count of each topic.
     pub topics: BTreeMap<TopicId, u32>,
     /// The members.
     pub members: BTreeMap<String, MemberSpec>,
@@ -30,16 +31,16 @@ pub struct Spec {
 pub struct MemberSpec {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// What it subscribes to, as far as it exists. Shared by members that subscribe to the same.
+    /// The subscribed topics that exist. Members with equal subscriptions share the set.
     pub topics: Rc<BTreeSet<TopicId>>,
-    /// Its target so far.
+    /// The member's previous target assignment.
     pub current: Partitions,
 }
 
-/// The target of each member.
+/// The target assignment of each member.
 pub type Assignment = BTreeMap<String, Partitions>;
 
-/// Assigns.
+/// Computes the target assignment with the given assignor.
 #[must_use]
 pub fn assign(assignor: AssignorName, spec: &Spec) -> Assignment {
     match assignor {
@@ -49,7 +50,7 @@ pub fn assign(assignor: AssignorName, spec: &Spec) -> Assignment {
 }
 
 impl AssignorName {
-    /// Kafka's name.
+    /// Returns the assignor's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,7 +61,7 @@ impl AssignorName {
 }
 
 impl Spec {
-    /// What all members subscribe to, if that is the same.
+    /// Returns the subscribed topics if all members have the same subscription.
     fn common_topics(&self) -> Option<&BTreeSet<TopicId>> {
         let first = &self.members.values().next()?.topics;
         let same =

@@ -1,8 +1,10 @@
-//! `range`: each topic is cut into contiguous ranges, one for each of its subscribers in order, the first ones
-//! longer by one where it does not divide. Topics with equal partitions and subscribers are cut alike, so that
-//! partitions of one number come together (what joins of streams need).
+//! The `range` assignor. Each topic is divided into contiguous ranges, one per subscriber in order,
+//! and the first subscribers each get one of the remaining partitions. Topics with the same
+//! partition count and subscribers are divided alike, which gives the co-partitioning that stream
+//! joins need.
 //!
-//! Static members come first, by instance id: a restart of one, under another member id, moves nothing.
+//! Static members come first, ordered by instance id, so a restart under a new member id moves
+//! nothing.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,7 @@ pub(super) fn assign(spec: &Spec) -> Assignment {
     for topic in members.iter().flat_map(|(_, member)| &*member.topics) {
         *subscribers.entry(*topic).or_insert(0u32) += 1;
     }
-    // How many of a topic's subscribers, and of its partitions, have had their turn.
+    // Per topic: the number of subscribers served and of partitions assigned so far.
     let mut progress = BTreeMap::new();
     let mut assignment = Assignment::new();
     for (id, member) in members {

@@ -1,9 +1,12 @@
-//! `uniform`: as even as can be, and as little moved as can be.
+//! The `uniform` assignor: balances partitions while moving as few as possible.
 //!
-//! Where all subscribe to the same, everybody has the same number of partitions, or one more. Members keep what
-//! they have up to that; only the rest moves, dealt around so that each topic is spread.
-//! Where they do not, each keeps what it has, what is free goes to the least loaded subscriber, and then
-//! partitions move from the most to the least loaded subscriber of their topic while that evens the two out.
+//! If all members have the same subscription, their partition counts differ by at most one. Members
+//! keep their partitions up to that quota, and the rest are dealt round-robin so that each topic is
+//! spread out.
+//!
+//! Otherwise, members keep their partitions and free ones go to the least loaded subscriber.
+//! Partitions then move from the most to the least loaded subscriber of their topic while that
+//! improves the balance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,8 +15,8 @@ use millrace_model::TopicId;
 use super::{Assignment, MemberSpec, Spec};
 use crate::consumer::Partitions;
 
-/// Rounds over all topics in which partitions are moved. Each move lowers the sum of the squares of loads,
-/// so it ends by itself, after a handful of rounds; this bounds what nobody has thought of.
+/// A safety limit on balancing rounds. Each move lowers the sum of squared loads, so balancing
+/// terminates by itself, normally within a few rounds.
 const MAX_BALANCE_ROUNDS: usize = 64;
 
 pub(super) fn assign(spec: &Spec) -> Assignment {
@@ -43,7 +46,7 @@ fn homogeneous(
     for (at, (_, member)) in members.iter().enumerate() {
         for (topic, partition) in member.current.iter() {
             if wanted[at] == 0 {
-                // One more may stay while there are members to be longer by one.
+                // A member may keep one extra partition while the remainder allows it.
                 if longer == 0 || targets[at].len() > quota {
                     break;
                 }
@@ -76,7 +79,7 @@ fn homogeneous(
     targets
 }
 
-/// A topic, with members by their index.
+/// A topic's subscribers and partition owners, as member indexes.
 struct Topic {
     subscribers: Vec<usize>,
     owners: Vec<Option<usize>>,
@@ -111,7 +114,7 @@ fn heterogeneous(spec: &Spec, members: &[(&String, &MemberSpec)]) -> Vec<Partiti
             }
         }
     }
-    // Topics with the fewest subscribers first: they have the least choice.
+    // Topics with the fewest subscribers go first because they have the least choice.
     let mut order: Vec<&mut Topic> = topics.values_mut().collect();
     order.sort_by_key(|topic| topic.subscribers.len());
     for topic in &mut order {
@@ -134,7 +137,7 @@ fn heterogeneous(spec: &Spec, members: &[(&String, &MemberSpec)]) -> Vec<Partiti
 }
 
 impl Topic {
-    /// Gives what nobody has to whoever has least.
+    /// Assigns each free partition to the least loaded subscriber.
     fn fill(&mut self, loads: &mut [usize]) {
         let mut least = self.by_load(loads);
         for owner in self.owners.iter_mut().filter(|owner| owner.is_none()) {
@@ -145,7 +148,8 @@ impl Topic {
         }
     }
 
-    /// Moves partitions from the most to the least loaded while that evens the two out. Says how many.
+    /// Moves partitions from the most to the least loaded subscriber while that improves the
+    /// balance. Returns the number moved.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
         let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (partition, owner) in self.owners.iter().enumerate() {
