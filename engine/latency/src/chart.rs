@@ -1,89 +1,89 @@
-//! Line charts as SVG. Colours are classes of the page's style, so that a chart is light or dark
-//! with the page. Every point tells its value when it is pointed at.
+//! Renders line charts as SVG. Colours are CSS classes, so a chart follows the page's light or dark
+//! theme. Points show their value in a tooltip.
 
 use std::fmt::Write;
 
 use crate::words::escape;
 
-/// The picture's size, in its own units; the page scales it.
+/// Chart size in SVG units; the page scales it.
 const WIDTH: f64 = 900.0;
 const HEIGHT: f64 = 320.0;
 
-/// Room for the labels of the axes.
+/// Margins for the axis labels.
 const LEFT: f64 = 74.0;
 const RIGHT: f64 = 26.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = 42.0;
 
-/// Colours that the style has. Further lines begin anew.
+/// Number of colours in the stylesheet. Further lines reuse them.
 pub const COLOURS: usize = 6;
 
-/// Points of a line that tell their value; with more they would lie on one another.
+/// Maximum points with a tooltip per line. More would overlap.
 const MAX_HINTS: usize = 150;
 
-/// Steps between the lines of a grid that read well, as multiples of a power of ten.
+/// Round grid steps, as multiples of a power of ten.
 const ROUND_STEPS: [f64; 3] = [1.0, 2.0, 5.0];
 
-/// Lines of a logarithmic axis' grid at most: their labels still stand apart.
+/// Maximum grid lines on a logarithmic axis, so that labels do not overlap.
 const MAX_TICKS: usize = 12;
 
-/// How an axis places its values.
+/// The scale of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// Evenly, from zero.
+    /// Linear, starting at zero.
     Linear,
-    /// By magnitude; values must be above zero.
+    /// Logarithmic. Values must be positive.
     Log,
 }
 
 /// An axis.
 #[derive(Clone, Copy, Debug)]
 pub struct Axis {
-    /// What it shows, with the unit where [`Self::label`] gives none.
+    /// The title, including the unit unless [`Self::label`] adds one.
     pub title: &'static str,
-    /// How it places its values.
+    /// The scale.
     pub scale: Scale,
-    /// A value in words.
+    /// Formats a value.
     pub label: fn(f64) -> String,
 }
 
-/// How a line is drawn.
+/// The stroke style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stroke {
-    /// Whole.
+    /// A solid line.
     Solid,
-    /// In dashes.
+    /// A dashed line.
     Dashed,
-    /// In dots.
+    /// A dotted line.
     Dotted,
 }
 
 /// A line of a chart.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// Its name in the legend.
+    /// The name in the legend.
     pub name: String,
-    /// The number of its colour.
+    /// The colour index.
     pub colour: usize,
-    /// How it is drawn.
+    /// The stroke style.
     pub stroke: Stroke,
-    /// Its points from left to right.
+    /// The points, from left to right.
     pub points: Vec<(f64, f64)>,
 }
 
-/// A chart. Points that an axis cannot place are left out.
+/// A line chart. Points that an axis cannot represent are omitted.
 #[derive(Clone, Debug)]
 pub struct Chart {
-    /// The axis along the bottom.
+    /// The horizontal axis.
     pub x: Axis,
-    /// The axis along the left.
+    /// The vertical axis.
     pub y: Axis,
-    /// The lines, of which later ones lie above earlier ones.
+    /// The lines. Later ones are drawn on top.
     pub lines: Vec<Line>,
 }
 
 impl Chart {
-    /// The chart with its legend, or nothing when it has no point to show.
+    /// Renders the chart and its legend, or an empty string if it has no points.
     pub fn render(&self) -> String {
         let Some((x, y)) = self.spans() else {
             return String::new();
@@ -207,7 +207,7 @@ impl Scale {
     }
 }
 
-/// The values that an axis shows, and where on the picture.
+/// The value range of an axis and its extent in the image.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     scale: Scale,
@@ -238,7 +238,7 @@ impl Span {
         })
     }
 
-    /// Grown until both ends are round values, so that no line touches the frame.
+    /// Extends the range to round values, so that no line touches the frame.
     fn rounded(self) -> Self {
         match self.scale {
             Scale::Linear => {
@@ -293,7 +293,7 @@ impl Span {
         }
     }
 
-    /// These multiples of the powers of ten, as far as they are on the axis.
+    /// Returns the multiples `steps` of each power of ten that lie on the axis.
     fn round_values(&self, steps: &[f64]) -> Vec<f64> {
         let first = self.low.log10().floor() as i32;
         let last = self.high.log10().ceil() as i32;
@@ -305,7 +305,7 @@ impl Span {
     }
 }
 
-/// The distance of a linear axis' grid lines: five to twelve of them.
+/// Returns a round grid step of at least a sixth of a linear axis.
 fn linear_step(high: f64) -> f64 {
     let rough = high / 6.0;
     let magnitude = 10_f64.powf(rough.log10().floor());

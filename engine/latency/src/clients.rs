@@ -1,4 +1,5 @@
-//! What clients say of their own work, beside the broker's: where the time of a record goes before it is sent and after it was stored.
+//! Metrics that clients report about themselves. They show where a record's time goes before it is
+//! sent and after it is stored.
 
 use std::fmt;
 
@@ -7,42 +8,42 @@ use serde::{Deserialize, Serialize};
 use crate::otlp::ClientMetric;
 use crate::words::{age, visible};
 
-/// Characters of a name that a table shows.
+/// Maximum characters of a name in the table.
 const SHOWN: usize = 40;
 
-/// The clients that tell a broker of their work. Its JSON has the fields as they are here.
+/// The clients that report metrics to a broker. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientsDocument {
     /// [`crate::VERSION`].
     pub version: u32,
-    /// How long the broker takes for a produced batch, from its first byte to its acknowledgement, in microseconds: the sum of the
-    /// medians of all stages. None where nothing was produced.
+    /// The broker's produce latency from first byte to acknowledgement, in microseconds, as the sum
+    /// of the stage medians. `None` if nothing was produced.
     pub broker_us: Option<f64>,
     /// The clients, the slowest first.
     pub clients: Vec<ClientEntry>,
 }
 
-/// A client. Names are as it gave them: any text.
+/// One client. Its names are client-supplied and may contain any text.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientEntry {
-    /// The number that it was given, 32 hexadecimal digits.
+    /// The instance id assigned to the client, as 32 hexadecimal digits.
     pub client_instance_id: String,
-    /// Its id.
+    /// The client id.
     pub client_id: Option<String>,
-    /// Its library.
+    /// The name of the client library.
     pub software: Option<String>,
-    /// The version of that.
+    /// The version of the client library.
     pub software_version: Option<String>,
-    /// Its address and port.
+    /// The client's address and port.
     pub peer: String,
-    /// How long ago it told all this.
+    /// The time since the client's last report.
     pub age_seconds: f64,
-    /// All that it told.
+    /// All reported metrics.
     pub metrics: Vec<ClientMetric>,
 }
 
-/// What a client can lose time by, and the metrics that say how much, in milliseconds.
+/// The sources of client-side delay, each with the metrics that measure it in milliseconds.
 const WAYS: [(&str, &[&str]); 6] = [
     ("QUEUE", &["producer.record.queue.time.avg"]),
     (
@@ -85,7 +86,7 @@ const WAYS: [(&str, &[&str]); 6] = [
 ];
 
 impl ClientEntry {
-    /// The longest mean under one of these names, in milliseconds.
+    /// Returns the largest value among the metrics with these names, in milliseconds.
     fn longest(&self, names: &[&str]) -> Option<f64> {
         let is_meant = |metric: &&ClientMetric| {
             let name = metric.name.strip_prefix("org.apache.kafka.");
@@ -95,7 +96,7 @@ impl ClientEntry {
         values.map(|metric| metric.value).reduce(f64::max)
     }
 
-    /// How long a record waits that it sends, as far as it tells.
+    /// Returns the reported delay of a produced record: queue, request and throttle time.
     #[must_use]
     pub fn slowness_ms(&self) -> f64 {
         let of = |at: usize| self.longest(WAYS[at].1).unwrap_or(0.0);
@@ -103,7 +104,7 @@ impl ClientEntry {
     }
 }
 
-/// The table for people.
+/// Formats the clients as a text table.
 impl fmt::Display for ClientsDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.clients.is_empty() {

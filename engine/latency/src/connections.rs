@@ -1,4 +1,4 @@
-//! Who is connected to a broker, as it tells.
+//! A broker's report of its connections.
 
 use std::fmt;
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::words::{age, size, visible};
 
-/// Characters of a name that a table shows.
+/// Maximum characters of a name in the table.
 const SHOWN: usize = 40;
 
-/// The connections of a broker, the busiest first. Its JSON has the fields as they are here.
+/// The connections of a broker, busiest first. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConnectionsDocument {
     /// [`crate::VERSION`].
     pub version: u32,
-    /// How many there are, of which those below may be a part.
+    /// The total number of connections. The list may be truncated.
     pub total: u64,
     /// The connections.
     pub connections: Vec<ConnectionEntry>,
 }
 
-/// A connection. Names are as its client gave them: any text.
+/// One connection. Its names are client-supplied and may contain any text.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConnectionEntry {
@@ -32,36 +32,37 @@ pub struct ConnectionEntry {
     pub shard: u8,
     /// The client's id.
     pub client_id: Option<String>,
-    /// Its library.
+    /// The name of the client library.
     pub software: Option<String>,
-    /// The version of that.
+    /// The version of the client library.
     pub software_version: Option<String>,
-    /// The group for whose member it speaks.
+    /// The consumer group of the member that uses the connection.
     pub group: Option<String>,
-    /// The other broker of the cluster that it is.
+    /// The peer's broker id, if it is another broker of the cluster.
     pub broker: Option<u32>,
-    /// When it was opened, in milliseconds since 1970.
+    /// When the connection was opened, in milliseconds since the Unix epoch.
     pub since_ms: i64,
     /// How long it has been open.
     pub age_seconds: f64,
-    /// How long it has asked for nothing and was sent nothing. Of native connections to a minute.
+    /// The time since the last request or response. For native connections the resolution is one
+    /// minute.
     pub idle_seconds: f64,
-    /// Requests that have come; of native connections, streams.
+    /// Requests received, or streams for a native connection.
     pub requests: u64,
-    /// Those of them that are answered.
+    /// Requests that have been answered.
     pub answered: u64,
-    /// Bytes that have come.
+    /// Bytes received.
     pub bytes_in: u64,
-    /// Bytes that were sent.
+    /// Bytes sent.
     pub bytes_out: u64,
-    /// Bytes that came in the last second.
+    /// Bytes received in the last second.
     pub bytes_in_per_second: f64,
-    /// Bytes that were sent in the last second.
+    /// Bytes sent in the last second.
     pub bytes_out_per_second: f64,
 }
 
 impl ConnectionEntry {
-    /// Who it is, in a few words.
+    /// Returns a short name for the peer.
     fn name(&self) -> String {
         match (self.broker, &self.client_id) {
             (Some(broker), _) => format!("(broker {broker})"),
@@ -99,16 +100,16 @@ impl ConnectionEntry {
     }
 }
 
-/// What stands above the table. Names that users chose come last, so that none moves a number.
+/// The column headings. Client-supplied names come last, so that they cannot shift the numbers.
 const COLUMNS: [&str; 12] = [
     "FROM", "PROTOCOL", "OPEN", "IDLE", "REQUESTS", "IN", "OUT", "IN/S", "OUT/S", "CLIENT",
     "SOFTWARE", "GROUP",
 ];
 
-/// Columns of numbers stand to the right.
+/// The numeric columns, which are right-aligned.
 const NUMBERS: std::ops::Range<usize> = 2..9;
 
-/// The table for people.
+/// Formats the connections as a text table.
 impl fmt::Display for ConnectionsDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = vec![COLUMNS.map(str::to_owned)];

@@ -1,26 +1,25 @@
-//! Latencies as they are kept and sent: the values that occurred, and how often.
+//! Sparse latency histograms for storage and transfer: each value that occurred, with its count.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::{LONGEST_NANOS, Latency, SHORTEST_NANOS};
 
-/// How often each latency occurred. Values are those that a [`Latency`] tells apart: each stands for those
-/// around it.
+/// The count of each latency that occurred. Each value represents one bucket of a [`Latency`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// The exact sum of all values in nanoseconds.
     pub sum_ns: u64,
-    /// Pairs of a value in nanoseconds and how often it occurred, by rising value.
+    /// Pairs of a value in nanoseconds and its count, in ascending order of value.
     pub counts: Vec<(u64, u64)>,
 }
 
-/// The figures of a distribution that people look for, in microseconds.
+/// Summary statistics of a distribution, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// How many latencies.
+    /// Number of samples.
     pub count: u64,
-    /// Their mean.
+    /// The mean.
     pub mean_us: f64,
     /// The median.
     pub p50_us: f64,
@@ -32,7 +31,7 @@ pub struct Summary {
     pub p99_9_us: f64,
     /// The 99.99th percentile.
     pub p99_99_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
 }
 
@@ -51,19 +50,19 @@ impl From<&Latency> for Counts {
 }
 
 impl Counts {
-    /// How many latencies there are.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().map(|(_, count)| count).sum()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no samples.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }
 
-    /// Adds those of another shard, or of another time.
+    /// Adds the counts of another shard or period.
     pub fn merge(&mut self, other: &Self) {
         self.sum_ns = self.sum_ns.saturating_add(other.sum_ns);
         let (mine, theirs) = (std::mem::take(&mut self.counts), &other.counts);
@@ -89,8 +88,8 @@ impl Counts {
         }
     }
 
-    /// What has come since `before`, an earlier moment of the same counts. What is less than it was, because the
-    /// broker began anew, counts as nothing.
+    /// Returns the counts added since the earlier snapshot `before`. A count that decreased,
+    /// because the broker restarted, becomes zero.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let mut earlier = before.counts.iter().peekable();
@@ -109,7 +108,8 @@ impl Counts {
         }
     }
 
-    /// The latency at a quantile between 0 and 1, in nanoseconds; 0 when there are none.
+    /// Returns the latency in nanoseconds at a quantile between 0 and 1, or 0 if there are no
+    /// samples.
     #[must_use]
     pub fn quantile(&self, quantile: f64) -> u64 {
         let wanted = (quantile.clamp(0.0, 1.0) * self.count() as f64)
@@ -123,13 +123,13 @@ impl Counts {
         found.or(self.counts.last()).map_or(0, |(value, _)| *value)
     }
 
-    /// The longest, in nanoseconds; 0 when there are none.
+    /// Returns the maximum in nanoseconds, or 0 if there are no samples.
     #[must_use]
     pub fn longest(&self) -> u64 {
         self.counts.last().map_or(0, |(value, _)| *value)
     }
 
-    /// The figures that people look for.
+    /// Returns the summary statistics.
     #[must_use]
     pub fn summary(&self) -> Summary {
         let count = self.count();
@@ -150,7 +150,7 @@ impl Counts {
         }
     }
 
-    /// The same as a histogram. Values beyond what a broker records stand at the ends of that range.
+    /// Converts to a dense histogram, clamping values to the range that a broker records.
     pub(crate) fn histogram(&self) -> Histogram<u64> {
         let mut latency = Latency::fine();
         for (value, count) in &self.counts {

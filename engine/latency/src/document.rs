@@ -1,4 +1,4 @@
-//! What a broker says of the latencies of a time: JSON for programs, a table for people.
+//! A broker's latency report for a time window, as JSON or as a text table.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Counts, Stage, Summary};
 
-/// Version of the document. Readers refuse others.
+/// The document version. Readers reject other versions.
 pub const VERSION: u32 = 1;
 
-/// The latencies of one window of time. Its JSON has the fields as they are here.
+/// The latencies of one time window. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Document {
     /// [`VERSION`].
     pub version: u32,
-    /// Seconds since the shard that answers has started.
+    /// Seconds since the responding shard started.
     pub uptime_seconds: f64,
     /// The window's name: `start`, `1m`, `5m`, `10m`.
     pub window: String,
-    /// The time that it covers, in seconds.
+    /// The length of the window, in seconds.
     pub seconds: f64,
-    /// The topic, if it is of one only.
+    /// The topic, if the report is limited to one.
     pub topic: Option<String>,
-    /// All shards that were asked for together, by stage in the order of a batch's way.
+    /// The merged latencies of the requested shards, in stage order.
     pub stages: Vec<StageCounts>,
-    /// Each of them, where that was asked for.
+    /// The per-shard data, if requested.
     #[serde(default)]
     pub shards: Vec<ShardDocument>,
 }
@@ -40,21 +40,21 @@ pub struct StageCounts {
     pub latency: Counts,
 }
 
-/// What one shard has.
+/// The data of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ShardDocument {
     /// The shard.
     pub shard: u8,
-    /// Its latencies by stage.
+    /// The latencies by stage.
     pub stages: Vec<StageCounts>,
-    /// What it has counted since its start, by the names of the metrics.
+    /// The counters since the shard started, by metric name.
     pub counters: BTreeMap<String, u64>,
-    /// What rises and falls there, by the names of the metrics.
+    /// The gauges, by metric name.
     pub gauges: BTreeMap<String, u64>,
 }
 
 impl StageCounts {
-    /// The latencies of a stage.
+    /// Creates the entry for a stage.
     #[must_use]
     pub fn new(stage: Stage, latency: Counts) -> Self {
         Self {
@@ -64,7 +64,7 @@ impl StageCounts {
     }
 }
 
-/// The latencies of a stage in a list of them.
+/// Finds the latencies of a stage in a list.
 fn of(stages: &[StageCounts], stage: Stage) -> Option<&Counts> {
     let mut all = stages.iter();
     all.find(|counts| counts.stage == stage.name())
@@ -87,7 +87,7 @@ fn since(now: &[StageCounts], before: &[StageCounts]) -> Vec<StageCounts> {
 }
 
 impl ShardDocument {
-    /// The latencies of a stage, if they were asked for.
+    /// Returns the latencies of a stage, if they were requested.
     #[must_use]
     pub fn stage(&self, stage: Stage) -> Option<&Counts> {
         of(&self.stages, stage)
@@ -95,13 +95,13 @@ impl ShardDocument {
 }
 
 impl Document {
-    /// The latencies of a stage of all shards together, if they were asked for.
+    /// Returns the merged latencies of a stage, if they were requested.
     #[must_use]
     pub fn stage(&self, stage: Stage) -> Option<&Counts> {
         of(&self.stages, stage)
     }
 
-    /// Adds what another broker says of the same time. Shards stay with their broker.
+    /// Adds another broker's latencies for the same window. Per-shard data is not merged.
     pub fn merge(&mut self, other: &Self) {
         for more in &other.stages {
             let mut own = self.stages.iter_mut();
@@ -113,8 +113,8 @@ impl Document {
         self.seconds = self.seconds.max(other.seconds);
     }
 
-    /// What has come since `before`, an earlier document about the same since the start. Counters become what
-    /// they rose by, gauges stay as they are now.
+    /// Returns the difference from `before`, an earlier cumulative document with the same scope.
+    /// Counters become deltas; gauges keep their current values.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let shard = |shard: &ShardDocument| {
@@ -143,8 +143,8 @@ impl Document {
         }
     }
 
-    /// The sum of the medians of the stages that a producer waits for, in microseconds: what of its latency
-    /// the broker accounts for. `None` when no batch came.
+    /// Returns the sum of the medians of the produce stages in microseconds, which is the broker's
+    /// share of producer latency. Returns `None` if no batch arrived.
     #[must_use]
     pub fn sum_of_produce_medians_us(&self) -> Option<f64> {
         let stages = Stage::PRODUCE.iter().filter_map(|stage| self.stage(*stage));
@@ -154,7 +154,7 @@ impl Document {
             .reduce(|sum, median| sum + median)
     }
 
-    /// The time that it is about, as a heading.
+    /// Describes the window, for a heading.
     pub(crate) fn time_in_words(&self) -> String {
         let what = match (self.window.as_str(), &self.topic) {
             ("start", Some(_)) => "Since the topic is watched".to_owned(),
@@ -171,7 +171,7 @@ impl Document {
     }
 }
 
-/// The table for people.
+/// Formats the document as text tables.
 impl fmt::Display for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading())?;
@@ -187,7 +187,7 @@ impl fmt::Display for Document {
     }
 }
 
-/// The table of these stages, those without values left out.
+/// Formats stages as a table, omitting those without samples.
 fn table(stages: &[StageCounts]) -> String {
     let mut out = format!(
         "{:<10}{:>12}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}{:>11}\n",

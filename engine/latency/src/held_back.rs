@@ -1,4 +1,4 @@
-//! Whose open transactions hold readers of committed records back, as a broker tells.
+//! A broker's report of open transactions that block `read_committed` consumers.
 
 use std::fmt;
 
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::words::utc;
 
-/// The partitions that a broker leads whose readers of committed records wait for the end of a transaction, the longest wait first. Its
-/// JSON has the fields as they are here.
+/// The partitions led by a broker in which an open transaction blocks `read_committed` consumers,
+/// longest wait first. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldBackDocument {
     /// [`crate::VERSION`].
     pub version: u32,
-    /// How many there are, of which those below may be a part.
+    /// The total number of such partitions. The list may be truncated.
     pub total: u64,
     /// The partitions.
     pub partitions: Vec<HeldBackEntry>,
 }
 
-/// A partition, and the oldest transaction that is open in it.
+/// A partition and its oldest open transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeldBackEntry {
@@ -26,31 +26,32 @@ pub struct HeldBackEntry {
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// Whose transaction it is.
+    /// The producer that owns the transaction.
     pub producer_id: i64,
     /// That producer's epoch.
     pub producer_epoch: i16,
-    /// Where the transaction begins.
+    /// The first offset of the transaction.
     pub start_offset: u64,
-    /// Where readers of committed records end.
+    /// The end offset for `read_committed` consumers.
     pub last_stable_offset: u64,
-    /// Where others end.
+    /// The end offset for other consumers.
     pub high_watermark: u64,
-    /// When the transaction began here, in milliseconds since 1970.
+    /// When the transaction started in this partition, in milliseconds since the Unix epoch.
     pub since_ms: i64,
-    /// Whether it is open for longer than any may be: its coordinator may not know of it.
+    /// Whether the transaction has exceeded the maximum timeout. Its coordinator may not know about
+    /// it.
     pub is_late: bool,
 }
 
 impl HeldBackEntry {
-    /// Offsets that readers of committed records wait for.
+    /// Returns the number of offsets that `read_committed` consumers cannot read yet.
     #[must_use]
     pub fn lag(&self) -> u64 {
         self.high_watermark.saturating_sub(self.last_stable_offset)
     }
 }
 
-/// A line for each.
+/// Formats one line per partition.
 impl fmt::Display for HeldBackDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.partitions.is_empty() {

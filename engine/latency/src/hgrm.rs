@@ -1,4 +1,5 @@
-//! A distribution in HdrHistogram's text form (`.hgrm`), which its plotters read. Values are in milliseconds.
+//! Formats a distribution in HdrHistogram's text format (`.hgrm`), for its plotting tools. Values
+//! are in milliseconds.
 
 use std::fmt::{self, Write};
 
@@ -8,7 +9,7 @@ use crate::Counts;
 const STEPS_PER_HALF: u32 = 8;
 
 impl Counts {
-    /// The distribution as text that HdrHistogram's plotters read.
+    /// Returns the distribution in the `.hgrm` format.
     #[must_use]
     pub fn hgrm(&self) -> String {
         let mut out = String::new();

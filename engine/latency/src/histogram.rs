@@ -2,19 +2,19 @@
 
 use hdrhistogram::Histogram;
 
-/// Latencies below this are recorded as this, and none is told more exactly: reading the clock takes longer.
+/// The smallest recorded latency and the finest resolution. Reading the clock takes longer than
+/// this.
 pub const SHORTEST_NANOS: u64 = 16;
 
-/// Latencies above this are recorded as this: 64 s, twice the longest time that a client
-/// waits for an answer. Between the two, three digits take 8 KiB for every doubling beyond
-/// the first eleven, 184 KiB in all, of which only the pages of values that occur are ever
-/// touched.
+/// The largest recorded latency: 64 s, twice the longest client timeout. With three digits, each
+/// doubling beyond the first eleven takes 8 KiB, 184 KiB in total. Only the pages of values that
+/// occur are ever touched.
 pub const LONGEST_NANOS: u64 = 64_000_000_000;
 
-/// Digits of a latency that are kept.
+/// Significant digits of a latency.
 const DIGITS: u8 = 3;
 
-/// Digits that are kept where there may be many histograms: an eighth of the memory.
+/// Significant digits where there may be many histograms. They take an eighth of the memory.
 const COARSE_DIGITS: u8 = 2;
 
 /// Latencies of one stage.
@@ -27,13 +27,13 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// An empty histogram that tells values apart that differ by a thousandth.
+    /// Creates an empty histogram with a precision of 0.1 %.
     #[must_use]
     pub fn fine() -> Self {
         Self::new(DIGITS)
     }
 
-    /// An empty histogram that tells values apart that differ by a hundredth.
+    /// Creates an empty histogram with a precision of 1 %.
     #[must_use]
     pub fn coarse() -> Self {
         Self::new(COARSE_DIGITS)
@@ -48,7 +48,7 @@ impl Latency {
         }
     }
 
-    /// Records a latency so many times.
+    /// Records a latency `times` times.
     #[inline]
     pub fn record(&mut self, nanos: u64, times: u64) {
         self.sum_nanos = self.sum_nanos.saturating_add(nanos.saturating_mul(times));

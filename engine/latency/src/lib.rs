@@ -1,24 +1,24 @@
-//! Where the time of a batch goes: the stages of its way, histograms of them, and the documents in which a
-//! broker tells of them, of its connections and of its troubles.
+//! Batch latency by stage, and the documents in which a broker reports latencies, connections and
+//! problems.
 //!
-//! | type | what it is |
+//! | type | purpose |
 //! | --- | --- |
-//! | [`Stage`] | a step on the way of a batch |
-//! | [`Latency`] | the histogram that a shard records into: dense, fast, fixed in size |
-//! | [`Counts`] | the same values as they are kept and sent: only those that occur |
-//! | [`Document`] | what a broker says of a time, by stage, and by shard where asked |
-//! | [`SlowDocument`] | the slowest batches of the last minutes, one by one |
-//! | [`ConnectionsDocument`] | who is connected, and what they do |
-//! | [`ClientsDocument`] | what clients say of their own work |
-//! | [`TroublesDocument`] | whether a broker takes work, and which of its partitions are in trouble |
-//! | [`HeldBackDocument`] | whose open transactions readers of committed records wait for |
+//! | [`Stage`] | one step in the processing of a batch |
+//! | [`Latency`] | the dense, fixed-size histogram that a shard records into |
+//! | [`Counts`] | the same values in sparse form, for storage and transfer |
+//! | [`Document`] | a broker's latencies in a time window, by stage and optionally by shard |
+//! | [`SlowDocument`] | the slowest batches of the last minutes |
+//! | [`ConnectionsDocument`] | the connections and their activity |
+//! | [`ClientsDocument`] | the metrics that clients report |
+//! | [`TroublesDocument`] | a broker's readiness and its partitions with problems |
+//! | [`HeldBackDocument`] | open transactions that block `read_committed` consumers |
 //!
-//! The broker makes documents, `millctl` and `millrace-bench` read them. Counts of shards add up and counts of
-//! two moments subtract, exactly, so nobody ever takes the mean of percentiles.
+//! The broker creates the documents; `millctl` and `millrace-bench` read them. Counts can be added
+//! across shards and subtracted between snapshots exactly, so percentiles are never averaged.
 //!
-//! [`chart`], [`page`] and [`words`] draw them, for the broker, for `millctl` and for the bench's reports.
+//! [`chart`], [`page`] and [`words`] render them for the broker, `millctl` and benchmark reports.
 //!
-//! Pure: no clock, no socket, no executor.
+//! The crate is pure: it has no clock, socket or executor.
 
 pub mod chart;
 mod clients;

@@ -1,39 +1,40 @@
-//! Reads the metrics that a client sends in the format of OpenTelemetry (`MetricsData`, version 1).
+//! Decodes client metrics in the OpenTelemetry format (`MetricsData`, version 1).
 //!
-//! Only what says a number is read: gauges and sums. Histograms and summaries are passed over, as are fields that are not known.
+//! Only gauges and sums are read. Histograms, summaries and unknown fields are skipped.
 //!
-//! **Bound:** [`MAX_METRICS`], [`MAX_ATTRIBUTES`] and [`MAX_TEXT`]; what is beyond is left out.
+//! **Bound:** data beyond [`MAX_METRICS`], [`MAX_ATTRIBUTES`] and [`MAX_TEXT`] is dropped.
 
 use serde::{Deserialize, Serialize};
 
-/// Numbers of one client that are kept. A Java producer with a hundred partitions sends some five hundred.
+/// Maximum data points kept per client. A Java producer with a hundred partitions sends about five
+/// hundred.
 pub const MAX_METRICS: usize = 2_000;
 
-/// Attributes of one number.
+/// Maximum attributes per data point.
 pub const MAX_ATTRIBUTES: usize = 16;
 
-/// Bytes of a name or a value.
+/// Maximum bytes of a name or value.
 pub const MAX_TEXT: usize = 256;
 
-/// A number that a client tells of itself.
+/// A data point reported by a client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientMetric {
-    /// As in `org.apache.kafka.producer.record.queue.time.avg`.
+    /// The metric name, such as `org.apache.kafka.producer.record.queue.time.avg`.
     pub name: String,
-    /// What it is about: names and values.
+    /// The attributes, as name-value pairs.
     pub attributes: Vec<(String, String)>,
-    /// The number.
+    /// The value.
     pub value: f64,
 }
 
-/// What was sent is no such message.
+/// The bytes are not a valid `MetricsData` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoMetrics;
 
-/// The numbers in a message.
+/// Returns the data points in a message.
 ///
 /// # Errors
-/// [`NoMetrics`]
+/// [`NoMetrics`] if the message is malformed.
 pub fn read_metrics(message: &[u8]) -> Result<Vec<ClientMetric>, NoMetrics> {
     let mut metrics = Vec::new();
     for_each(message, &[1], &mut |resource| {
@@ -79,7 +80,7 @@ fn read_point(name: &str, point: &[u8]) -> Result<Option<ClientMetric>, NoMetric
             _ => {}
         }
     }
-    // What has no finite value says nothing: a mean of nothing is one.
+    // Drop non-finite values, such as the mean of no samples.
     let value = value.filter(|value| value.is_finite());
     Ok(value.map(|value| ClientMetric {
         name: name.to_owned(),
@@ -115,7 +116,7 @@ fn read_text(text: &[u8]) -> Result<String, NoMetrics> {
     Ok(text[..text.floor_char_boundary(MAX_TEXT)].to_owned())
 }
 
-/// Calls `visit` for each message that is reached by these fields, one within the other.
+/// Calls `visit` for each nested message at the field path `way`.
 fn for_each(
     message: &[u8],
     way: &[u64],
@@ -134,7 +135,7 @@ fn for_each(
     Ok(())
 }
 
-/// The fields of a message in the encoding of Protocol Buffers.
+/// A reader for the fields of a Protocol Buffers message.
 struct Fields<'a>(&'a [u8]);
 
 enum Content<'a> {
@@ -191,7 +192,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
 
-    /// A field with bytes in it.
+    /// Encodes a length-delimited field.
     fn field(number: u8, content: &[u8]) -> Vec<u8> {
         let mut out = vec![number << 3 | 2];
         let mut len = content.len();

@@ -1,4 +1,4 @@
-//! A document as a page: one file that needs nothing else, no script, no network.
+//! Renders documents as a self-contained HTML page that needs no scripts or network access.
 
 use std::fmt::Write;
 
@@ -6,14 +6,14 @@ use crate::chart::{Axis, COLOURS, Chart, Line, Scale, Stroke};
 use crate::words::{escape, grouped, micros, percentile};
 use crate::{Counts, Document, Stage, StageCounts, Summary};
 
-/// The style of every page: light or dark as its reader has it.
+/// The stylesheet of all pages. It follows the reader's light or dark preference.
 pub const STYLE: &str = include_str!("style.css");
 
-/// Points of a line for each halving of the distance to 100 %.
+/// Line points per halving of the distance to 100 %.
 const POINTS_PER_HALF: f64 = 8.0;
 
-/// The page of these documents, which are of different windows of the same broker: the stages of each by
-/// percentile, and their figures.
+/// Renders a percentile chart and a table for each document. The documents are different windows of
+/// one broker.
 #[must_use]
 pub fn page(documents: &[Document]) -> String {
     let topic = documents
@@ -51,7 +51,7 @@ pub fn page(documents: &[Document]) -> String {
     out
 }
 
-/// The distribution of each stage, with 1 / (1 - quantile) along the bottom.
+/// Charts the distribution of each stage, with 1 / (1 - quantile) as x.
 #[must_use]
 pub fn chart(stages: &[StageCounts]) -> Chart {
     let shown = stages.iter().filter(|stage| !stage.latency.is_empty());
@@ -79,7 +79,7 @@ pub fn chart(stages: &[StageCounts]) -> Chart {
     }
 }
 
-/// The colour and the stroke of a stage, the same in every chart.
+/// Returns a stage's colour and stroke, which are the same in every chart.
 #[must_use]
 pub fn look(stage: &str) -> (usize, Stroke) {
     let colour = Stage::named(stage).map_or(0, |stage| stage as usize);
@@ -89,7 +89,8 @@ pub fn look(stage: &str) -> (usize, Stroke) {
     }
 }
 
-/// Latencies in microseconds at steps that get finer towards 100 %, the last where one in all the count is.
+/// Returns latencies in microseconds at steps that get finer towards 100 %. The maximum is placed
+/// at x equal to the sample count.
 fn by_odds(counts: &Counts) -> Vec<(f64, f64)> {
     let most = (counts.count() as f64).max(2.0);
     let steps = (POINTS_PER_HALF * most.log2()).ceil() as u32;

@@ -1,4 +1,4 @@
-//! The slowest batches, as a broker tells of them.
+//! A broker's report of its slowest batches.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Stage;
 
-/// The slowest batches of the last minutes, slowest first. Its JSON has the fields as they are here.
+/// The slowest batches of the last minutes, slowest first. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SlowDocument {
     /// [`crate::VERSION`].
@@ -15,30 +15,30 @@ pub struct SlowDocument {
     pub batches: Vec<SlowEntry>,
 }
 
-/// A batch that took long.
+/// A slow batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SlowEntry {
-    /// When its acknowledgement left, in milliseconds since 1970.
+    /// When the acknowledgement was sent, in milliseconds since the Unix epoch.
     pub at_ms: i64,
-    /// The shard of its connection.
+    /// The shard of the producer's connection.
     pub shard: u8,
-    /// The topic's name, or its id if it is gone.
+    /// The topic's name, or its id if it was deleted.
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// Bytes of it.
+    /// The size of the batch.
     pub bytes: u32,
-    /// Who sent it.
+    /// The producer's address.
     pub peer: String,
     /// `native` or `kafka`.
     pub protocol: String,
-    /// From its first byte to its acknowledgement, in microseconds.
+    /// The time from the first byte to the acknowledgement, in microseconds.
     pub total_us: f64,
-    /// How long it was in each stage of [`Stage::PRODUCE`], in their order, in microseconds.
+    /// The time in each stage of [`Stage::PRODUCE`], in order, in microseconds.
     pub stages_us: Vec<f64>,
 }
 
-/// The table for people.
+/// Formats the batches as a text table.
 impl fmt::Display for SlowDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<12} {:>5} {:>11}", "time (UTC)", "shard", "total us")?;

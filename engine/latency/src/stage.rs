@@ -1,27 +1,28 @@
-//! The steps on the way of a batch, each timed on its own.
+//! The stages of a batch, each timed separately.
 
-/// A step on the way of a batch. docs/architecture.md tells the way.
+/// One step in the processing of a batch, as described in docs/architecture.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// From a frame's header to its last byte, with the wait for memory. Of a Kafka request from its first
-    /// bytes to its last.
+    /// From a frame's header to its last byte, including the wait for memory. For a Kafka request,
+    /// from its first byte to its last.
     Receive,
-    /// From the last byte until its turn to be appended, with the hop to another shard if there is one.
+    /// From the last byte until the append starts, including any hop to another shard.
     Queue,
     /// Copying, checking and sealing in the append buffer.
     Append,
-    /// From append until this broker may count it: durable, or with `write.caching` accepted.
+    /// From the append until the batch is durable on this broker, or accepted with `write.caching`.
     Device,
-    /// From there until every in-sync replica has it. Batches that waited for no other broker are not counted.
+    /// From then until every in-sync replica has the batch. Batches that did not wait for another
+    /// broker are not counted.
     Replicate,
     /// From then until the acknowledgement is handed to the connection.
     Ack,
-    /// From readable until the frame is handed to a waiting consumer's connection.
+    /// From when the batch is readable until it is handed to a waiting consumer's connection.
     Deliver,
 }
 
 impl Stage {
-    /// Every stage, in the order of a batch's way.
+    /// All stages, in processing order.
     pub const ALL: &[Self] = &[
         Self::Receive,
         Self::Queue,
@@ -31,13 +32,13 @@ impl Stage {
         Self::Ack,
         Self::Deliver,
     ];
-    /// How many there are.
+    /// The number of stages.
     pub const COUNT: usize = Self::ALL.len();
 
-    /// The stages whose sum a producer waits for, in order: all before [`Stage::Deliver`].
+    /// The stages that a producer waits for, in order: all before [`Stage::Deliver`].
     pub const PRODUCE: &[Self] = Self::ALL.split_at(Self::Deliver as usize).0;
 
-    /// The name, as the metrics and all documents have it.
+    /// Returns the name used in metrics and documents.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -51,7 +52,7 @@ impl Stage {
         }
     }
 
-    /// The stage of this name.
+    /// Returns the stage with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|stage| stage.name() == name)

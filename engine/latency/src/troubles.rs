@@ -1,4 +1,4 @@
-//! What is wrong with a broker, as it tells.
+//! A broker's report of its problems.
 
 use std::fmt;
 
@@ -6,45 +6,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::words::{utc, visible};
 
-/// Characters of a sentence that are shown. None that the broker makes is longer.
+/// Maximum characters shown of a message. The broker's own messages are no longer than this.
 const SHOWN: usize = 500;
 
-/// Whether a broker takes work, and which of its partitions are in trouble. Its JSON has the fields as they are here.
+/// A broker's readiness and its partitions with problems. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TroublesDocument {
     /// [`crate::VERSION`].
     pub version: u32,
-    /// Why the broker takes no work, if so.
+    /// The reason why the broker is not ready, if any.
     pub not_ready: Option<String>,
     /// `full`, `hung` or `slow`, if the disk of a broker in a cluster has a fault. Earlier versions do not report it.
     #[serde(default)]
     pub disk: Option<String>,
-    /// Why new certificates are not taken up, so that the former ones count. Earlier versions do not say it.
+    /// Why new certificates were rejected, so that the previous ones remain in use. Earlier
+    /// versions do not report it.
     #[serde(default)]
     pub certificates: Vec<String>,
-    /// How many partitions are in trouble, of which those below may be a part.
+    /// The total number of partitions with problems. The list may be truncated.
     pub total: u64,
     /// The partitions, by topic.
     pub troubles: Vec<TroubleEntry>,
 }
 
-/// A partition in trouble.
+/// A partition with a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TroubleEntry {
-    /// The topic's name, or its id if it is gone.
+    /// The topic's name, or its id if it was deleted.
     pub topic: String,
     /// The partition.
     pub partition: u32,
     /// `damaged`, `failed`, `disk_full` or `offline`.
     pub trouble: String,
-    /// When it was noticed, in milliseconds since 1970.
+    /// When the problem was detected, in milliseconds since the Unix epoch.
     pub since_ms: i64,
-    /// A sentence for people.
+    /// A user-facing description.
     pub message: String,
 }
 
-/// A line for each.
+/// Formats the readiness, then one line per problem.
 impl fmt::Display for TroublesDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.not_ready {

@@ -1,6 +1,6 @@
-//! Values in words.
+//! Formats values for display.
 
-/// `p` for 1 / (1 - quantile).
+/// Formats 1 / (1 - quantile) as a percentile.
 #[must_use]
 pub fn percentile(odds: f64) -> String {
     let percent = 100.0 * (1.0 - 1.0 / odds);
@@ -12,7 +12,7 @@ pub fn percentile(odds: f64) -> String {
     }
 }
 
-/// Microseconds in the unit that reads best.
+/// Formats microseconds in the most readable unit.
 #[must_use]
 pub fn micros(us: f64) -> String {
     let (value, unit) = match us {
@@ -23,7 +23,7 @@ pub fn micros(us: f64) -> String {
     format!("{} {unit}", short(value))
 }
 
-/// Three digits that say something.
+/// Formats a number with about three significant digits.
 #[must_use]
 pub fn short(value: f64) -> String {
     let text = match value.abs() {
@@ -34,7 +34,7 @@ pub fn short(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// A whole number with a thin space between its thousands.
+/// Formats a whole number with thin spaces as thousands separators.
 #[must_use]
 pub fn grouped(value: f64) -> String {
     let digits = format!("{value:.0}");
@@ -49,18 +49,18 @@ pub fn grouped(value: f64) -> String {
     out
 }
 
-/// Bytes in MiB.
+/// Formats bytes as a number of MiB.
 #[must_use]
 pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1}", bytes as f64 / f64::from(1 << 20))
 }
 
-/// Bytes in the unit that reads best.
+/// Formats bytes in the most readable unit.
 #[must_use]
 pub fn size(bytes: f64) -> String {
     let units = ["B", "kB", "MB", "GB", "TB", "PB"];
     let (mut value, mut unit) = (bytes, 0);
-    // What would be rounded to 1000 is 1 of the next.
+    // A value that would round to 1000 moves to the next unit.
     while value >= 999.5 && unit + 1 < units.len() {
         value /= 1000.0;
         unit += 1;
@@ -69,7 +69,7 @@ pub fn size(bytes: f64) -> String {
     format!("{value:.digits$} {}", units[unit])
 }
 
-/// Seconds in the two largest units.
+/// Formats seconds using the two largest units.
 #[must_use]
 pub fn age(seconds: f64) -> String {
     let seconds = seconds.max(0.0) as u64;
@@ -82,8 +82,8 @@ pub fn age(seconds: f64) -> String {
     }
 }
 
-/// Text that somebody else chose, on one line and harmless to a terminal: what would end the line, move the cursor or turn
-/// the direction of writing is shown by its number. Of a longer text only the beginning is shown.
+/// Makes untrusted text safe for one line of a terminal. Control, invisible and bidirectional
+/// characters are escaped, and text beyond `most` characters is truncated.
 #[must_use]
 pub fn visible(text: &str, most: usize) -> String {
     let mut out = String::new();
@@ -106,7 +106,8 @@ pub fn visible(text: &str, most: usize) -> String {
     out
 }
 
-/// Seconds since 1970 as a date and a time. By days from civil, as Howard Hinnant gives it.
+/// Formats seconds since the Unix epoch as a UTC date and time, using Howard Hinnant's
+/// civil-from-days algorithm.
 #[must_use]
 pub fn utc(seconds: u64) -> String {
     let (days, rest) = (seconds / 86_400, seconds % 86_400);
@@ -127,7 +128,7 @@ pub fn utc(seconds: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}")
 }
 
-/// Text as it stands in a page.
+/// Escapes text for HTML.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
