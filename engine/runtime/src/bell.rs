@@ -1,4 +1,5 @@
-//! Wakes a shard that sleeps, from other threads. glommio does not know of a ring's naps.
+//! Wakes a sleeping shard from other threads. glommio's own wake-ups do not interrupt a nap on the
+//! shard's ring.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -12,10 +13,10 @@ use std::task::{Context, Wake, Waker};
 use crate::home::{Backend, existing};
 use crate::sync::{AtomicBool, File};
 
-/// Rung by other threads, heard by one.
+/// A wake-up signal from any thread to one shard.
 ///
-/// Whoever rings says first that there is something, then looks whether the other naps; who is about to nap says so first, then looks
-/// whether there is something. So one of them sees the other.
+/// The notifier sets `rung` and then checks `naps`; the shard sets `naps` and then checks `rung`.
+/// At least one of them therefore sees the other's store.
 #[derive(Debug)]
 pub(crate) struct Bell {
     rung: AtomicBool,
@@ -32,31 +33,31 @@ impl Bell {
         })
     }
 
-    /// What can be read once the bell was rung during a nap.
+    /// Returns the descriptor that becomes readable when the bell is rung during a nap.
     pub(crate) fn descriptor(&self) -> RawFd {
         self.event.as_raw_fd()
     }
 
-    /// Says that there is something for the one who hears it.
+    /// Signals the shard that it has work.
     pub(crate) fn ring(&self) {
         self.rung.store(true, Ordering::SeqCst);
         if self.naps.load(Ordering::SeqCst) {
-            // Full is loud enough.
+            // If the counter is full, the descriptor is already readable.
             let _ = (&self.event).write(&1u64.to_ne_bytes());
         }
     }
 
-    /// Whether somebody rang; forgets it.
+    /// Returns whether the bell was rung, and clears the flag.
     pub(crate) fn take_rung(&self) -> bool {
         self.rung.load(Ordering::Relaxed) && self.rung.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether somebody rang.
+    /// Returns whether the bell was rung.
     pub(crate) fn is_rung(&self) -> bool {
         self.rung.load(Ordering::Relaxed)
     }
 
-    /// Naps by `nap`, unless somebody rang.
+    /// Calls `nap` unless the bell was rung.
     pub(crate) fn heed(&self, nap: impl FnOnce()) {
         self.naps.store(true, Ordering::SeqCst);
         if !self.rung.load(Ordering::SeqCst) {
@@ -65,25 +66,25 @@ impl Bell {
         self.naps.store(false, Ordering::Relaxed);
     }
 
-    /// Makes [`Bell::descriptor`] silent again.
+    /// Drains [`Bell::descriptor`] so that it is no longer readable.
     pub(crate) fn silence(&self) {
         let _ = (&self.event).read(&mut [0; 8]);
     }
 }
 
-/// An event descriptor.
+/// Creates an eventfd.
 pub(crate) fn event(flags: libc::c_int) -> io::Result<File> {
     // SAFETY: a system call with plain numbers.
     let descriptor = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | flags) };
     if descriptor < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the descriptor was just made and is nobody else's.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { File::from_raw_fd(descriptor) })
 }
 
-/// Awaits what another thread brings: a message, an answer. Its waking up reaches this shard also while its ring naps. Where none does, on
-/// epoll or in a simulation, this changes nothing.
+/// Awaits a future that another thread completes, such as a message or a reply, so that its wake-up
+/// also interrupts a nap on the shard's ring. It has no effect on epoll or in a simulation.
 pub async fn across<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut loud: Option<(Waker, Waker)> = None;
@@ -107,7 +108,7 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// A waker that rings, unless it is used at home.
+/// A waker that also rings the bell when called from another thread.
 struct Loud {
     bell: Arc<Bell>,
     home: usize,
@@ -127,7 +128,7 @@ impl Wake for Loud {
     }
 }
 
-/// A number that no other living thread has.
+/// Returns a number that is unique among running threads.
 pub(crate) fn this_thread() -> usize {
     thread_local! {
         static PLACE: Cell<u8> = const { Cell::new(0) };

@@ -1,8 +1,9 @@
-//! What time it is for who asks, and whether a worker has gone on for long enough.
+//! Clocks that follow virtual time in a simulation, and the check for when a long task should
+//! yield.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// The monotonic clock.
+/// Returns the current time of the monotonic clock.
 #[inline]
 #[must_use]
 pub fn now() -> Instant {
@@ -13,14 +14,14 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// How long ago `since` is, by the monotonic clock.
+/// Returns the monotonic time since `since`.
 #[inline]
 #[must_use]
 pub fn elapsed(since: Instant) -> Duration {
     now().saturating_duration_since(since)
 }
 
-/// The wall clock: the time since 1970, by UTC. It may jump, also back.
+/// Returns the wall-clock time since the Unix epoch. It may jump in either direction.
 #[inline]
 #[must_use]
 pub fn wall() -> Duration {
@@ -29,14 +30,14 @@ pub fn wall() -> Duration {
         return wall;
     }
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    // A clock that was never set is no reason to stop.
+    // A clock set before 1970 reads as zero instead of failing.
     since.unwrap_or_default()
 }
 
-/// Whether work that began at `begun` has gone on for `stint`, so that others should have their turn.
+/// Returns whether work that started at `begun` has run for `stint` and should yield.
 ///
-/// To be asked instead of [`now`] by whatever could go on for ever: in a simulation time stands still while a task is polled, and this comes
-/// true all the same, after some questions.
+/// Unbounded loops must use this instead of [`now`]. In a simulation, time does not advance while a
+/// task is polled, but this still returns true after some number of calls.
 #[inline]
 #[must_use]
 pub fn is_over(begun: Instant, stint: Duration) -> bool {

@@ -1,21 +1,22 @@
-//! Hash maps that may be walked: in a simulation their order follows from the seed, and is another one for another seed.
+//! Hash collections that are safe to iterate in a simulation, where the seed determines their
+//! order.
 
 #[cfg(feature = "simulated")]
 pub use seeded::Keys;
 #[cfg(not(feature = "simulated"))]
 pub use std::hash::RandomState as Keys;
 
-/// The standard library's, by keys that nobody can guess.
+/// The standard `HashMap`, with unpredictable hash keys.
 pub type HashMap<K, V> = std::collections::HashMap<K, V, Keys>;
 
-/// The same for a set.
+/// The standard `HashSet`, with unpredictable hash keys.
 pub type HashSet<T> = std::collections::HashSet<T, Keys>;
 
 #[cfg(feature = "simulated")]
 mod seeded {
     use std::hash::{BuildHasher, DefaultHasher, Hasher as _};
 
-    /// The key of one map, from [`crate::random`].
+    /// The hash key of one map, from [`crate::random`].
     #[derive(Clone, Copy, Debug)]
     pub struct Keys(u64);
 

@@ -1,4 +1,4 @@
-//! Files: each operation owns the one that it works on, and what it reads or fills.
+//! File operations. Each operation owns its buffer and a handle to its file.
 
 use std::ffi::{CString, c_int};
 use std::io;
@@ -11,11 +11,11 @@ use std::rc::Rc;
 use crate::home::existing;
 use crate::operation::{Request, Waiting};
 
-/// Who may do what with a new file, before the process's mask.
+/// Permissions of a new file, before the umask.
 pub(crate) const MODE: libc::mode_t = 0o666;
 
-/// An open file of this shard. It is closed when the last clone is gone, those that operations have included: a number that somebody else
-/// gets is never written to.
+/// An open file of this shard. It is closed when the last clone is dropped, including clones held
+/// by operations, so no operation can write to a reused descriptor.
 #[derive(Clone, Debug)]
 pub struct Handle(Rc<Descriptor>);
 
@@ -24,10 +24,11 @@ struct Descriptor(ManuallyDrop<OwnedFd>);
 
 impl Drop for Descriptor {
     fn drop(&mut self) {
-        // SAFETY: it is not touched again, for this is its owner's drop.
+        // SAFETY: the value is not used again, because its owner is being dropped.
         let file = unsafe { ManuallyDrop::take(&mut self.0) };
         match existing() {
-            // The last of a file that was removed gives back its space, which takes time.
+            // Close asynchronously: the last close of a deleted file frees its space, which takes
+            // time.
             Some(home) => {
                 home.count(|stats| stats.closed += 1);
                 home.close(file);
@@ -58,16 +59,16 @@ impl From<OwnedFd> for Handle {
     }
 }
 
-/// What a file is opened for. Reading is always part of it.
+/// Options for opening a file. Read access is always included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// It is written, too.
+    /// Open for writing too.
     pub write: bool,
-    /// It is made, and must not have been there.
+    /// Create the file, and fail if it exists.
     pub create_new: bool,
-    /// Past the page cache (`O_DIRECT`).
+    /// Bypass the page cache (`O_DIRECT`).
     pub direct: bool,
-    /// Each write is durable when it is done (`O_DSYNC`).
+    /// Make each write durable on completion (`O_DSYNC`).
     pub durable: bool,
 }
 
@@ -88,15 +89,15 @@ impl Access {
 /// Opens a file.
 ///
 /// # Errors
-/// The system's reason.
+/// The operating system's error.
 pub async fn open(path: &Path, access: Access) -> io::Result<Handle> {
     open_with(path, access.flags()).await
 }
 
-/// Opens a directory, to make the names in it durable by [`sync_all`].
+/// Opens a directory, so that [`sync_all`] can make its entries durable.
 ///
 /// # Errors
-/// The system's reason.
+/// The operating system's error.
 pub async fn open_directory(path: &Path) -> io::Result<Handle> {
     open_with(path, libc::O_RDONLY | libc::O_DIRECTORY).await
 }
@@ -110,17 +111,18 @@ async fn open_with(path: &Path, flags: c_int) -> io::Result<Handle> {
     let opening = Waiting::begin(request, Some(Box::new(path)));
     let descriptor = opening.outcome().await.0?;
     let descriptor = RawFd::try_from(descriptor).map_err(io::Error::other)?;
-    // SAFETY: the system has just opened it, for this call alone.
+    // SAFETY: the descriptor was just opened for this call and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }.into())
 }
 
-/// Writes `memory` to a file at `at`, as much as the system takes at once: the number of bytes.
+/// Writes `memory` to a file at offset `at` and returns the number of bytes written, which may be
+/// short.
 pub fn write<M: AsRef<[u8]> + 'static>(
     file: &Handle,
     memory: M,
     at: u64,
 ) -> impl Future<Output = io::Result<usize>> + use<M> {
-    // In its place for good before anybody asks where that is.
+    // Box the buffer before taking its address, so that it does not move.
     let memory = Box::new((memory, file.clone()));
     let bytes = memory.0.as_ref();
     let len = length(bytes);
@@ -138,7 +140,8 @@ pub fn write<M: AsRef<[u8]> + 'static>(
     async move { waiting.outcome().await.0 }
 }
 
-/// Fills `memory` from a file at `at`, as far as the system goes at once: the number of bytes, and the memory.
+/// Reads from a file at offset `at` into `memory`. Returns the number of bytes read, which may be
+/// short, and the buffer.
 pub fn read<M: AsMut<[u8]> + 'static>(
     file: &Handle,
     memory: M,
@@ -166,7 +169,7 @@ pub fn read<M: AsMut<[u8]> + 'static>(
     }
 }
 
-/// Makes the data of a file durable, and what is needed to read it back.
+/// Makes a file's data durable, with the metadata needed to read it back.
 pub fn sync(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
     begin(
         file,
@@ -177,7 +180,7 @@ pub fn sync(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
     )
 }
 
-/// Makes all of a file durable; of a directory, the names in it.
+/// Makes a file's data and metadata durable, or the entries of a directory.
 pub fn sync_all(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
     begin(
         file,
@@ -188,7 +191,7 @@ pub fn sync_all(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
     )
 }
 
-/// Reserves space up to `len` bytes. The file's length and content stay.
+/// Reserves space for `len` bytes without changing the file's length or content.
 pub fn allocate(file: &Handle, len: u64) -> impl Future<Output = io::Result<()>> + use<> {
     begin(
         file,
@@ -205,7 +208,7 @@ fn begin(file: &Handle, request: Request) -> impl Future<Output = io::Result<()>
     async move { waiting.outcome().await.0.map(drop) }
 }
 
-/// What is longer than the system takes at once it cuts itself.
+/// Returns the length as a `u32`. The kernel shortens oversized transfers anyway.
 fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX / 4096 * 4096)
 }

@@ -1,7 +1,8 @@
-//! Places at which a simulation may let time pass, and aim a fault: too narrow to be hit by chance.
+//! Named fault points at which a simulation can delay a task and inject a fault. They mark windows
+//! too narrow to be hit by chance.
 
-/// What takes no time here may take some in a simulated world, which learns that somebody has come to the place of this name. On any other
-/// runtime it is nothing.
+/// Marks a fault point. A simulation may delay the task here and is notified that it arrived. On
+/// other runtimes this does nothing.
 #[cfg_attr(
     not(feature = "simulated"),
     allow(unused_variables, clippy::unused_async, reason = "it is nothing then")

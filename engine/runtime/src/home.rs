@@ -1,4 +1,4 @@
-//! What a runtime keeps for its shard, whichever it is.
+//! The per-shard state that all runtimes have in common.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io;
@@ -16,27 +16,27 @@ use crate::stats::Stats;
 use crate::timer::Timers;
 use crate::uring::{self, Ring};
 
-/// Threads for what [`crate::blocking`] is given: each new or reopened log has a few such steps, and with one thread a thousand logs waited
-/// for each other's.
+/// Threads for [`crate::blocking`]. Opening a log takes a few blocking steps, so a single thread
+/// would serialize the opening of many logs.
 const BLOCKING_THREADS: usize = 4;
 
-/// See the module's documentation.
+/// A shard's runtime state: its backend, operations, timers and blocking pool.
 pub(crate) struct Home {
     pub(crate) backend: Backend,
     pub(crate) bell: Arc<Bell>,
     blocking: Pool,
     operations: RefCell<Operations>,
     timers: RefCell<Timers>,
-    /// Who waits until all others had their turn, and how often that was.
+    /// Tasks that wait until all others have run. `turn` counts the completed turns.
     turns: RefCell<Vec<Waker>>,
     turn: Cell<u64>,
-    /// Empty but for its memory, while nobody is being woken.
+    /// A reusable buffer of wakers, empty outside of `wake`.
     woken: RefCell<Vec<Waker>>,
     awake_until: Cell<Option<Instant>>,
     stats: Cell<Stats>,
 }
 
-/// What carries out operations.
+/// The backend that executes operations.
 #[allow(clippy::large_enum_variant, reason = "a shard has one")]
 pub(crate) enum Backend {
     Uring(Ring),
@@ -49,7 +49,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Current>> = const { RefCell::new(None) };
 }
 
-/// The home of the runtime that runs on this thread.
+/// The runtime state of this thread.
 pub(crate) struct Current(Rc<Home>);
 
 #[cfg(feature = "simulated")]
@@ -65,7 +65,7 @@ impl Drop for Current {
     }
 }
 
-/// The home of this runtime. A glommio executor gets one when it first asks.
+/// Returns this thread's runtime state, creating it on first use in a glommio executor.
 pub(crate) fn current() -> Rc<Home> {
     CURRENT.with_borrow_mut(|current| {
         if let Some(Current(home)) = current
@@ -81,7 +81,7 @@ pub(crate) fn current() -> Rc<Home> {
     })
 }
 
-/// The home of this thread, if there is one.
+/// Returns this thread's runtime state, if it has one.
 pub(crate) fn existing() -> Option<Rc<Home>> {
     let existing = CURRENT.try_with(|current| {
         let current = current.try_borrow().ok()?;
@@ -90,12 +90,12 @@ pub(crate) fn existing() -> Option<Rc<Home>> {
     existing.ok().flatten()
 }
 
-/// Makes this the home of the thread until the guard is dropped.
+/// Installs `home` as this thread's runtime state until the guard is dropped.
 pub(crate) fn install(home: &Rc<Home>) -> impl Drop + use<> {
     struct Installed;
     impl Drop for Installed {
         fn drop(&mut self) {
-            // Taken out first: whoever is dropped with it may ask for it.
+            // Take it out before dropping it, because destructors may access the thread-local.
             let last = CURRENT.take();
             drop(last);
         }
@@ -104,7 +104,8 @@ pub(crate) fn install(home: &Rc<Home>) -> impl Drop + use<> {
     Installed
 }
 
-/// Gives the thread another home, and returns the one that it had. Of the shards of a simulation one after the other runs here.
+/// Replaces this thread's runtime state and returns the previous one. Simulated shards take turns
+/// on one thread.
 #[cfg(feature = "simulated")]
 pub(crate) fn exchange(current: Option<Current>) -> Option<Current> {
     CURRENT.replace(current)
@@ -144,7 +145,7 @@ impl Home {
         self.timers.borrow_mut()
     }
 
-    /// Begins what `request` says, for the operation `key`.
+    /// Starts `request` as the operation `key`.
     pub(crate) fn begin(&self, key: usize, request: Request) {
         match &self.backend {
             Backend::Uring(ring) => ring.begin(key, request),
@@ -156,7 +157,7 @@ impl Home {
         }
     }
 
-    /// Nobody waits for a readiness any more.
+    /// Cancels a wait for readiness.
     pub(crate) fn cancel(&self, descriptor: RawFd, key: usize) {
         match &self.backend {
             Backend::Uring(ring) => ring.cancel(key),
@@ -171,7 +172,7 @@ impl Home {
         }
     }
 
-    /// Closes a file when the system has time for it.
+    /// Closes a file in the background.
     pub(crate) fn close(&self, file: OwnedFd) {
         match &self.backend {
             Backend::Uring(ring) => ring.close(file),
@@ -181,14 +182,14 @@ impl Home {
         }
     }
 
-    /// There is something to look at before the thread sleeps.
+    /// Signals that there is work to check before the thread sleeps.
     pub(crate) fn unpark(&self) {
         if let Backend::Uring(ring) = &self.backend {
             ring.unpark();
         }
     }
 
-    /// Has `job` done beside the shard.
+    /// Runs `job` on the blocking pool.
     #[inline]
     pub(crate) fn run_beside(&self, job: Job) {
         #[cfg(feature = "simulated")]
@@ -198,7 +199,7 @@ impl Home {
         self.blocking.run(job);
     }
 
-    /// Whether nothing is being done beside the shard.
+    /// Returns whether the blocking pool is idle.
     #[inline]
     pub(crate) fn is_idle_beside(&self) -> bool {
         #[cfg(feature = "simulated")]
@@ -218,46 +219,47 @@ impl Home {
         self.stats.take()
     }
 
-    /// How often all others had their turn.
+    /// Returns the number of completed turns.
     pub(crate) fn turns_taken(&self) -> u64 {
         self.turn.get()
     }
 
-    /// Whether all others had their turn since that was `since`.
+    /// Returns whether all other tasks have run since the turn count was `since`.
     #[inline]
     pub(crate) fn had_turn_since(&self, since: u64) -> bool {
         #[cfg(feature = "simulated")]
         if let Backend::Simulated(_) = &self.backend {
-            // The turn that had begun by then is no whole one: others could run since who have not.
+            // The turn in progress at that time does not count: tasks that became ready during it
+            // have not run.
             return self.turns_taken() > since + 1;
         }
         self.turns_taken() != since
     }
 
-    /// Wakes `waker` when all others had their turn once more.
+    /// Wakes `waker` when the current turn ends.
     pub(crate) fn await_turn(&self, waker: Waker) {
         self.turns.borrow_mut().push(waker);
         self.unpark();
     }
 
-    /// Whether somebody waits for that.
+    /// Returns whether any task waits for the end of a turn.
     pub(crate) fn is_turn_awaited(&self) -> bool {
         !self.turns.borrow().is_empty()
     }
 
-    /// The runtime is to stay awake at least until then.
+    /// Keeps the runtime from sleeping until at least `until`.
     pub(crate) fn stay_awake_until(&self, until: Instant) {
         self.awake_until
             .set(self.awake_until.get().max(Some(until)));
     }
 
-    /// Until when the runtime is to stay awake, if it is.
+    /// Returns how long the runtime must stay awake, if that time is still ahead.
     pub(crate) fn awake_until(&self, now: Instant) -> Option<Instant> {
         self.awake_until.get().filter(|until| now < *until)
     }
 
-    /// Lets go on who waited for the operations in `done`, for a moment that has come, and where `turn_is_over` for the others' turn. Whether there
-    /// was anybody.
+    /// Wakes the tasks that wait for the operations in `done`, for expired timers and, if
+    /// `turn_is_over`, for the end of the turn. Returns whether any task was woken.
     pub(crate) fn wake(
         &self,
         now: Instant,
@@ -280,12 +282,13 @@ impl Home {
         woke
     }
 
-    /// The runtime ends: waits for the memory that others have. Who still waits is never woken; what he is made of may be gone already.
+    /// Shuts down the runtime after waiting for operations that still hold buffers. The remaining
+    /// wakers are leaked, because their tasks may already be gone.
     fn end(&self) {
         match &self.backend {
             Backend::Uring(ring) => ring.end(&self.operations),
             Backend::Portable(epoll) => epoll.end(self),
-            // Its tasks are gone, and nobody has memory.
+            // The tasks are gone, and a simulated shard has no operations.
             #[cfg(feature = "simulated")]
             Backend::Simulated(_) => return,
         }

@@ -1,25 +1,29 @@
-//! What a shard runs on: tasks, time, sockets, files and wake-ups by other threads, as functions for the thread that calls.
+//! The runtime of a shard: tasks, time, sockets, files and cross-thread wake-ups, as free functions
+//! that act on the calling thread.
 //!
-//! Nothing above this crate names an executor, a ring or epoll. The same functions have several runtimes behind them ([`Kind`]):
-//! - [`uring`]: a glommio executor, and a ring of the shard's own for what it waits for most. The one to have.
-//! - [`portable`]: an executor on epoll, and threads for files. Slower, with the same promises, for where io_uring is refused, as in most
-//!   containers.
-//! - `simulated`, with the feature of that name: shards of many processes on one thread, in virtual time that follows from a seed. For
-//!   simulators and tests.
+//! Code above this crate does not refer to an executor, a ring or epoll. The same functions work on
+//! several runtimes ([`Kind`]):
+//! - [`uring`]: a glommio executor, plus a dedicated ring for the shard's most frequent operations.
+//!   This is the preferred runtime.
+//! - [`portable`]: an executor on epoll, with threads for file I/O. It is slower but has the same
+//!   guarantees, for systems that deny io_uring, as most containers do.
+//! - `simulated`, with the feature of that name: the shards of many processes on one thread, in
+//!   virtual time determined by a seed. For simulators and tests.
 //!
-//! [`start`] runs a shard on a thread of its own. The functions work in any glommio executor besides, whoever made it; a program that builds
-//! one itself gives it [`PREEMPTION_TIMER`].
+//! [`start`] runs a shard on its own thread. The functions also work in any other glommio executor,
+//! which should be built with [`PREEMPTION_TIMER`].
 //!
-//! # Who owns what
-//! - [`read`], [`write()`], [`sync`] and their like have begun when they return, before anybody polls them, and go on when they are dropped.
-//!   **Invariant:** memory and file belong to the runtime until the operation is done, whatever becomes of who waits.
-//! - A [`Ready`] or a [`Sleep`] that is dropped leaves nothing but a needless wake-up.
-//! - A [`Task`] that is dropped is never polled again. [`Task::detach`] lets it go on.
-//! - [`blocking`] runs to its end, whoever listens.
-//! - When a shard ends, the runtime waits until all memory is given back.
+//! # Ownership
+//! - [`read`], [`write()`], [`sync`] and similar operations start before their future is polled,
+//!   and continue if it is dropped. **Invariant:** the runtime owns the buffer and the file until
+//!   the operation completes, whatever happens to the caller.
+//! - Dropping a [`Ready`] or a [`Sleep`] leaves at most a spurious wake-up.
+//! - A dropped [`Task`] is never polled again. [`Task::detach`] lets it continue.
+//! - [`blocking`] runs to completion even if the caller stops waiting.
+//! - When a shard ends, the runtime waits until all buffers are returned.
 //!
-//! All but [`start`], [`probe`], the future of [`across`] and what any thread has ([`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`], [`hitch`]) panics
-//! outside of a runtime.
+//! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
+//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`] and [`hitch`].
 
 mod bell;
 mod clock;

@@ -1,4 +1,4 @@
-//! What is begun for a shard, and who waits for it.
+//! A shard's I/O operations and the futures that wait for them.
 
 use std::any::Any;
 use std::ffi::{c_char, c_int, c_short};
@@ -12,7 +12,7 @@ use slab::Slab;
 
 use crate::home::{Home, current};
 
-/// What is asked of the system. Descriptors are open, and pointers valid, until the operation is done.
+/// An I/O request. Its descriptors and pointers stay valid until the operation completes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request {
     Poll {
@@ -31,7 +31,7 @@ pub(crate) enum Request {
         len: u32,
         at: u64,
     },
-    /// Makes data durable, and the rest of a file's metadata where `all`.
+    /// Makes data durable, and with `all` the remaining metadata too.
     Sync {
         file: RawFd,
         all: bool,
@@ -47,32 +47,32 @@ pub(crate) enum Request {
     },
 }
 
-/// Operations under way, or done and not yet taken.
+/// Operations that are in progress, or complete but not yet collected.
 #[derive(Default)]
 pub(crate) struct Operations(Slab<Operation>);
 
 struct Operation {
     waker: Option<Waker>,
     result: Option<i32>,
-    /// Nobody waits any more.
+    /// Whether the waiting future has been dropped.
     is_left: bool,
-    /// What the system reads or fills, and the file that it does it with.
+    /// The buffer and the file handle, kept alive for the kernel.
     memory: Option<Box<dyn Any>>,
-    /// Whether its result is a descriptor that nobody has taken yet.
+    /// Whether the result is a descriptor that has not been claimed yet.
     opens: bool,
 }
 
 impl Operation {
-    /// The descriptor that it has opened for somebody who has gone.
+    /// Returns the descriptor that the operation opened, if the caller never claimed it.
     fn orphan(&self) -> Option<OwnedFd> {
         let descriptor = self.result.filter(|result| self.opens && *result >= 0)?;
-        // SAFETY: the system has just opened it, for this operation alone, and nobody has taken it.
+        // SAFETY: the descriptor was opened for this operation and has not been claimed.
         Some(unsafe { OwnedFd::from_raw_fd(descriptor) })
     }
 }
 
 impl Operations {
-    /// The system has done something. Whoever waited is to be woken.
+    /// Records the result of an operation and returns the waker to notify.
     pub(crate) fn done(&mut self, key: usize, result: i32) -> Done {
         let Some(operation) = self.0.get_mut(key) else {
             return Done::default();
@@ -92,15 +92,15 @@ impl Operations {
         }
     }
 
-    /// Whether the system has memory of this process.
+    /// Returns whether any incomplete operation holds a buffer.
     pub(crate) fn have_memory(&self) -> bool {
         let mut operations = self.0.iter().map(|(_, operation)| operation);
         operations.any(|operation| operation.memory.is_some() && operation.result.is_none())
     }
 }
 
-/// Who waited for an operation, and what is left of one that nobody waited for. To be dropped when nothing here is borrowed: a file may be
-/// closed with it.
+/// The waker of a completed operation, or the resources of an abandoned one. Drop it only when no
+/// runtime state is borrowed, because that may close a file.
 #[derive(Default)]
 pub(crate) struct Done {
     pub(crate) waker: Option<Waker>,
@@ -108,18 +108,18 @@ pub(crate) struct Done {
     _orphan: Option<OwnedFd>,
 }
 
-/// An operation that somebody waits for.
+/// A handle that waits for an operation.
 pub(crate) struct Waiting {
     home: Rc<Home>,
     key: usize,
-    /// The descriptor whose readiness it is, which is not awaited when nobody waits any more.
+    /// The polled descriptor, if this is a readiness wait. Such a wait is cancelled on drop.
     polled: Option<RawFd>,
 }
 
 type Outcome = (io::Result<usize>, Option<Box<dyn Any>>);
 
 impl Waiting {
-    /// Begins an operation that has `memory`, which keeps its place.
+    /// Starts an operation that owns `memory`, whose address stays fixed.
     pub(crate) fn begin(request: Request, memory: Option<Box<dyn Any>>) -> Self {
         let home = current();
         let polled = match request {
@@ -151,7 +151,8 @@ impl Waiting {
             let waits = |waker: &Waker| waker.will_wake(cx.waker());
             if !operation.waker.as_ref().is_some_and(waits) {
                 let before = operation.waker.replace(cx.waker().clone());
-                // The last that there is of a task takes it along, and what the task has here.
+                // Release the borrow first: dropping a task's last waker drops the task and its
+                // operations.
                 drop(operations);
                 drop(before);
             }
@@ -189,14 +190,14 @@ impl Drop for Waiting {
     }
 }
 
-/// Resolves when a descriptor is ready. May be polled again after that, and begins anew.
+/// Resolves when a descriptor is ready. Polling it again afterwards starts a new wait.
 pub struct Ready {
     descriptor: RawFd,
     events: c_short,
     waiting: Option<Waiting>,
 }
 
-/// Resolves when there is something to read, the other side has ended, or the descriptor is broken.
+/// Resolves when the descriptor is readable, the peer has closed or an error is pending.
 #[must_use]
 pub fn readable(descriptor: RawFd) -> Ready {
     Ready {
@@ -206,7 +207,7 @@ pub fn readable(descriptor: RawFd) -> Ready {
     }
 }
 
-/// Resolves when something can be written, or the descriptor is broken.
+/// Resolves when the descriptor is writable or an error is pending.
 #[must_use]
 pub fn writable(descriptor: RawFd) -> Ready {
     Ready {
@@ -224,7 +225,7 @@ impl Future for Ready {
         let waiting = self
             .waiting
             .get_or_insert_with(|| Waiting::begin(Request::Poll { descriptor, events }, None));
-        // What is wrong with the descriptor shows when it is used.
+        // Errors surface when the descriptor is used.
         let ready = waiting.poll(cx).map(drop);
         if ready.is_ready() {
             self.waiting = None;

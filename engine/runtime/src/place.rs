@@ -1,10 +1,10 @@
-//! Which shard something belongs to.
+//! Identifies the shard that owns a value.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A thread, and with it the shard that runs there. No two threads ever have the same, one after the other included. In a simulation each
-/// shard has its own, and another one in each life of its process.
+/// The identity of a thread and of the shard that runs on it. Identities are never reused. In a
+/// simulation, each shard has its own and gets a new one when its process restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place(Kind);
 
@@ -15,7 +15,7 @@ enum Kind {
     Simulated(crate::simulated::Place),
 }
 
-/// Where this is called. What must not leave its shard compares it.
+/// Returns the caller's identity. Values that must stay on their shard use it as a check.
 #[inline]
 #[must_use]
 pub fn place() -> Place {
@@ -26,7 +26,7 @@ pub fn place() -> Place {
     Place(Kind::Thread(this_thread()))
 }
 
-/// A number that no other thread of the process ever has.
+/// Returns a thread number that is never reused in this process.
 #[inline]
 fn this_thread() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);

@@ -1,4 +1,4 @@
-//! Threads beside a shard, for what blocks.
+//! A shard's thread pool for blocking work.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,15 +12,15 @@ use crate::home::current;
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
 use crate::timer::sleep;
 
-/// A thread without work ends after this time.
+/// An idle thread exits after this time.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// How often [`quiesce`] looks.
+/// The poll interval of [`quiesce`].
 const QUIESCE_LOOK: Duration = Duration::from_millis(1);
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
-/// Threads that are started when they are needed, up to a number.
+/// A pool that starts threads on demand, up to a limit.
 #[derive(Debug)]
 pub(crate) struct Pool {
     shared: Arc<Shared>,
@@ -39,7 +39,7 @@ struct State {
     threads: usize,
     /// Threads that wait for a job.
     idle: usize,
-    /// Jobs that are being done.
+    /// Jobs that are running.
     running: usize,
     has_ended: bool,
 }
@@ -52,7 +52,7 @@ impl Pool {
         }
     }
 
-    /// Has `job` done by one of the threads, after those that were given before.
+    /// Queues `job`. Jobs start in the order in which they were queued.
     pub(crate) fn run(&self, job: Job) {
         let mut state = self.shared.lock();
         state.jobs.push_back(job);
@@ -83,14 +83,15 @@ impl Pool {
 }
 
 impl Drop for Pool {
-    /// What was given is done all the same.
+    /// Queued jobs still run after the pool is dropped.
     fn drop(&mut self) {
         self.shared.lock().has_ended = true;
         self.shared.wanted.notify_all();
     }
 }
 
-/// A thread that may run on every core of the process: it would inherit that of its shard, and they would wait for each other.
+/// Starts a thread that may run on any core of the process. It would otherwise inherit the shard's
+/// affinity and compete with it.
 fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     let shard = thread::current();
     let name = format!("{}-io", shard.name().unwrap_or("shard"));
@@ -101,9 +102,9 @@ fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     thread.map(drop)
 }
 
-/// Lets this thread run where the process's first thread may.
+/// Sets this thread's CPU affinity to that of the process's main thread.
 fn leave_core() {
-    // SAFETY: a set of cores is plain numbers, for which zeros are a value; the calls read and write just that.
+    // SAFETY: an all-zero `cpu_set_t` is valid, and the calls access only that set.
     unsafe {
         let mut cores: libc::cpu_set_t = std::mem::zeroed();
         let len = size_of_val(&cores);
@@ -115,7 +116,7 @@ fn leave_core() {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it is held.
+        // No lock holder panics, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -125,7 +126,7 @@ impl Shared {
             if let Some(job) = state.jobs.pop_front() {
                 state.running += 1;
                 drop(state);
-                // Whoever waits for it is told; the thread goes on.
+                // A job reports its own panic to its caller, and the thread continues.
                 let _ = catch_unwind(AssertUnwindSafe(job));
                 state = self.lock();
                 state.running -= 1;
@@ -156,26 +157,27 @@ impl std::fmt::Debug for State {
     }
 }
 
-/// Does what blocks, or takes long, beside the shard. It goes on if nobody waits for it.
+/// Runs blocking or long work on the shard's thread pool. The work continues if the future is
+/// dropped.
 ///
 /// # Panics
-/// If `work` does.
+/// If `work` panics.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (tell, told) = oneshot::channel();
     current().run_beside(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
-        // Who asked may have gone.
+        // The caller may have stopped waiting.
         let _ = tell.send(outcome.map_err(|_| "what was done beside the shard has panicked"));
     }));
     let outcome = across(told).await;
     match outcome.expect("what was given to the threads is done") {
         Ok(outcome) => outcome,
-        // Anew, so that the process hears of it: a shard that has panicked ends it.
+        // Panic again on the shard, because a shard's panic terminates the process.
         Err(panicked) => panic!("{panicked}"),
     }
 }
 
-/// Waits until nothing of this shard is being done by [`blocking`].
+/// Waits until all [`blocking`] work of this shard has finished.
 pub async fn quiesce() {
     while !current().is_idle_beside() {
         sleep(QUIESCE_LOOK).await;

@@ -1,6 +1,6 @@
-//! Randomness that is no secret.
+//! Random numbers that are not secrets.
 
-/// Any number. Who can guess the next one must not gain by it: keys and tokens come from elsewhere.
+/// Returns a random number. It is predictable, so it must not be used for keys or tokens.
 #[inline]
 #[must_use]
 pub fn random() -> u64 {
@@ -11,10 +11,10 @@ pub fn random() -> u64 {
     fastrand::u64(..)
 }
 
-/// 128 bits that nobody can guess, for identities that must differ from all others.
+/// Returns 128 unpredictable bits, for unique identifiers.
 ///
 /// # Errors
-/// The system gives none.
+/// The operating system fails to provide random bytes.
 pub fn random_bits() -> std::io::Result<[u8; 16]> {
     #[cfg(feature = "simulated")]
     if let (Some(first), Some(second)) = (crate::simulated::random(), crate::simulated::random()) {

@@ -1,15 +1,16 @@
-//! Waiting awake for what usually comes soon, without keeping the core from others.
+//! Spins for events that usually arrive soon, while yielding the core to other threads.
 
 use std::time::{Duration, Instant};
 
-/// An offer of the core that takes longer was taken by somebody who has work to do. One that finds nobody takes less than a
-/// microsecond, and the kernel's threads that complete a write, which are what is waited for, ten to thirty.
+/// A yield that takes longer than this means that another thread needs the core. An uncontended
+/// yield takes under a microsecond, and the kernel threads that complete the awaited writes take 10
+/// to 30.
 const TAKEN: Duration = Duration::from_micros(50);
 
-/// How long there is no spinning after that.
+/// How long spinning is disabled after such a yield.
 const BACK_OFF: Duration = Duration::from_millis(10);
 
-/// Whether a shard may wait awake.
+/// Tracks whether a shard may spin.
 #[derive(Debug, Default)]
 pub(crate) struct Spinning {
     not_before: Option<Instant>,
@@ -20,7 +21,7 @@ impl Spinning {
         self.not_before.is_none_or(|not_before| now >= not_before)
     }
 
-    /// Waits awake until `until` or some news, and offers the core meanwhile.
+    /// Spins until `until` or until `has_news` returns true, yielding the core in each iteration.
     pub(crate) fn spin(&mut self, now: Instant, until: Instant, has_news: impl Fn() -> bool) {
         let mut offered = now;
         while !has_news() {

@@ -1,4 +1,4 @@
-//! Which runtime there is, and shards on it.
+//! Selects a runtime and starts shards on it.
 
 use std::fmt;
 use std::io;
@@ -10,14 +10,14 @@ use io_uring::{IoUring, Probe, opcode};
 use crate::home::{Backend, current};
 use crate::{portable, uring};
 
-/// The runtimes.
+/// The available runtimes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// On io_uring.
+    /// io_uring.
     Uring,
-    /// On epoll and threads.
+    /// epoll and threads.
     Portable,
-    /// In a `simulated::World`, which alone can start it.
+    /// The simulator. Only a `simulated::World` can start it.
     #[cfg(feature = "simulated")]
     Simulated,
 }
@@ -33,7 +33,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// What the shard that calls runs on.
+/// Returns the runtime of the calling shard.
 #[must_use]
 pub fn kind() -> Kind {
     match current().backend {
@@ -44,16 +44,17 @@ pub fn kind() -> Kind {
     }
 }
 
-/// Why [`Kind::Uring`] is not to be had.
+/// The reason why [`Kind::Uring`] is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lacking {
-    /// These operations are missing.
+    /// The kernel does not support these operations.
     Operations(Vec<&'static str>),
-    /// No ring can be made; the system's error number.
+    /// Creating or probing a ring failed with this error number.
     Refused(i32),
 }
 
-/// The operations that are used here and by glommio; the youngest is of Linux 5.6, and the probe itself.
+/// The operations that this crate and glommio use. The newest of them, and the probe itself,
+/// require Linux 5.6.
 const OPERATIONS: [(&str, u8); 18] = [
     ("nop", opcode::Nop::CODE),
     ("readv", opcode::Readv::CODE),
@@ -75,10 +76,10 @@ const OPERATIONS: [(&str, u8); 18] = [
     ("write", opcode::Write::CODE),
 ];
 
-/// Whether a ring can be made, and does what is needed.
+/// Checks that a ring can be created and supports the required operations.
 ///
 /// # Errors
-/// What is in the way.
+/// The reason why io_uring is unavailable.
 pub fn probe() -> Result<(), Lacking> {
     let refused = |error: io::Error| Lacking::Refused(error.raw_os_error().unwrap_or(libc::EIO));
     let ring = IoUring::new(2).map_err(refused)?;
@@ -96,18 +97,18 @@ pub fn probe() -> Result<(), Lacking> {
     }
 }
 
-/// How a shard is started.
+/// Options for starting a shard.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// Its thread's name.
+    /// The thread name.
     pub name: String,
-    /// The core that its thread keeps to; `None` leaves that to the system.
+    /// The core to pin the thread to, or `None` to leave it unpinned.
     pub core: Option<usize>,
-    /// On what it runs.
+    /// The runtime.
     pub kind: Kind,
 }
 
-/// A shard that was started.
+/// A handle to a running shard.
 #[derive(Debug)]
 pub struct Running<T: Send + 'static>(Thread<T>);
 
@@ -117,10 +118,10 @@ enum Thread<T: Send + 'static> {
     Portable(JoinHandle<io::Result<T>>),
 }
 
-/// Runs a shard on a thread of its own, until the future that `shard` makes there has ended.
+/// Runs a shard on its own thread until the future that `shard` creates there completes.
 ///
 /// # Errors
-/// The system gives no thread, or no ring.
+/// The thread or the ring cannot be created.
 pub fn start<F>(
     how: &Start,
     shard: impl FnOnce() -> F + Send + 'static,
@@ -141,7 +142,7 @@ impl<T: Send + 'static> Running<T> {
     /// Waits until the shard has ended.
     ///
     /// # Errors
-    /// It did not end by itself: why, for people.
+    /// A user-facing message if the shard failed or panicked.
     pub fn join(self) -> Result<T, String> {
         match self.0 {
             Thread::Uring(thread) => thread.join().map_err(|error| error.to_string()),
@@ -153,10 +154,10 @@ impl<T: Send + 'static> Running<T> {
     }
 }
 
-/// Runs `future` on this thread as a shard would.
+/// Runs `future` on this thread as a shard.
 ///
 /// # Errors
-/// The system gives no ring.
+/// The runtime cannot be created.
 pub fn run<F: Future>(kind: Kind, future: F) -> io::Result<F::Output> {
     match kind {
         Kind::Uring => uring::run(future),

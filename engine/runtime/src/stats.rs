@@ -1,37 +1,37 @@
-//! What a runtime has done.
+//! Runtime statistics.
 
 use std::time::Duration;
 
 use crate::home::{Backend, current};
 
-/// What was done since it was last asked for.
+/// A runtime's activity since the statistics were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Reads of files.
+    /// File reads.
     pub reads: u64,
-    /// Bytes that they were for.
+    /// Bytes requested by those reads.
     pub read_bytes: u64,
-    /// Writes to files.
+    /// File writes.
     pub writes: u64,
-    /// Bytes that they were for.
+    /// Bytes submitted by those writes.
     pub write_bytes: u64,
     /// Files and directories opened.
     pub opened: u64,
     /// Files and directories closed.
     pub closed: u64,
-    /// Time in which tasks ran.
+    /// Time spent running tasks.
     pub ran: Duration,
-    /// Time that was slept or spun away while there was nothing to run.
+    /// Time spent sleeping or spinning with no task to run.
     pub waited: Duration,
 }
 
-/// What the runtime of this shard has done since this was last asked.
+/// Returns and resets this shard's statistics.
 #[must_use]
 pub fn take_stats() -> Stats {
     let home = current();
     let mut stats = home.take_stats();
     if let Backend::Uring(_) = &home.backend {
-        // A nap is a task's running time to glommio.
+        // glommio counts a nap as task run time.
         let ran = glommio::executor().executor_stats().executor_runtime();
         stats.ran = ran.saturating_sub(stats.waited);
     }

@@ -1,5 +1,6 @@
-//! What `bell` and `pool` synchronize threads with. The models in `engine/tests/models` compile those two files against loom's
-//! versions of these names, so they must not take them from `std` directly.
+//! The synchronization primitives of `bell` and `pool`. The models in `engine/tests/models` compile
+//! those two files against loom's versions of these names, so they must not import them from `std`
+//! directly.
 
 pub(crate) use std::fs::File;
 pub(crate) use std::sync::atomic::AtomicBool;

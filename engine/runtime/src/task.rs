@@ -1,4 +1,4 @@
-//! Tasks, in classes by who waits for them.
+//! Tasks and their priority classes.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -6,14 +6,14 @@ use std::task::{Context, Poll};
 use crate::home::{Backend, current};
 use crate::{portable, uring};
 
-/// Whose work comes first when a shard has more than it can do.
+/// The scheduling priority of a task when a shard is saturated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// What clients wait for: network, sessions, appends.
+    /// Work that clients wait for: network, sessions and appends.
     Foreground,
-    /// Reads from the device, recovery of a log that somebody waits for.
+    /// Reads from the device, and recovery of a log that a request waits for.
     CatchUp,
-    /// Retention, removal, recovery ahead of use.
+    /// Retention, deletion and recovery ahead of use.
     Background,
 }
 
@@ -24,7 +24,7 @@ impl Class {
         self as usize
     }
 
-    /// Its part of the core when all classes have work: the others get enough to come on.
+    /// Returns the class's weight when all classes have work. Lower classes still make progress.
     pub(crate) const fn shares(self) -> usize {
         match self {
             Self::Foreground => 1000,
@@ -42,7 +42,7 @@ impl Class {
     }
 }
 
-/// A task that was started. Resolves with its outcome; dropped, it ends the task.
+/// A spawned task. It resolves to the task's output, and dropping it cancels the task.
 #[derive(Debug)]
 #[must_use = "a task ends when this is dropped; `detach` lets it go on"]
 pub struct Task<T>(Kind<T>);
@@ -56,7 +56,7 @@ enum Kind<T> {
 }
 
 impl<T: 'static> Task<T> {
-    /// Lets the task go on by itself.
+    /// Lets the task continue in the background.
     pub fn detach(self) {
         match self.0 {
             Kind::Uring(task) => task.detach(),
@@ -82,7 +82,8 @@ impl<T> Future for Task<T> {
 
 /// Starts a task on this shard.
 pub fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 'static) -> Task<T> {
-    // What an executor does with a task is compiled for each type of one: this way that is once for each outcome.
+    // Boxing compiles the executor's task code once per output type instead of once per future
+    // type.
     spawn_boxed(class, Box::pin(task))
 }
 

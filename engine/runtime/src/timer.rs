@@ -1,4 +1,4 @@
-//! Timers: what wakes a shard at the right moment.
+//! Timers of a shard.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ impl Timers {
         self.wakers.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Adds who is to be woken by now.
+    /// Moves the wakers of expired timers to `woken`.
     pub(crate) fn take_due(&mut self, now: Instant, woken: &mut Vec<Waker>) {
         while let Some(first) = self.wakers.first_entry()
             && first.key().0 <= now
@@ -31,7 +31,7 @@ impl Timers {
     }
 }
 
-/// Resolves at a moment.
+/// A future that resolves at a deadline.
 #[derive(Debug)]
 pub struct Sleep {
     home: Rc<Home>,
@@ -40,7 +40,7 @@ pub struct Sleep {
 }
 
 impl Sleep {
-    /// Resolves at `at`, or when it is first looked at after that.
+    /// Returns a future that resolves when it is polled at or after `at`.
     #[must_use]
     pub fn until(at: Instant) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Sleep {
 /// Resolves after `time`.
 #[must_use]
 pub fn sleep(time: Duration) -> Sleep {
-    // What is beyond the clock's end never comes; a year is as good.
+    // If the deadline overflows the clock, a year is long enough.
     let now = now();
     let at = now.checked_add(time);
     Sleep::until(at.unwrap_or(now + Duration::from_secs(365 * 24 * 60 * 60)))
@@ -78,7 +78,7 @@ impl Future for Sleep {
             let waker = cx.waker().clone();
             (is_next, timers.wakers.insert((self.at, id), waker))
         };
-        // The last that there is of a task takes it along, and what the task has here.
+        // Drop it outside the borrow: dropping a task's last waker drops the task and its timers.
         drop(before);
         if is_next {
             home.unpark();

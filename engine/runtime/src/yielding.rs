@@ -1,4 +1,4 @@
-//! Pauses that let others run, and the wish not to sleep.
+//! Yielding to other tasks, and keeping the runtime awake.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -8,19 +8,19 @@ use std::time::Duration;
 use crate::clock::now;
 use crate::home::{Home, current};
 
-/// The runtime stays awake for at least so long, unless somebody else wants its core.
+/// Keeps the runtime from sleeping for at least `time`, unless another thread needs its core.
 pub fn stay_awake(time: Duration) {
     current().stay_awake_until(now() + time);
 }
 
-/// See [`yield_to_all`].
+/// The future returned by [`yield_to_all`].
 #[derive(Debug)]
 pub struct YieldToAll {
     home: Rc<Home>,
     since: u64,
 }
 
-/// Resolves once all others had their turn, and what has happened meanwhile was looked at.
+/// Resolves after all other ready tasks have run and pending events have been collected.
 #[must_use]
 pub fn yield_to_all() -> YieldToAll {
     let home = current();

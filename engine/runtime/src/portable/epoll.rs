@@ -1,4 +1,4 @@
-//! Readiness of sockets by epoll, and where a shard sleeps.
+//! Socket readiness through epoll, which is also where the shard sleeps.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_short};
@@ -12,32 +12,33 @@ use crate::bell::Bell;
 use crate::home::Home;
 use crate::operation::Request;
 
-/// Events that are taken at a time.
+/// Maximum events per wait.
 const EVENTS: usize = 256;
 
-/// The mark of the bell.
+/// The epoll token of the bell.
 const BELL: u64 = u64::MAX;
 
-/// What operations wait for, and what is done of it.
+/// The epoll backend: pending operations and their completions.
 pub(crate) struct Epoll {
     epoll: OwnedFd,
-    /// By descriptor.
+    /// The waiters, indexed by descriptor.
     sockets: RefCell<Vec<Socket>>,
-    /// Counts how often anything was awaited.
+    /// Incremented on every registration.
     generation: Cell<u32>,
     events: RefCell<Vec<libc::epoll_event>>,
     done: RefCell<Vec<(usize, i32)>>,
     files: Files,
-    /// Whether the system takes a time in nanoseconds.
+    /// Whether `epoll_pwait2`, with its nanosecond timeout, is available.
     is_exact: Cell<bool>,
 }
 
-/// Who waits for a descriptor.
+/// The operations that wait for one descriptor.
 #[derive(Clone, Debug, Default)]
 struct Socket {
     waiting: Vec<(usize, c_short)>,
-    /// When it was last awaited. An event of before is another's who had this number, and may still have the socket: a connection that
-    /// has left for another shard is heard of until it ends.
+    /// The generation of the latest registration. Older events belong to a previous user of this
+    /// descriptor number: a connection that moved to another shard can produce events until it
+    /// closes.
     generation: u32,
     is_known: bool,
 }
@@ -57,7 +58,7 @@ impl Epoll {
             return Err(io::Error::last_os_error());
         }
         let epoll = Self {
-            // SAFETY: the descriptor was just made and is nobody else's.
+            // SAFETY: the descriptor was just created and has no other owner.
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             sockets: RefCell::default(),
             generation: Cell::default(),
@@ -78,7 +79,7 @@ impl Epoll {
     fn control(&self, what: c_int, descriptor: RawFd, events: u32, mark: u64) -> io::Result<()> {
         let mut event = libc::epoll_event { events, u64: mark };
         let epoll = self.epoll.as_raw_fd();
-        // SAFETY: the pointer is to one whole event.
+        // SAFETY: the pointer refers to one valid event.
         match unsafe { libc::epoll_ctl(epoll, what, descriptor, &raw mut event) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
@@ -109,7 +110,7 @@ impl Epoll {
         self.watch(descriptor, &mut sockets[at]);
     }
 
-    /// Has the system tell of a descriptor once.
+    /// Registers a descriptor for one event (`EPOLLONESHOT`).
     fn watch(&self, descriptor: RawFd, socket: &mut Socket) {
         self.generation.set(self.generation.get().wrapping_add(1));
         socket.generation = self.generation.get();
@@ -120,20 +121,21 @@ impl Epoll {
             true => (libc::EPOLL_CTL_MOD, libc::EPOLL_CTL_ADD),
             false => (libc::EPOLL_CTL_ADD, libc::EPOLL_CTL_MOD),
         };
-        // The number may be another socket's by now, or the socket may have come back.
+        // The number may now belong to another socket, or the socket may have moved back to this
+        // shard.
         let changed = change(first).or_else(|error| match error.raw_os_error() {
             Some(libc::ENOENT | libc::EEXIST) => change(second),
             _ => Err(error),
         });
         socket.is_known = changed.is_ok();
         if changed.is_err() {
-            // What is wrong with it shows when it is used; a file is always ready.
+            // Report it as ready: errors surface on use, and a regular file is always ready.
             let waiting = socket.waiting.drain(..).map(|(key, _)| (key, 0));
             self.done.borrow_mut().extend(waiting);
         }
     }
 
-    /// Nobody waits for this any more. What the system says of it is passed over.
+    /// Removes a waiter and returns whether it was registered. A later event for it is ignored.
     pub(crate) fn cancel(&self, descriptor: RawFd, key: usize) -> bool {
         let mut sockets = self.sockets.borrow_mut();
         let at = usize::try_from(descriptor).ok();
@@ -145,12 +147,12 @@ impl Epoll {
         socket.waiting.len() < before
     }
 
-    /// Moves what the threads have done to what is done.
+    /// Collects the file operations that the threads have completed.
     pub(super) fn collect_files(&self) {
         self.files.collect(&mut self.done.borrow_mut());
     }
 
-    /// What is done since this was last asked.
+    /// Takes the completions since the last call.
     pub(super) fn take_done(&self) -> Vec<(usize, i32)> {
         self.done.take()
     }
@@ -159,7 +161,7 @@ impl Epoll {
         !self.done.borrow().is_empty()
     }
 
-    /// Waits for so long, or for ever, until something is ready. Whether something is.
+    /// Waits for events, up to `time` or indefinitely. Returns whether there were any.
     pub(super) fn wait(&self, bell: &Bell, time: Option<Duration>) -> bool {
         let mut events = self.events.borrow_mut();
         self.wait_into(&mut events, time);
@@ -174,7 +176,7 @@ impl Epoll {
     }
 
     fn is_ready(&self, mark: u64, events: u32) {
-        // The lower half of a mark is the descriptor.
+        // The token holds the generation in its upper half and the descriptor in its lower half.
         let (generation, at) = ((mark >> 32) as u32, (mark as u32) as usize);
         let mut sockets = self.sockets.borrow_mut();
         let Some(socket) = sockets.get_mut(at) else {
@@ -206,32 +208,33 @@ impl Epoll {
                 self.wait_exactly(events, &time)
             }
         };
-        // An interrupted wait, or one whose time is over, has ended as well.
+        // An interrupted wait counts as a wait without events.
         let count = usize::try_from(count).unwrap_or_default();
-        // SAFETY: the system has written so many, at most as many as there is room for.
+        // SAFETY: the kernel has initialized `count` events, which is at most the capacity.
         unsafe { events.set_len(count) };
     }
 
     fn wait_millis(&self, events: &mut Vec<libc::epoll_event>, millis: c_int) -> c_int {
         let (epoll, room) = (self.epoll.as_raw_fd(), EVENTS as c_int);
-        // SAFETY: there is room for so many events.
+        // SAFETY: the buffer has capacity for `room` events.
         unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), room, millis) }
     }
 
-    /// Milliseconds would end a wait too early, and spin, or twice as late as they should.
+    /// Waits with a nanosecond timeout. Rounding to milliseconds would either wake early and spin,
+    /// or wake much too late.
     fn wait_exactly(&self, events: &mut Vec<libc::epoll_event>, time: &libc::timespec) -> c_int {
         let epoll = self.epoll.as_raw_fd();
         if self.is_exact.get() {
             let (call, room) = (libc::SYS_epoll_pwait2, EVENTS as c_int);
             let none = ptr::null::<libc::sigset_t>();
-            // SAFETY: there is room for so many events; the time lives through the call.
+            // SAFETY: the buffer has capacity for `room` events, and `time` outlives the call.
             let count =
                 unsafe { libc::syscall(call, epoll, events.as_mut_ptr(), room, time, none, 0) };
             let refused = io::Error::last_os_error().raw_os_error();
             if count >= 0 || !matches!(refused, Some(libc::ENOSYS | libc::EPERM)) {
                 return count as c_int;
             }
-            // Before Linux 5.11, or by a filter that does not know it.
+            // The kernel is older than Linux 5.11, or a system call filter denies the call.
             self.is_exact.set(false);
         }
         let mut watched = libc::pollfd {
@@ -239,12 +242,12 @@ impl Epoll {
             events: libc::POLLIN,
             revents: 0,
         };
-        // SAFETY: the pointers are to one whole entry, and to a time that lives through the call.
+        // SAFETY: the pointers refer to one valid entry and to a time that outlives the call.
         unsafe { libc::ppoll(&raw mut watched, 1, time, ptr::null()) };
         self.wait_millis(events, 0)
     }
 
-    /// The shard has ended: waits for the memory that the threads have.
+    /// Waits at shutdown until the threads have returned all buffers.
     pub(crate) fn end(&self, home: &Home) {
         const LOOK: Duration = Duration::from_micros(100);
         loop {

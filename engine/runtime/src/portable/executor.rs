@@ -1,4 +1,4 @@
-//! The loop of a shard on epoll.
+//! The event loop of a shard on epoll.
 
 use std::cell::RefCell;
 use std::io;
@@ -22,10 +22,10 @@ use crate::task::Class;
 
 pub(crate) type Task<T> = async_task::Task<T>;
 
-/// How long tasks run before the shard looks what sockets, timers and other threads have brought.
+/// How long tasks run before the shard checks sockets, timers and cross-thread wake-ups.
 const STINT: Duration = Duration::from_millis(1);
 
-/// How many tasks run before that.
+/// Maximum task polls between two such checks.
 const POLLS: usize = 64;
 
 thread_local! {
@@ -35,7 +35,7 @@ thread_local! {
 /// The tasks of a shard.
 struct Tasks {
     queues: RefCell<Queues>,
-    /// A waker of each that has not ended, by which it is found when the shard does.
+    /// A waker for each live task, used to drop the tasks at shutdown.
     alive: RefCell<Slab<Waker>>,
     woken: Arc<Woken>,
 }
@@ -48,7 +48,7 @@ struct Woken {
 }
 
 impl Woken {
-    /// A task can run.
+    /// Schedules a task to run.
     fn schedule(&self, class: Class, task: Runnable) {
         if this_thread() == self.shard {
             let tasks = TASKS.with_borrow(|tasks| tasks.as_ref().map(Rc::clone));
@@ -91,7 +91,7 @@ pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 's
     task
 }
 
-/// Dropped with a task.
+/// Removes a task from `alive` when the task is dropped.
 struct Ends(Rc<Tasks>, usize);
 
 impl Drop for Ends {
@@ -114,7 +114,7 @@ impl Tasks {
         })
     }
 
-    /// Runs tasks for a stint, or until none can run.
+    /// Runs tasks for one stint, or until none is ready.
     fn run(&self, home: &Home) {
         let begun = Instant::now();
         let mut last = begun;
@@ -140,14 +140,14 @@ impl Tasks {
         }
     }
 
-    /// Drops all tasks, those included that wait.
+    /// Drops all tasks, including waiting ones.
     fn end(&self) {
         loop {
             let alive = self.alive.borrow();
             let wakers: Vec<Waker> = alive.iter().map(|(_, waker)| waker.clone()).collect();
             drop(alive);
             let any = !wakers.is_empty();
-            // Who can run is in a queue, and ends with its place there.
+            // Waking puts every task in a queue, and dropping the queues drops the tasks.
             wakers.into_iter().for_each(Waker::wake);
             self.take_woken();
             let ended = self.queues.take();
@@ -159,7 +159,7 @@ impl Tasks {
     }
 }
 
-/// Ends the tasks when the loop is left, however it is.
+/// Drops all tasks when the loop exits, also on a panic.
 struct Running(Rc<Tasks>);
 
 impl Drop for Running {
@@ -170,7 +170,7 @@ impl Drop for Running {
     }
 }
 
-/// The future that the shard was started with.
+/// The waker of the shard's main future.
 struct Main {
     is_woken: AtomicBool,
     shard: usize,
@@ -190,7 +190,7 @@ impl Wake for Main {
     }
 }
 
-/// Runs `future` on this thread, and what it starts until it ends.
+/// Runs `future` and the tasks that it spawns on this thread, until `future` completes.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let home = Home::new(|bell| Ok(Backend::Portable(Epoll::new(bell)?)))?;
     let home = Rc::new(home);
@@ -219,7 +219,8 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     }
 }
 
-/// Lets go on who waited for what has happened, and sleeps until something has if nothing `can_run`.
+/// Wakes the tasks whose events have occurred. Unless `can_run`, first sleeps until there is an
+/// event.
 fn look(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
     let Backend::Portable(epoll) = &home.backend else {
         unreachable!("this loop is that of epoll");
@@ -237,7 +238,7 @@ fn look(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
     home.wake(Instant::now(), is_turn_over, epoll.take_done());
 }
 
-/// Nothing can run: waits for sockets, files, timers and other threads.
+/// Waits for sockets, files, timers and other threads while no task is ready.
 fn wait(home: &Home, epoll: &Epoll, spinning: &mut Spinning) {
     let now = Instant::now();
     let next = home.timers().next();
@@ -257,7 +258,7 @@ fn wait(home: &Home, epoll: &Epoll, spinning: &mut Spinning) {
     home.count(|stats| stats.waited += now.elapsed());
 }
 
-/// Runs a shard on a thread of its own, and on one core if it is given.
+/// Runs a shard on its own thread, pinned to `core` if given.
 pub(crate) fn start<F>(
     name: &str,
     core: Option<usize>,
@@ -276,9 +277,9 @@ where
     })
 }
 
-/// Has the system run this thread on one core only. Where it does not, the thread runs all the same.
+/// Pins this thread to one core. A failure is ignored.
 fn keep_to(core: usize) {
-    // SAFETY: a set of cores is plain numbers, for which zeros are a value; the call reads just that.
+    // SAFETY: an all-zero `cpu_set_t` is valid, and the call reads only that set.
     unsafe {
         let mut cores: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut cores);

@@ -1,4 +1,4 @@
-//! Operations on files, each by a thread that waits for the system.
+//! File operations, each run as a blocking system call on a pool thread.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,10 +7,10 @@ use crate::bell::Bell;
 use crate::operation::Request;
 use crate::pool::Pool;
 
-/// Threads that wait for devices, as many as the kernel has for a ring.
+/// Maximum threads for file I/O, the same as the kernel's workers for a ring.
 const THREADS: usize = 64;
 
-/// What the threads have done, by operation.
+/// Completed operations, as key and result.
 type Results = Vec<(usize, i32)>;
 
 #[derive(Debug)]
@@ -19,10 +19,11 @@ pub(super) struct Files {
     done: Arc<Mutex<Results>>,
 }
 
-/// A request on its way to a thread.
+/// A request that is passed to a pool thread.
 struct Sent(Request);
 
-// SAFETY: what its pointers are to belongs to the shard's operations, which neither move nor drop it before they hear of the result.
+// SAFETY: the pointers refer to memory owned by the shard's operation table, which neither moves
+// nor drops it until the result arrives.
 unsafe impl Send for Sent {}
 
 impl Sent {
@@ -39,7 +40,7 @@ impl Files {
         }
     }
 
-    /// Begins an operation; the bell is rung when it is done.
+    /// Starts an operation and rings the bell when it completes.
     pub(super) fn begin(&self, key: usize, request: Request, bell: &Arc<Bell>) {
         let (done, bell, sent) = (Arc::clone(&self.done), Arc::clone(bell), Sent(request));
         self.threads.run(Box::new(move || {
@@ -55,14 +56,15 @@ impl Files {
         self.threads.run(Box::new(move || drop(file)));
     }
 
-    /// Moves what was done to `results`.
+    /// Moves the completed operations to `results`.
     pub(super) fn collect(&self, results: &mut Results) {
         let mut done = self.done.lock().unwrap_or_else(PoisonError::into_inner);
         results.append(&mut done);
     }
 }
 
-/// The system's answer as a ring has it: what was moved or opened, or a negated error number.
+/// Executes a request. As with io_uring, the result is a byte count, a descriptor or a negated
+/// error number.
 fn carry_out(request: Request) -> i32 {
     loop {
         let result = call(request);
@@ -78,7 +80,7 @@ fn carry_out(request: Request) -> i32 {
 
 fn call(request: Request) -> isize {
     let position = |at: u64| libc::off_t::try_from(at).unwrap_or(libc::off_t::MAX);
-    // SAFETY: files are open and memory is valid until the operation is done.
+    // SAFETY: the files stay open and the memory stays valid until the operation completes.
     unsafe {
         match request {
             Request::Poll { .. } => unreachable!("readiness is epoll's business"),

@@ -1,10 +1,11 @@
-//! A shard without io_uring: an executor on epoll, and threads for files.
+//! A runtime without io_uring: an executor on epoll, with threads for file I/O.
 //!
-//! One loop for each shard: it runs tasks, and looks after a millisecond or 64 of them what sockets, timers, files and other threads have
-//! brought. It sleeps in one place, when nothing can run.
+//! Each shard has one loop. It runs tasks for up to a millisecond or 64 polls, then checks sockets,
+//! timers, files and cross-thread wake-ups. It sleeps in one place, when no task is ready.
 //!
-//! Files are opened like those of the ring, and each operation is one blocking system call on a thread of a pool. So what is durable when it
-//! returns is the same; the way there and back is what it costs.
+//! Files are opened with the same flags as on io_uring, and each operation is one blocking system
+//! call on a pool thread. Durability is therefore the same; the extra cost is the handoff to the
+//! thread and back.
 
 mod epoll;
 mod executor;

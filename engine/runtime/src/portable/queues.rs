@@ -1,4 +1,4 @@
-//! The tasks that can run, and whose turn it is.
+//! The run queues and their weighted scheduling.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,9 +16,9 @@ pub(super) struct Queues {
 #[derive(Debug, Default)]
 struct Queue {
     ready: VecDeque<Runnable>,
-    /// Time that its tasks had, divided by its shares.
+    /// The run time of the queue's tasks, divided by its shares.
     had: u64,
-    /// Tasks that were ready when the present turn began, and have not run since.
+    /// Tasks that were ready when the current turn began and have not run yet.
     left: usize,
 }
 
@@ -27,7 +27,7 @@ impl Queues {
         let behind = self.busy().map(|queue| queue.had).min();
         let queue = &mut self.queues[class.index()];
         if queue.ready.is_empty() {
-            // One that was idle has saved nothing up, or the others would starve.
+            // An idle queue earns no credit, because it would then starve the others.
             queue.had = queue.had.max(behind.unwrap_or_default());
         }
         queue.ready.push_back(task);
@@ -37,7 +37,7 @@ impl Queues {
         self.queues.iter().filter(|queue| !queue.ready.is_empty())
     }
 
-    /// The next task of the class that had least.
+    /// Returns the next task of the class with the least weighted run time.
     pub(super) fn pop(&mut self) -> Option<(Class, Runnable)> {
         let busy = Class::ALL.into_iter();
         let busy = busy.filter(|class| !self.queues[class.index()].ready.is_empty());
@@ -47,10 +47,10 @@ impl Queues {
         queue.ready.pop_front().map(|task| (class, task))
     }
 
-    /// A task of `class` has run for so long.
+    /// Charges run time to `class`.
     pub(super) fn ran(&mut self, class: Class, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        // A poll that took no time is not free.
+        // Charge at least a nanosecond, so that no poll is free.
         let had = nanos.max(1) * 1000 / class.shares() as u64;
         self.queues[class.index()].had += had;
     }
@@ -59,7 +59,8 @@ impl Queues {
         self.busy().next().is_none()
     }
 
-    /// Whether all that could run when this was last true has run. Begins a new turn then.
+    /// Returns whether all tasks that were ready at the start of the turn have run. If so, starts a
+    /// new turn.
     pub(super) fn end_turn(&mut self) -> bool {
         let is_over = self.queues.iter().all(|queue| queue.left == 0);
         if is_over {

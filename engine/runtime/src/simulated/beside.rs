@@ -1,4 +1,4 @@
-//! What shards have done beside them: at a later moment, in one go.
+//! Simulated blocking jobs. Each runs atomically after a random delay.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use super::site::{ProcessId, Site};
 use super::trace::Event;
 use crate::pool::Job;
 
-/// By the moment at which they are done, and a number.
+/// The pending jobs, ordered by completion time and sequence number.
 #[derive(Default)]
 pub(super) struct Jobs(RefCell<BTreeMap<(Moment, u64), Waiting>>);
 
@@ -33,7 +33,7 @@ impl Jobs {
         jobs.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Does what is due.
+    /// Runs the jobs that are due.
     pub(super) fn run_due(&self, now: Moment) {
         while self.next().is_some_and(|next| next <= now) {
             let first = self.0.borrow_mut().pop_first();
@@ -41,13 +41,13 @@ impl Jobs {
         }
     }
 
-    /// Whether nothing waits of this shard.
+    /// Returns whether the shard has no pending jobs.
     pub(super) fn are_none_of(&self, shard: &Site) -> bool {
         let jobs = self.0.borrow();
         jobs.values().all(|job| job.shard.place != shard.place)
     }
 
-    /// Drops what a process had begun: its threads end with it.
+    /// Drops the pending jobs of a process, whose threads end with it.
     pub(super) fn end(&self, process: ProcessId) {
         let is_its = |job: &mut Waiting| job.shard.place.process == process;
         let mut jobs = self.0.borrow_mut();
@@ -58,7 +58,7 @@ impl Jobs {
 }
 
 impl Waiting {
-    /// Another thread than the shard's, which has no runtime.
+    /// Runs the job as if on a separate thread that has no runtime.
     fn run(self) {
         self.shard.trace(Event::Job);
         let no_home = Cell::new(None);

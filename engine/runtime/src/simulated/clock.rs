@@ -1,24 +1,24 @@
-//! Virtual time, and what a process takes for it.
+//! Virtual time, and each process's view of it.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// The wall clocks when a world begins, but for what they are wrong by.
+/// The nominal wall-clock time at the start of a simulation.
 const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
 
-/// What wall clocks are wrong by at most when a world begins.
+/// Maximum initial error of a wall clock.
 const WALL_ERROR: Duration = Duration::from_secs(1);
 
-/// How long machines have been up when a world begins.
+/// Maximum uptime of a machine at the start of a simulation.
 const UPTIME: Duration = Duration::from_secs(5);
 
-/// A rate of 1.
+/// A clock rate of 1, in millionths.
 const MILLION: u64 = 1_000_000;
 
-/// How much faster or slower a clock runs than the world's at most.
+/// Maximum drift of a clock from virtual time, in millionths.
 const DRIFT: u64 = 30_000;
 
-/// Nanoseconds since a world began.
+/// Nanoseconds since the start of the simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment(pub(super) u64);
 
@@ -34,19 +34,19 @@ impl Moment {
     }
 }
 
-/// The clocks of one process. They go on when it ends, for its next life.
+/// The clocks of one process. They keep running across restarts.
 #[derive(Debug)]
 pub(super) struct Clock {
-    /// What it shows when the world begins.
+    /// The monotonic time at the start of the simulation.
     first: Instant,
-    /// Its rate, in millionths of the world's.
+    /// The rate relative to virtual time, in millionths.
     rate: u64,
-    /// When the wall clock was set last, and to what.
+    /// When the wall clock was last set, and to what value.
     wall: Cell<(Moment, Duration)>,
 }
 
 impl Clock {
-    /// A clock in a world that began when the system's clock showed `began`.
+    /// Creates a random clock for a simulation that started at the real time `began`.
     pub(super) fn draw(began: Instant, random: &mut fastrand::Rng) -> Self {
         let mut up_to = |most: Duration| most.mul_f64(random.f64());
         let (up, wrong) = (up_to(UPTIME), up_to(WALL_ERROR));
@@ -57,13 +57,13 @@ impl Clock {
         }
     }
 
-    /// What it shows at `moment`.
+    /// Returns the clock's reading at `moment`.
     pub(super) fn now(&self, moment: Moment) -> Instant {
         let nanos = u128::from(moment.0) * u128::from(self.rate) / u128::from(MILLION);
         self.first + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// The first moment at which it shows `at`, or more.
+    /// Returns the first moment at which the clock reads `at` or later.
     pub(super) fn moment_of(&self, at: Instant) -> Moment {
         let nanos = at.saturating_duration_since(self.first).as_nanos();
         let moment = (nanos * u128::from(MILLION)).div_ceil(u128::from(self.rate));

@@ -1,18 +1,19 @@
-//! What a seed decides: one generator for each concern, so that one more draw for one changes no other.
+//! The random choices of a simulation. Each concern has its own generator, so an extra draw for one
+//! does not affect the others.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use fastrand::Rng;
 
-/// How often [`crate::is_over`] is asked at most before it comes true.
+/// Maximum calls of [`crate::is_over`] before it returns true.
 const MOST_QUESTIONS: u32 = 150;
 
-/// What is done beside a shard takes this long at least, and at most 2^[`DOUBLINGS`] times as long.
+/// Minimum duration of a blocking job. The maximum is 2^[`DOUBLINGS`] times as long.
 const SHORTEST_JOB: Duration = Duration::from_micros(10);
 const DOUBLINGS: u32 = 11;
 
-/// See the module's documentation.
+/// The random generators of a simulation, one per concern.
 #[derive(Debug)]
 pub(super) struct Draws {
     order: RefCell<Rng>,
@@ -41,12 +42,12 @@ impl Draws {
         }
     }
 
-    /// The generator of the network.
+    /// Returns the generator for the network.
     pub(super) fn for_network(&self) -> Rng {
         self.network.borrow_mut().fork()
     }
 
-    /// Which of so many that can run is next.
+    /// Chooses the next of `count` ready tasks.
     pub(super) fn next_of(&self, count: usize) -> usize {
         self.order.borrow_mut().usize(..count)
     }
@@ -55,24 +56,24 @@ impl Draws {
         draw(&mut self.clocks.borrow_mut())
     }
 
-    /// How long something takes beside a shard: short times are as frequent as those that are twice as long.
+    /// Returns the duration of a blocking job, roughly log-uniformly distributed.
     pub(super) fn job_time(&self) -> Duration {
         let mut random = self.jobs.borrow_mut();
         let shortest = SHORTEST_JOB * (1 << random.u32(..DOUBLINGS));
         shortest.mul_f64(1.0 + random.f64())
     }
 
-    /// How long a task is held up.
+    /// Returns a random delay for a task, up to `longest`.
     pub(super) fn delay(&self, longest: Duration) -> Duration {
         longest.mul_f64(self.delays.borrow_mut().f64())
     }
 
-    /// A number for the product.
+    /// Returns a random number for the simulated program.
     pub(super) fn value(&self) -> u64 {
         self.values.borrow_mut().u64(..)
     }
 
-    /// Whether whoever asks is to make a pause.
+    /// Returns whether the calling task should yield.
     pub(super) fn is_patience_over(&self) -> bool {
         if let Some(left) = self.questions_left.get().checked_sub(1) {
             self.questions_left.set(left);

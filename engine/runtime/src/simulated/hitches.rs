@@ -1,4 +1,5 @@
-//! The places of [`crate::hitch`] at which a world lets time pass, and who has come to one.
+//! The fault points ([`crate::hitch`]) at which a simulation delays tasks, and the arrivals at
+//! them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -7,20 +8,20 @@ use std::time::Duration;
 use super::draws::Draws;
 use super::site::ProcessId;
 
-/// A task is held up.
+/// A task's arrival at a fault point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hitch {
-    /// Whose task.
+    /// The task's process.
     pub process: ProcessId,
-    /// Where.
+    /// The name of the fault point.
     pub name: &'static str,
 }
 
-/// See the module's documentation.
+/// The enabled fault points, each with its maximum delay.
 #[derive(Default)]
 pub(super) struct Hitches {
     longest: RefCell<BTreeMap<&'static str, Duration>>,
-    /// Those that nobody has asked for yet.
+    /// Arrivals that have not been taken yet.
     begun: RefCell<VecDeque<Hitch>>,
 }
 
@@ -33,7 +34,7 @@ impl Hitches {
         };
     }
 
-    /// For how long, if at all.
+    /// Records an arrival and returns its delay, or `None` if the fault point is disabled.
     pub(super) fn begin(&self, hitch: Hitch, draws: &Draws) -> Option<Duration> {
         let longest = *self.longest.borrow().get(hitch.name)?;
         self.begun.borrow_mut().push_back(hitch);

@@ -1,6 +1,8 @@
-//! Processes with too much to do: some of their tasks run late whenever they are woken, while the others go on.
+//! Simulates overloaded processes: some tasks are delayed on every wake-up while the others run
+//! normally.
 //!
-//! Without this, what one task tells another is heard before any timer is due and any byte arrives, for polls take no time.
+//! Polls take no virtual time, so without this a message between tasks would always arrive before
+//! any timer or network event.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,21 +12,21 @@ use super::clock::Moment;
 use super::ready::Ready;
 use super::site::{ProcessId, Shared};
 
-/// How far behind a process is.
+/// The degree of overload of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Overload {
-    /// One in so many of its tasks is late.
+    /// One in this many tasks is delayed.
     pub one_in: u64,
-    /// By so much at most.
+    /// The maximum delay.
     pub longest: Duration,
 }
 
-/// See the module's documentation.
+/// The overloaded processes and their delayed tasks.
 #[derive(Default)]
 pub(super) struct LateTasks {
-    /// With each, what decides which of the tasks are late.
+    /// Each process's overload, with a salt that selects the delayed tasks.
     overloads: RefCell<BTreeMap<ProcessId, (Overload, u64)>>,
-    /// By when they run, and their numbers.
+    /// The delayed tasks, ordered by release time and task number.
     waiting: RefCell<BTreeMap<(Moment, u64), Ready>>,
 }
 
@@ -37,7 +39,7 @@ impl LateTasks {
         };
     }
 
-    /// Gives the task back if it is to run now.
+    /// Delays the task, or returns it if it should run now.
     pub(super) fn hold(&self, shared: &Shared, mut ready: Ready) -> Option<Ready> {
         let overloads = self.overloads.borrow();
         let Some((overload, salt)) = overloads.get(&ready.place.process) else {
@@ -58,7 +60,7 @@ impl LateTasks {
         waiting.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Lets those run whose time has come.
+    /// Releases the tasks whose delay has expired.
     pub(super) fn run_due(&self, shared: &Shared) {
         while self.next().is_some_and(|next| next <= shared.now()) {
             let first = self.waiting.borrow_mut().pop_first();
@@ -66,7 +68,7 @@ impl LateTasks {
         }
     }
 
-    /// Lets all of a process run.
+    /// Releases all delayed tasks of a process.
     pub(super) fn release(&self, shared: &Shared, process: ProcessId) {
         let mut waiting = self.waiting.borrow_mut();
         let its = waiting.extract_if(.., |_, ready| ready.place.process == process);

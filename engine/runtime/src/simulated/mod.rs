@@ -1,21 +1,25 @@
-//! Shards of many processes on one thread, in virtual time that follows from a seed.
+//! A deterministic runtime: the shards of many processes on one thread, in virtual time determined
+//! by a seed.
 //!
-//! A [`World`] has processes, a process has shards, a shard has tasks. The functions of this crate work inside of them as on any other
-//! runtime, so a simulator runs the product's own code.
+//! A [`World`] has processes, a process has shards, and a shard has tasks. This crate's functions
+//! work there as on any other runtime, so a simulator runs the production code.
 //!
-//! - **Time** is virtual and goes on only when nothing can run. Each process has a clock of its own, which runs too fast or too slow, and a
-//!   wall clock that can be set.
-//! - **Order**: who is next among all that can run comes from the seed, across shards and processes. Classes are passed over: whatever order
-//!   they make has its seeds.
-//! - **Delays**: some tasks of a process can be made to run late ([`World::overload`]), and any to wait at a named place ([`World::set_hitch`]).
-//! - **Randomness**: a generator for each concern, so that one more draw for one changes no other.
-//! - **Proof**: [`World::trace`] sums up every poll and timer.
+//! - **Time** is virtual and advances only when no task is ready. Each process has its own drifting
+//!   monotonic clock and a settable wall clock.
+//! - **Order**: the seed selects the next ready task, across shards and processes. Task classes are
+//!   ignored, because some seed produces any order that they could.
+//! - **Delays**: some tasks of a process can be delayed ([`World::overload`]), and any task can be
+//!   held at a named fault point ([`World::set_hitch`]).
+//! - **Randomness**: each concern has its own generator, so an extra draw for one does not affect
+//!   the others.
+//! - **Verification**: [`World::trace`] is a hash of every poll and timer.
 //!
-//! **Invariant:** the same seed and the same program give the same trace. For that a program must not walk hash maps with random keys, start
-//! threads, ask the system's clock or keep statics from run to run. A task that another thread wakes is noticed, and panics.
+//! **Invariant:** the same seed and program give the same trace. A program must therefore not
+//! iterate over randomly keyed hash maps, start threads, read the system clock or keep statics
+//! between runs. A wake-up from another thread is detected and panics.
 //!
-//! Processes reach each other by a [`network`] of the world's own. There are no sockets and no files: [`crate::readable`], [`crate::open`] and
-//! their like panic.
+//! Processes communicate through a simulated [`network`]. There are no sockets or files:
+//! [`crate::readable`], [`crate::open`] and similar functions panic.
 
 mod beside;
 mod clock;

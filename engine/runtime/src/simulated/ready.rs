@@ -1,4 +1,4 @@
-//! The tasks of a world that can run.
+//! The ready tasks of a simulation.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,18 +7,18 @@ use async_task::Runnable;
 use super::site::Place;
 use crate::bell::this_thread;
 
-/// A task that can run.
+/// A task that is ready to run.
 pub(super) struct Ready {
     pub(super) place: Place,
     pub(super) task: u64,
     pub(super) runnable: Runnable,
-    /// It was made to run late, and its time has come.
+    /// Whether the task has already served an overload delay.
     pub(super) has_waited: bool,
-    /// How many could run before it.
+    /// The number of tasks that became ready before it.
     before: u64,
 }
 
-/// All of them. Wakers hold it, so it is `Sync` by its type.
+/// The set of ready tasks. It must be `Sync` because wakers hold it.
 pub(super) struct ReadyTasks {
     thread: usize,
     state: Mutex<State>,
@@ -27,13 +27,13 @@ pub(super) struct ReadyTasks {
 #[derive(Default)]
 struct State {
     tasks: Vec<Ready>,
-    /// How many there ever were.
+    /// The number of tasks that have ever become ready.
     count: u64,
     is_disturbed: bool,
 }
 
 impl ReadyTasks {
-    /// Of a world on this thread.
+    /// Creates the set for a simulation on this thread.
     pub(super) fn new() -> Self {
         Self {
             thread: this_thread(),
@@ -59,10 +59,10 @@ impl ReadyTasks {
         });
     }
 
-    /// Takes one of them; `choose` says which of how many.
+    /// Removes one task. `choose` receives the number of tasks and returns an index.
     ///
     /// # Panics
-    /// Another thread has woken a task.
+    /// If another thread has woken a task.
     pub(super) fn take(&self, choose: impl FnOnce(usize) -> usize) -> Option<Ready> {
         let mut state = self.state();
         assert!(
@@ -73,7 +73,7 @@ impl ReadyTasks {
         (count > 0).then(|| state.tasks.swap_remove(choose(count)))
     }
 
-    /// Takes those for which `which` holds.
+    /// Removes the tasks whose place matches `which`.
     pub(super) fn take_all(&self, which: impl Fn(Place) -> bool) -> Vec<Ready> {
         let mut state = self.state();
         state
@@ -82,12 +82,12 @@ impl ReadyTasks {
             .collect()
     }
 
-    /// Puts back what was taken.
+    /// Reinserts tasks that were removed.
     pub(super) fn put_back(&self, tasks: impl IntoIterator<Item = Ready>) {
         self.state().tasks.extend(tasks);
     }
 
-    /// Takes all of one shard.
+    /// Removes all tasks of one shard.
     pub(super) fn take_all_of(&self, place: Place) -> Vec<Ready> {
         self.take_all(|of| of == place)
     }
@@ -96,12 +96,12 @@ impl ReadyTasks {
         self.state().tasks.is_empty()
     }
 
-    /// How many there ever were.
+    /// Returns the number of tasks that have ever become ready.
     pub(super) fn count(&self) -> u64 {
         self.state().count
     }
 
-    /// Whether a task of the shard waits that was one of the first `count`.
+    /// Returns whether any of the first `count` tasks to become ready still waits on this shard.
     pub(super) fn any_of_first(&self, count: u64, place: Place) -> bool {
         let state = self.state();
         let mut of_shard = state.tasks.iter().filter(|ready| ready.place == place);

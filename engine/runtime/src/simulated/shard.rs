@@ -1,4 +1,4 @@
-//! A shard while its process lives.
+//! A simulated shard, which lives until its process ends.
 
 use std::cell::Cell;
 use std::iter::empty;
@@ -12,20 +12,21 @@ use super::tasks::Tasks;
 use super::trace::Event;
 use crate::home::{Backend, Current, Home};
 
-/// See the module's documentation.
+/// The tasks, timers and runtime state of a simulated shard.
 pub(super) struct Shard {
     pub(super) tasks: Rc<Tasks>,
     home: Rc<Home>,
-    /// The home as its thread's, while nothing of this shard runs.
+    /// The shard's thread-local state, stored here while the shard is not running.
     current: Cell<Option<Current>>,
-    /// How many tasks of the world had ever been able to run when the present turn began. It is over when none of this shard's among them
-    /// still waits.
+    /// The simulation's ready count at the start of the current turn. The turn ends when all of
+    /// this shard's tasks that were ready by then have run.
     turn: Cell<u64>,
-    /// The next timer, and when it is due by the world's time. It is asked for after each poll, and changes less often.
+    /// A cache of the next timer and its virtual time. It is read after every poll but changes less
+    /// often.
     due: Cell<Option<(Instant, Moment)>>,
-    /// When the world is to wake it.
+    /// When the simulation must wake the shard.
     pub(super) alarm: Cell<Option<Moment>>,
-    /// When it ran last.
+    /// When the shard last ran.
     ran: Cell<Moment>,
 }
 
@@ -51,7 +52,7 @@ impl Shard {
         &self.tasks.site
     }
 
-    /// Polls a task, or drops it where it has been given up.
+    /// Polls a task, or drops it if it was cancelled.
     pub(super) fn run(&self, ready: Ready) {
         let now = self.site().shared.now();
         let before = self.ran.replace(now);
@@ -65,7 +66,7 @@ impl Shard {
         self.end_turn();
     }
 
-    /// Lets go on who waits for the others' turn, if they had it.
+    /// Wakes the tasks that yielded, if all others have had their turn.
     fn end_turn(&self) {
         let site = self.site();
         let ready = &site.shared.ready;
@@ -75,7 +76,7 @@ impl Shard {
         }
     }
 
-    /// When its next timer is due.
+    /// Returns when the next timer is due.
     pub(super) fn next(&self) -> Option<Moment> {
         let next = self.home.timers().next()?;
         let known = self.due.get().filter(|(at, _)| *at == next);
@@ -84,7 +85,7 @@ impl Shard {
         Some(due.1)
     }
 
-    /// Wakes who waited for this moment.
+    /// Wakes the tasks whose timers are due.
     pub(super) fn wake_timers(&self) {
         let now = self.site().shared.now();
         if self.next().is_some_and(|due| due <= now) {
@@ -93,7 +94,7 @@ impl Shard {
         }
     }
 
-    /// Drops all of its tasks. Whether there were any.
+    /// Drops all tasks and returns whether there were any.
     pub(super) fn end_tasks(&self) -> bool {
         let tasks = self.tasks.take_alive();
         let any = !tasks.is_empty();

@@ -1,4 +1,5 @@
-//! Where in a world something runs, and what it can ask there.
+//! The execution context in a simulation: which process and shard is running, and its clock and
+//! randomness.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,20 +15,20 @@ use super::ready::ReadyTasks;
 use super::trace::{Event, Trace};
 use crate::home::{self, Current};
 
-/// A process of a world, in all of its lives.
+/// Identifies a simulated process, across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessId(pub u32);
 
-/// A shard of a process.
+/// Identifies a shard within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId(pub u32);
 
-/// A shard in one life of its process, or a thread beside it.
+/// Identifies a shard in one run of its process, or one of its blocking threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub(super) process: ProcessId,
     pub(super) shard: ShardId,
-    /// No other place of the world has this.
+    /// A number that is unique in the simulation.
     number: u64,
 }
 
@@ -37,7 +38,7 @@ impl Place {
     }
 }
 
-/// What all of a world share.
+/// The state shared by all processes of a simulation.
 pub(super) struct Shared {
     now: Cell<Moment>,
     numbers: Cell<u64>,
@@ -75,13 +76,13 @@ impl Shared {
         }
     }
 
-    /// A number that nothing else in the world has.
+    /// Returns a number that is unique in the simulation.
     pub(super) fn number(&self) -> u64 {
         self.numbers.replace(self.numbers.get() + 1)
     }
 }
 
-/// See the module's documentation.
+/// The execution context of a shard or blocking thread.
 pub(super) struct Site {
     pub(super) shared: Rc<Shared>,
     pub(super) clock: Rc<Clock>,
@@ -89,7 +90,7 @@ pub(super) struct Site {
 }
 
 thread_local! {
-    /// Where what runs on this thread runs.
+    /// The context of the code that is currently running on this thread.
     static HERE: RefCell<Option<Rc<Site>>> = const { RefCell::new(None) };
 }
 
@@ -112,7 +113,7 @@ impl Site {
         })
     }
 
-    /// A thread beside this shard.
+    /// Creates the context for a blocking thread of this shard.
     pub(super) fn beside(&self) -> Rc<Self> {
         let Place { process, shard, .. } = self.place;
         Self::new(&self.shared, &self.clock, process, shard)
@@ -126,7 +127,8 @@ impl Site {
         self.shared.trace.add(self.shared.now(), self.place, event);
     }
 
-    /// What runs is here until the guard is dropped, and has what is in `home` for its runtime.
+    /// Makes this the current context, with `home` as its runtime state, until the guard is
+    /// dropped.
     pub(super) fn enter<'a>(self: &Rc<Self>, home: &'a Cell<Option<Current>>) -> Inside<'a> {
         Inside {
             site_before: HERE.replace(Some(Rc::clone(self))),
@@ -136,7 +138,7 @@ impl Site {
     }
 }
 
-/// See [`Site::enter`].
+/// The guard of [`Site::enter`], which restores the previous context.
 pub(super) struct Inside<'a> {
     site_before: Option<Rc<Site>>,
     home_before: Option<Current>,
@@ -151,27 +153,27 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Asks the place where this runs. `None` outside of a world.
+/// Calls `ask` with the current context. Returns `None` outside of a simulation.
 fn here<T>(ask: impl FnOnce(&Site) -> T) -> Option<T> {
     let answer = HERE.try_with(|here| here.borrow().as_deref().map(ask));
     answer.ok().flatten()
 }
 
-/// Whether this runs in a world.
+/// Returns whether the caller runs in a simulation.
 #[must_use]
 pub fn is_here() -> bool {
     here(|_| ()).is_some()
 }
 
-/// What all share of the world in which this runs, if there is one.
+/// Returns the shared state of the current simulation, if any.
 pub(super) fn try_shared() -> Option<Rc<Shared>> {
     here(|site| Rc::clone(&site.shared))
 }
 
-/// The same.
+/// Returns the shared state of the current simulation.
 ///
 /// # Panics
-/// Outside of a world.
+/// If called outside of a simulation.
 pub(super) fn shared() -> Rc<Shared> {
     try_shared().expect("only processes of a world have its network")
 }
@@ -195,7 +197,7 @@ pub(crate) fn place() -> Option<Place> {
     here(|site| site.place)
 }
 
-/// For how long who has come to this place is held up, if at all.
+/// Returns the delay for a task that reaches this fault point, if any.
 pub(crate) fn hitch(name: &'static str) -> Option<Duration> {
     here(|site| {
         let (shared, process) = (&site.shared, site.place.process);
@@ -203,7 +205,7 @@ pub(crate) fn hitch(name: &'static str) -> Option<Duration> {
     })?
 }
 
-/// Whether whoever asks [`crate::is_over`] is to hear that it is, whatever the time.
+/// Returns whether [`crate::is_over`] should return true regardless of the time.
 pub(crate) fn is_patience_over() -> bool {
     here(|site| site.shared.draws.is_patience_over()).unwrap_or_default()
 }

@@ -13,14 +13,14 @@ use crate::pool::Job;
 
 pub(crate) type Task<T> = async_task::Task<T>;
 
-/// See the module's documentation.
+/// The live tasks of a simulated shard.
 pub(crate) struct Tasks {
     pub(super) site: Rc<Site>,
-    /// A waker of each that has not ended, by which it is found when the process does.
+    /// A waker for each live task, used to drop the tasks when the process ends.
     alive: RefCell<Slab<Waker>>,
 }
 
-/// Dropped with a task.
+/// Removes a task from `alive` when the task is dropped.
 struct Ends(Rc<Tasks>, usize);
 
 impl Drop for Ends {
@@ -59,22 +59,22 @@ impl Tasks {
         task
     }
 
-    /// Has `job` done beside the shard, later.
+    /// Schedules a simulated blocking job.
     pub(crate) fn run_beside(&self, job: Job) {
         self.site.shared.jobs.add(&self.site, job);
     }
 
-    /// Whether nothing is being done beside the shard.
+    /// Returns whether the shard has no pending blocking jobs.
     pub(crate) fn is_idle_beside(&self) -> bool {
         self.site.shared.jobs.are_none_of(&self.site)
     }
 
-    /// Takes all that have not ended, to be dropped. Those may start others while they are.
+    /// Takes all live tasks so that they can be dropped. Dropping them may spawn others.
     pub(super) fn take_alive(&self) -> Vec<Ready> {
         let alive = self.alive.borrow();
         let wakers: Vec<Waker> = alive.iter().map(|(_, waker)| waker.clone()).collect();
         drop(alive);
-        // Who can run is found among those that can.
+        // Waking puts every task in the ready set, from which it can be taken.
         wakers.into_iter().for_each(Waker::wake);
         self.site.shared.ready.take_all_of(self.site.place)
     }

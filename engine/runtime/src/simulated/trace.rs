@@ -1,26 +1,27 @@
-//! What has happened, as one number, and that time goes on.
+//! Hashes all events of a simulation, and detects when virtual time stops advancing.
 
 use std::cell::Cell;
 
 use super::clock::Moment;
 use super::site::Place;
 
-/// Polls without time going on, after which a program is taken for one that runs in circles: a real one would have been busy for a second.
+/// Polls without time advancing after which the program is considered livelocked. A real program
+/// would have been busy for a second.
 const MOST_POLLS: u32 = 1_000_000;
 
-/// How often one poll may ask what time it is: a loop that waits for another answer never gets it.
+/// Maximum clock reads in one poll. A loop that waits for the time to change would never end.
 const MOST_QUESTIONS: u32 = 1_000_000;
 
-/// What happens to a shard.
+/// An event on a shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// The task of this number is polled, or dropped.
+    /// The task with this number is polled or dropped.
     Poll(u64),
-    /// Timers are due.
+    /// Timers fire.
     Timers,
-    /// Something is done beside it.
+    /// A blocking job runs.
     Job,
-    /// Its process ends.
+    /// The shard's process ends.
     End,
 }
 
@@ -35,15 +36,15 @@ impl Event {
     }
 }
 
-/// See the module's documentation.
+/// The event hash and the livelock counters.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     hash: Cell<u64>,
     /// Polls of all tasks so far.
     all_polls: Cell<u64>,
-    /// Since time went on last.
+    /// Polls since time last advanced.
     polls: Cell<u32>,
-    /// What the poll that goes on has asked of the clock.
+    /// Clock reads in the current poll.
     questions: Cell<u32>,
 }
 
@@ -56,12 +57,12 @@ impl Trace {
         self.all_polls.get()
     }
 
-    /// Adds what happens.
+    /// Adds an event to the hash.
     ///
     /// # Panics
-    /// The tasks run in circles.
+    /// If the tasks are livelocked.
     pub(super) fn add(&self, at: Moment, place: Place, event: Event) {
-        // Where two runs of a seed differ, these lines say from where on.
+        // If two runs of one seed differ, these lines show where they diverge.
         tracing::trace!(nanos = at.0, ?place, ?event);
         let [kind, task] = event.words();
         let words = [at.0, place.number(), kind, task];
@@ -77,10 +78,10 @@ impl Trace {
         }
     }
 
-    /// What runs at `place` asks what time it is.
+    /// Counts a clock read at `place`.
     ///
     /// # Panics
-    /// It waits for time to go on, which it does not while a task is polled.
+    /// If the task spins on the clock, which does not advance during a poll.
     pub(super) fn clock_is_asked(&self, place: Place) {
         self.questions.set(self.questions.get() + 1);
         assert!(
@@ -94,7 +95,8 @@ impl Trace {
     }
 }
 
-/// One step of `FxHash`, with the golden ratio for a factor: fast, and good enough to tell two runs apart.
+/// One step of `FxHash` with the golden ratio as its factor. It is fast and good enough to
+/// distinguish two runs.
 fn mix(hash: u64, word: u64) -> u64 {
     (hash.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }

@@ -1,4 +1,4 @@
-//! All processes, and the time that they have in common.
+//! The simulation: all processes and their common virtual time.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,15 +14,16 @@ use super::shard::Shard;
 use super::site::{self, ProcessId, ShardId, Shared, Site};
 use super::trace::Event;
 
-/// Processes whose shards run on this thread, in an order and a time that follow from a seed. See [the module](super).
+/// A simulation of processes whose shards run on this thread, in an order and a time determined by
+/// a seed. See [the module](super).
 pub struct World {
     seed: u64,
-    /// What the system's clock showed when it began: an [`Instant`] cannot be made from a number.
+    /// The real time at the start, needed because an [`Instant`] cannot be created from a number.
     began: Instant,
     shared: Rc<Shared>,
     clocks: RefCell<BTreeMap<ProcessId, Rc<Clock>>>,
     shards: RefCell<BTreeMap<(ProcessId, ShardId), Rc<Shard>>>,
-    /// Processes that do not run for a while, and their tasks that could.
+    /// The paused processes, with their ready tasks.
     paused: RefCell<BTreeMap<ProcessId, Vec<Ready>>>,
     /// The next timer of each shard that is not paused, soonest first.
     alarms: RefCell<BTreeSet<(Moment, ProcessId, ShardId)>>,
@@ -30,7 +31,7 @@ pub struct World {
 }
 
 impl World {
-    /// Nobody yet.
+    /// Creates a simulation without processes.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -45,9 +46,10 @@ impl World {
         }
     }
 
-    /// Starts a task on a shard, and the shard and its process if they do not run. It goes on by itself.
+    /// Spawns a detached task on a shard, starting the shard and its process if necessary.
     ///
-    /// The functions of this crate work from its first poll on: `async { sleep(time).await }`, not `sleep(time)`.
+    /// This crate's functions work only from the task's first poll: write
+    /// `async { sleep(time).await }`, not `sleep(time)`.
     pub fn start<T: 'static>(
         &self,
         process: ProcessId,
@@ -65,12 +67,13 @@ impl World {
         outcome
     }
 
-    /// Lets all of them run, and time pass, until `holds`, but for `time` at most. Whether it held.
+    /// Runs the simulation until `holds` returns true, for at most `time`. Returns whether it did.
     ///
-    /// `holds` is asked whenever nothing can run, before time goes on.
+    /// `holds` is called whenever no task is ready, before time advances.
     ///
     /// # Panics
-    /// If a task does, after a line with the seed; if tasks run in circles; if another thread has woken one.
+    /// If a task panics, the tasks are livelocked, or another thread wakes a task. The seed is
+    /// printed.
     pub fn run_until(&self, time: Duration, mut holds: impl FnMut() -> bool) -> bool {
         let _tells = TellsSeed(self);
         let end = self.shared.now().after(time);
@@ -85,29 +88,30 @@ impl World {
         }
     }
 
-    /// Lets all of them run for `time`.
+    /// Runs the simulation for `time`.
     ///
     /// # Panics
-    /// As [`World::run_until`].
+    /// Same as [`World::run_until`].
     pub fn run_for(&self, time: Duration) {
         self.run_until(time, || false);
     }
 
-    /// Ends a process, as a kill does: drops its tasks where they stand, and what it has begun beside its shards. Its clocks go on.
+    /// Kills a process: drops its tasks at their current await points, and its blocking jobs. Its
+    /// clocks keep running.
     ///
-    /// What tasks do while they are dropped a real process would not do: the network lets nothing of it through, and whoever connects
-    /// processes otherwise must not either.
+    /// A killed process would not run destructors. The network therefore discards anything that
+    /// they send, and any other channel between processes must do the same.
     ///
     /// # Panics
-    /// If it is called by a task of this process.
+    /// If called by a task of this process.
     pub fn end(&self, process: ProcessId) {
         self.end_by(process, true);
     }
 
-    /// Ends a process because its machine loses its power: no system tells others of it.
+    /// Ends a process by a power loss, so that no operating system notifies its peers.
     ///
     /// # Panics
-    /// As [`World::end`].
+    /// Same as [`World::end`].
     pub fn cut_power(&self, process: ProcessId) {
         self.end_by(process, false);
     }
@@ -123,7 +127,7 @@ impl World {
             shard.tasks.site.trace(Event::End);
             self.set_alarm(shard, None);
         }
-        // What is dropped on one may wake or start something on another.
+        // Dropping tasks on one shard may wake or spawn tasks on another.
         while shards
             .iter()
             .fold(false, |any, shard| shard.end_tasks() | any)
@@ -133,7 +137,7 @@ impl World {
         running.retain(|(of, _), _| *of != process);
     }
 
-    /// Lets a process stand still, as a stopped one does, while time and the others go on.
+    /// Suspends a process while time and the other processes continue.
     pub fn pause(&self, process: ProcessId) {
         let mut paused = self.paused.borrow_mut();
         if paused.contains_key(&process) {
@@ -146,7 +150,7 @@ impl World {
         self.tell_network_of_pause(process, true);
     }
 
-    /// Lets it go on.
+    /// Resumes a paused process.
     pub fn resume(&self, process: ProcessId) {
         let waiting = self.paused.borrow_mut().remove(&process);
         if let Some(waiting) = waiting {
@@ -164,66 +168,66 @@ impl World {
         network.pause(&self.shared, process, &all, is_paused);
     }
 
-    /// From now on some tasks of a process run late, in this life and later ones; or none does.
+    /// Sets or clears the overload of a process. The setting persists across restarts.
     pub fn overload(&self, process: ProcessId, overload: Option<Overload>) {
         self.late.set(&self.shared, process, overload);
     }
 
-    /// From now on who comes to the [`crate::hitch`] of this name waits there for so long at most; or not at all.
+    /// Sets the maximum delay at the [`crate::hitch`] with this name, or disables it.
     pub fn set_hitch(&self, name: &'static str, longest: Option<Duration>) {
         self.shared.hitches.set(name, longest);
     }
 
-    /// Whether [`World::take_hitch`] has something to tell.
+    /// Returns whether [`World::take_hitch`] would return an arrival.
     #[must_use]
     pub fn has_hitch(&self) -> bool {
         self.shared.hitches.has_any()
     }
 
-    /// The first who has begun to wait at a hitch, of those that were not told yet.
+    /// Takes the oldest unreported arrival at a fault point.
     #[must_use]
     pub fn take_hitch(&self) -> Option<Hitch> {
         self.shared.hitches.take()
     }
 
-    /// Lets nothing pass from one process to another. As often as it is cut, so often it is to be mended.
+    /// Blocks all traffic from one process to another. Cuts nest: each must be removed separately.
     pub fn cut(&self, from: ProcessId, to: ProcessId) {
         self.shared.network.cut(&self.shared, from, to);
     }
 
-    /// Takes back one cut.
+    /// Removes one cut.
     pub fn mend(&self, from: ProcessId, to: ProcessId) {
         self.shared.network.mend(&self.shared, from, to);
     }
 
-    /// Sets what the network does to everybody.
+    /// Sets the network conditions for all connections.
     pub fn set_weather(&self, weather: Weather) {
         self.shared.network.set_weather(weather);
     }
 
-    /// Takes back all cuts, and what the weather was.
+    /// Removes all cuts and restores the default network conditions.
     pub fn heal_network(&self) {
         self.shared.network.heal(&self.shared);
     }
 
-    /// Sets the wall clock of a process, which goes on from there.
+    /// Sets the wall clock of a process, which keeps running from that value.
     pub fn set_wall(&self, process: ProcessId, to: Duration) {
         self.clock(process).set_wall(self.shared.now(), to);
     }
 
-    /// How long it has gone on, by no process's clock.
+    /// Returns the virtual time since the start, unaffected by clock drift.
     #[must_use]
     pub fn age(&self) -> Duration {
         self.shared.now().since(Moment::default())
     }
 
-    /// A number that sums up every poll and timer so far.
+    /// Returns a hash of every poll and timer so far.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.shared.trace.hash()
     }
 
-    /// How often a task was polled so far: what has nothing to do is not.
+    /// Returns the total number of polls. Idle tasks are not polled.
     #[must_use]
     pub fn polls(&self) -> u64 {
         self.shared.trace.all_polls()
@@ -252,7 +256,7 @@ impl World {
         its.map(|(_, shard)| Rc::clone(shard)).collect()
     }
 
-    /// Lets one of all that can run do so. Whether there was one.
+    /// Runs one ready task and returns whether there was one.
     fn run_one(&self) -> bool {
         self.set_paused_aside();
         let draws = &self.shared.draws;
@@ -270,7 +274,7 @@ impl World {
         true
     }
 
-    /// Takes tasks of paused processes away from those that can run.
+    /// Removes the tasks of paused processes from the ready set.
     fn set_paused_aside(&self) {
         for (process, waiting) in &mut *self.paused.borrow_mut() {
             let its = self
@@ -307,15 +311,16 @@ impl World {
         }
     }
 
-    /// Lets time go on to what is due next, or to `end` where nothing is until then. Whether anything was.
+    /// Advances time to the next event, or to `end` if there is none before it. Returns whether
+    /// there was an event.
     fn go_on(&self, end: Moment) -> bool {
         self.set_paused_aside();
         if !self.shared.ready.are_none() {
-            // Who was asked whether something holds has started or ended something.
+            // The `holds` callback has started or ended something.
             return true;
         }
         let next = self.next().filter(|next| *next <= end);
-        // The timers of a process that was paused are late.
+        // The timers of a resumed process may be overdue.
         let now = next.unwrap_or(end).max(self.shared.now());
         self.shared.go_on_to(now);
         self.wake_timers(now);
@@ -325,7 +330,7 @@ impl World {
         next.is_some()
     }
 
-    /// When something is due next.
+    /// Returns the time of the next event.
     fn next(&self) -> Option<Moment> {
         let timer = self.alarms.borrow().first().map(|(at, ..)| *at);
         let Shared { jobs, network, .. } = &*self.shared;
@@ -350,25 +355,25 @@ impl std::fmt::Debug for World {
     }
 }
 
-/// What a task that [`World::start`] has started comes to.
+/// The result of a task spawned by [`World::start`].
 #[derive(Debug)]
 pub struct Outcome<T>(Rc<RefCell<Option<T>>>);
 
 impl<T> Outcome<T> {
-    /// Whether the task has ended by itself, and nobody has taken this yet.
+    /// Returns whether the task has completed and its result has not been taken.
     #[must_use]
     pub fn is_there(&self) -> bool {
         self.0.borrow().is_some()
     }
 
-    /// Takes it, if it is there.
+    /// Takes the result, if it is available.
     #[must_use]
     pub fn take(&self) -> Option<T> {
         self.0.take()
     }
 }
 
-/// Says how to see it again when something panics.
+/// Prints the seed on a panic, so that the run can be reproduced.
 struct TellsSeed<'a>(&'a World);
 
 impl Drop for TellsSeed<'_> {

@@ -1,14 +1,17 @@
-//! Timers of glommio's that end a sleep which it should not have begun.
+//! glommio timers that end a sleep that glommio should not have started.
 //!
-//! glommio 0.9 takes a completion on its latency ring, just before it would run tasks, for "nothing can be run". If that completion wakes
-//! nobody, it sleeps on tasks that can run, the driver among them, and only another thread ends that. Such a completion is that of its own
-//! preemption timer, which it cancels in each round: the kernel reports it late when another core completes something for the shard's ring
-//! at the same moment, for all rings of a thread share one list of such work.
+//! If a completion arrives on its latency ring just before it runs tasks, glommio 0.9 concludes
+//! that no task can run. If that completion wakes no task, glommio sleeps although tasks, including
+//! the driver, are ready, and only another thread can wake it. The trigger is its own preemption
+//! timer, which it cancels in every round. The kernel reports that cancellation late if another
+//! core completes an operation on the shard's ring at the same moment, because all rings of a
+//! thread share one task-work list.
 //!
-//! A timer that is set costs no system call until glommio sleeps, and is the latest time at which it wakes.
+//! A pending timer costs no system call until glommio sleeps, and then bounds the sleep.
 //!
-//! **Invariant:** while the driver is not parked, one of these is set. While it is, none: the ring is watched instead, and what completes
-//! there sets them before it wakes the driver.
+//! **Invariant:** one of these timers is set whenever the driver is not parked. While it is parked,
+//! none is set; glommio watches the ring instead, and a completion there sets the timers before it
+//! wakes the driver.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -21,33 +24,34 @@ use glommio::timer::Timer;
 
 use crate::home::{Backend, existing};
 
-/// The first ends nearly every such sleep. The others are for when tasks have run, or the thread has not, for longer than that.
+/// The first timer ends nearly every such sleep. The others cover tasks that run, or a thread that
+/// is descheduled, for longer.
 const TIMES: [Duration; 3] = [
     Duration::from_millis(1),
     Duration::from_millis(30),
     Duration::from_secs(2),
 ];
 
-/// See the module's documentation.
+/// The timers that bound an erroneous sleep of glommio.
 #[derive(Default)]
 pub(super) struct Backstop(RefCell<[Option<Set>; TIMES.len()]>);
 
-/// A timer that glommio knows of until this is dropped.
+/// A timer that stays registered with glommio until it is dropped.
 struct Set {
     _timer: Timer,
-    /// Half of its time is over then.
+    /// The timer's halfway point, after which it is renewed.
     again: Instant,
 }
 
 impl Backstop {
-    /// glommio is about to have its way.
+    /// Sets or renews the timers before control returns to glommio.
     pub(super) fn set(&self, now: Instant) {
         for (set, time) in self.0.borrow_mut().iter_mut().zip(TIMES) {
             if set.as_ref().is_some_and(|set| now < set.again) {
                 continue;
             }
             let mut timer = Timer::new(time);
-            // Nobody has to be woken: whoever can run is in a queue already.
+            // No waker is needed, because the ready tasks are already queued.
             let _ = Pin::new(&mut timer).poll(&mut Context::from_waker(Waker::noop()));
             *set = Some(Set {
                 _timer: timer,
@@ -56,13 +60,13 @@ impl Backstop {
         }
     }
 
-    /// The shard is idle, and is to have no timer.
+    /// Clears the timers, so that an idle shard has none.
     pub(super) fn clear(&self) {
         self.0.take();
     }
 }
 
-/// Awaits what glommio's rings bring. The backstop is set as soon as they do.
+/// Awaits a future that completes on glommio's rings, and sets the backstop as soon as it is woken.
 pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut awaiting = None;
@@ -74,7 +78,8 @@ pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// Does nothing once nobody waits any more, when the shard may be idle again.
+/// A waker that sets the backstop. It does nothing after the wait has ended, because the shard may
+/// be idle again.
 struct Setting(Weak<Waker>);
 
 impl Wake for Setting {

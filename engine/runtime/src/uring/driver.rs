@@ -1,4 +1,5 @@
-//! The task that looks after an executor's ring. See the module above.
+//! The driver: the task that submits to the shard's ring, collects its completions, and naps or
+//! parks when idle.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -13,14 +14,15 @@ use super::Ring;
 use crate::home::{Backend, Home};
 use crate::spin::Spinning;
 
-/// How long glommio's own rings, timers and wake-ups by other threads wait at most while an executor naps.
+/// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
 pub(crate) const LOOK: Duration = Duration::from_millis(5);
 
-/// How long an executor naps after anything has happened, before it leaves the sleeping to glommio: many times the gaps of a load
-/// that goes on.
+/// How long the executor keeps napping after its last event before it parks. It is much longer than
+/// the gaps in a steady load.
 const BUSY: Duration = Duration::from_millis(10);
 
-/// Delay of a timer that makes glommio go round once and not sleep: due by the time that it has. See [`round`].
+/// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
+/// expires during that iteration. See [`round`].
 const ROUND: Duration = Duration::from_nanos(500);
 
 /// Starts the driver of a ring on the current executor.
@@ -33,20 +35,20 @@ pub(crate) fn start(home: &Rc<Home>) {
         .detach();
 }
 
-/// What the driver does when it has looked at everything.
+/// The driver's next action after it has collected all events.
 enum Next {
-    /// Others have something to do.
+    /// Let the woken tasks run.
     Yield,
-    /// glommio looks at its own.
+    /// Let glommio poll its own rings and timers.
     Look,
-    /// Nothing happens here, or something is awaited on glommio's rings.
+    /// Let glommio sleep, because the shard is idle or a task waits on glommio's rings.
     Park,
 }
 
 struct Driver {
-    /// When glommio has looked at its own last.
+    /// When glommio last polled its own rings.
     looked: Instant,
-    /// When something happened last.
+    /// The time of the last event.
     busy: Instant,
     spinning: Spinning,
 }
@@ -80,13 +82,14 @@ async fn drive(home: Rc<Home>) {
     }
 }
 
-/// Lets all others run that can. To be awaited by whoever glommio has woken, too: queues that have got something to do in the same round
-/// of it are equals, however small the share of one is, and the first that was woken goes first.
+/// Yields to all ready tasks. This is also needed after a wake-up by glommio: queues activated in
+/// the same iteration rank equally, whatever their shares, and the first one woken runs first.
 async fn give_way() {
     glommio::executor().yield_task_queue_now().await;
 }
 
-/// Lets all others run, and glommio look at its own, once. `time` is about what it takes to set a timer.
+/// Lets all other tasks run and glommio poll its own rings once. `time` is about the time it takes
+/// to set a timer.
 async fn round(mut time: Duration) {
     let mut timer = Timer::new(time);
     let mut is_set = false;
@@ -95,7 +98,8 @@ async fn round(mut time: Duration) {
             if is_set {
                 return Poll::Ready(());
             }
-            // One that is due before it is set, as on a core that has just woken up, makes glommio do nothing, and nobody else runs.
+            // A timer that expires before it is registered, as on a core that just woke up, does
+            // not make glommio iterate. Retry with a longer one.
             time *= 2;
             timer = Timer::new(time);
         }
@@ -107,7 +111,7 @@ async fn round(mut time: Duration) {
 }
 
 impl Driver {
-    /// Everybody else has run. What comes next, and the time.
+    /// Returns the next action and the current time. Called after all other tasks have run.
     fn step(&mut self, home: &Home, ring: &Ring) -> (Next, Instant) {
         loop {
             let now = Instant::now();
@@ -146,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    /// As a shard has it: no preemption timer ever fires.
+    /// Creates an executor like a shard's, whose preemption timer never fires.
     fn executor() -> glommio::LocalExecutor {
         let builder = LocalExecutorBuilder::default().io_memory(64 << 10);
         let builder = builder.preempt_timer(super::super::PREEMPTION_TIMER);
@@ -171,7 +175,8 @@ mod tests {
                         Timer::new(Duration::from_micros(50)).await;
                         other.set(true);
                     };
-                    // Between the round's beginning and its end, so that both timers are over when glommio looks.
+                    // Runs during the round, so that both timers have expired when glommio polls
+                    // them.
                     let works = async { std::thread::sleep(Duration::from_micros(100)) };
                     glommio::spawn_local_into(waits, others)
                         .expect("the queue was just made")
@@ -198,7 +203,7 @@ mod tests {
             for done in 0..1000 {
                 let other = Rc::clone(&ran);
                 let other = async move {
-                    // Until here it runs when it is spawned.
+                    // glommio runs a task up to this point when it is spawned.
                     futures_lite::future::yield_now().await;
                     other.set(other.get() + 1);
                 };

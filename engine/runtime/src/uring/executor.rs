@@ -12,19 +12,20 @@ use super::PREEMPTION_TIMER;
 use super::task::keep_main_task;
 use crate::task::Class;
 
-/// Memory that an executor registers with its ring: the least there is, for files are read and written by the shard's own ring. It counts
-/// against the limit of locked memory (8 MiB in most systems, for all shards and rings together).
+/// Memory that an executor registers with its ring. This is the minimum, because file I/O uses the
+/// shard's own ring. It counts against the locked-memory limit (8 MiB on most systems, for all
+/// shards and rings together).
 const IO_MEMORY: usize = 64 << 10;
 
-/// Entries of each ring of an executor: operations that one round submits. glommio has three rings, each counts against the limit of
-/// locked memory.
+/// Entries per glommio ring, which bounds the submissions per iteration. Each of glommio's three
+/// rings counts against the locked-memory limit.
 const RING_DEPTH: usize = 128;
 
-/// glommio makes them with the executor, and nobody uses them.
+/// Size of glommio's blocking pool, which it always creates but which is not used.
 const GLOMMIO_THREADS: usize = 1;
 
 thread_local! {
-    /// One for each class, on a thread whose executor was made here.
+    /// One task queue per class, if this module created the thread's executor.
     static QUEUES: Cell<Option<[TaskQueueHandle; 3]>> = const { Cell::new(None) };
 }
 
@@ -36,19 +37,20 @@ fn builder(core: Option<usize>) -> LocalExecutorBuilder {
         .ring_depth(RING_DEPTH)
 }
 
-/// Why there is no executor, without what only glommio can read.
+/// Converts glommio's error to an `io::Error`.
 fn refused(error: &GlommioError<()>) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-/// One task queue a class, until this is dropped.
+/// Registers one task queue per class until it is dropped.
 struct Queues;
 
 impl Queues {
     fn create() -> Self {
         let executor = glommio::executor();
         let queues = Class::ALL.map(|class| {
-            // That latency matters makes a message of another thread end the turn of a queue. The duration is that of the preemption timer.
+            // With `Latency::Matters`, a message from another thread ends the running queue's turn.
+            // The duration is that of the preemption timer.
             let latency = match class {
                 Class::Foreground => Latency::Matters(PREEMPTION_TIMER),
                 Class::CatchUp | Class::Background => Latency::NotImportant,
@@ -67,7 +69,7 @@ impl Drop for Queues {
     }
 }
 
-/// Runs a shard on a thread of its own.
+/// Runs a shard on its own thread.
 pub(crate) fn start<F>(
     name: &str,
     core: Option<usize>,
@@ -95,7 +97,7 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     }))
 }
 
-/// The queue of a class, if this thread's executor was made here.
+/// Returns the queue of a class, if this module created the thread's executor.
 pub(super) fn queue(class: Class) -> Option<TaskQueueHandle> {
     QUEUES.get().map(|queues| queues[class.index()])
 }

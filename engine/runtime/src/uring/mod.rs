@@ -1,21 +1,23 @@
-//! A shard on a glommio executor, with an io_uring of its own beside the executor's.
+//! Runs a shard on a glommio executor, with a dedicated io_uring in addition to glommio's rings.
 //!
-//! # Why a ring beside
-//! A glommio executor goes round through three rings whenever something has happened: five entries and three system calls before the
-//! tasks run, as many again and a memory barrier on all cores before it sleeps. That took a third of the time of a batch of 64 KiB.
+//! # Why a separate ring
+//! After every event, a glommio executor polls three rings: five entries and three system calls
+//! before tasks run, then as many again and a memory barrier on all cores before it sleeps. That
+//! cost a third of the time of a 64 KiB batch.
 //!
-//! # How
-//! One task of each executor, the *driver*, has a task queue that comes behind all others: when it runs, nobody else has anything to do. It
-//! collects what has completed, lets those run who waited for it, and when nothing is left it *naps*: one system call that hands in what was
-//! begun and sleeps until something completes or a timer is due.
+//! # The driver
+//! Each executor has one *driver* task in the lowest-priority queue, so it runs only when no other
+//! task is ready. It collects completions and wakes their tasks. When none are left it *naps*: one
+//! system call submits pending entries and sleeps until a completion or the next timer.
 //!
-//! What glommio waits for itself (its own timers, wake-ups by other threads) is looked at once in `LOOK` meanwhile. That is too late for what
-//! another thread brings, which [`crate::across`] is for, and for a program that uses glommio's own files and channels, which has
-//! [`elsewhere`]. When nothing has happened for a while the driver *parks*: it leaves the sleeping to glommio, which watches the ring until
-//! something completes there. So an idle executor sleeps without a timer.
+//! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `LOOK`. That is
+//! too slow for messages from other threads, which use [`crate::across`], and for glommio's own
+//! files and channels, which use [`elsewhere`]. After a period without events the driver *parks*:
+//! it lets glommio sleep and watch the ring for completions. An idle executor therefore sleeps
+//! without a timer.
 //!
-//! **Invariant:** nothing naps while a task can run. The driver's queue has the smallest share there is, and a nap counts as its running
-//! time, so any other queue that has work comes first.
+//! **Invariant:** the driver never naps while a task is ready. Its queue has the smallest possible
+//! share and naps count as its run time, so any other queue with work runs first.
 
 mod backstop;
 mod driver;
@@ -44,34 +46,37 @@ pub(crate) use driver::start as start_driver;
 pub(crate) use executor::{run, start};
 pub(crate) use task::{Task, spawn};
 
-/// The preemption timer of an executor, and the latency of its task queues: longer than a thread can be kept from running between two
-/// system calls, so that it never fires.
+/// An executor's preemption timer and the latency of its task queues. It is long enough that the
+/// timer never fires, even if the thread is descheduled.
 ///
-/// glommio 0.9 arms a timer on its latency ring when it has polled its rings and is about to run tasks; a task queue ends its turn when it
-/// sees a completion there. If the timer fires before the first task runs (the thread lost its core for that long), glommio takes "nothing
-/// was run" for "nothing can be run": it collects the timer's completion, which wakes nobody, and goes to sleep with tasks in its queues.
-/// They run when something else happens to wake the thread. With a timer of 1 ms a loaded machine shows that within seconds: a datagram, a
-/// message or a signal to stop that nobody answers. For the seldom case that its cancellation does the same there is a `backstop`.
+/// glommio 0.9 arms a timer on its latency ring before it runs tasks, and a task queue ends its
+/// turn when it sees a completion there. If the timer fires before the first task runs, because the
+/// thread lost its core, glommio mistakes "nothing ran" for "nothing can run". It collects the
+/// completion, which wakes no task, and sleeps with tasks in its queues until some other event
+/// wakes the thread. With a 1 ms timer, a loaded machine shows this within seconds as an unhandled
+/// datagram, message or stop signal. The `backstop` covers the rare case in which cancelling the
+/// timer has the same effect.
 pub const PREEMPTION_TIMER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Entries that are begun between two looks of the driver; with more, those before are handed in early.
+/// Submission queue size. If more entries accumulate between two driver passes, they are submitted
+/// early.
 const ENTRIES: u32 = 256;
 
-/// Completions that fit. The kernel keeps what comes beyond.
+/// Completion queue size. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4096;
 
-/// Threads that the kernel may have for writes that it cannot begin at once, and for what else may block. One that makes a file
-/// longer is waited for by its thread until it is durable. The kernel's own limit is four for each core: on two cores a thousand logs that began
-/// at the same time waited for each other for a second and more.
+/// Maximum kernel worker threads for writes that cannot start immediately and other blocking
+/// operations. A write that extends a file occupies its worker until it is durable. The kernel's
+/// default of four per core makes many new logs wait for each other.
 const WORKERS: u32 = 64;
 
-/// The mark of entries that nobody waits for.
+/// The user data of entries whose completion is ignored.
 const NOBODY: u64 = u64::MAX;
 
-/// The mark of what waits for the bell.
+/// The user data of the poll on the bell.
 const BELL: u64 = NOBODY - 1;
 
-/// The mark of a deadline of the parked driver.
+/// The user data of the parked driver's timeout.
 const DEADLINE: u64 = NOBODY - 2;
 
 /// The shard's own ring.
@@ -79,13 +84,13 @@ pub(crate) struct Ring {
     executor: usize,
     /// `None` once the executor's thread has ended.
     uring: RefCell<Option<IoUring>>,
-    /// Completions that are being looked at. Empty but for its memory at other times.
+    /// A reusable buffer of completions, empty outside of `collect`.
     done: RefCell<Vec<(u64, i32)>>,
-    /// How many wait for glommio's rings.
+    /// The number of futures that wait on glommio's rings.
     elsewhere: Cell<usize>,
-    /// The driver, while it leaves the sleeping to glommio.
+    /// The driver's waker while it is parked.
     parked: RefCell<Option<Waker>>,
-    /// How long until then. The kernel reads it here.
+    /// The parked driver's timeout. The kernel reads it from this field.
     deadline: Cell<types::Timespec>,
     backstop: Backstop,
 }
@@ -113,7 +118,7 @@ impl Ring {
         let entry = entry_of(request);
         self.push(&entry.user_data(key as u64));
         if !matches!(request, Request::Poll { .. }) {
-            // A device begins while the shard goes on.
+            // Submit immediately, so that the device works while the shard continues.
             self.submit();
         }
     }
@@ -131,23 +136,23 @@ impl Ring {
         self.push(&close.user_data(NOBODY));
     }
 
-    /// Hands in an operation with the driver's next look.
+    /// Queues an entry for submission on the driver's next pass.
     fn push(&self, entry: &squeue::Entry) {
         let mut uring = self.uring.borrow_mut();
         let Some(uring) = &mut *uring else { return };
-        // SAFETY: files and memory belong to the operations until they are done.
+        // SAFETY: the operations own their files and buffers until they complete.
         while unsafe { uring.submission().push(entry) }.is_err() {
             submit(uring);
         }
         self.unpark();
     }
 
-    /// Hands in what was begun, at once.
+    /// Submits the queued entries immediately.
     fn submit(&self) {
         self.uring.borrow_mut().as_mut().map(submit);
     }
 
-    /// Lets go on who waited for what has happened. Whether there was anybody.
+    /// Collects completions and wakes their tasks. Returns whether any task was woken.
     fn collect(&self, home: &Home, now: Instant) -> bool {
         let mut done = self.done.take();
         if let Some(uring) = &mut *self.uring.borrow_mut() {
@@ -180,7 +185,7 @@ impl Ring {
         self.push(&poll.build().user_data(BELL));
     }
 
-    /// Whether there is something to collect.
+    /// Returns whether there are completions to collect.
     fn has_news(&self) -> bool {
         let mut uring = self.uring.borrow_mut();
         let Some(uring) = &mut *uring else {
@@ -193,21 +198,23 @@ impl Ring {
         self.elsewhere.get() > 0
     }
 
-    /// Sleeps for `time`, or until something completes or the bell is rung. Hands in what was begun.
+    /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the bell
+    /// is rung.
     fn nap(&self, bell: &Bell, time: Duration) {
         bell.heed(|| {
             if let Some(uring) = &mut *self.uring.borrow_mut() {
                 let time = types::Timespec::from(time);
                 let until = types::SubmitArgs::new().timespec(&time);
-                // An interrupted nap, or one whose time is over, has ended as well. A ring whose completions have not been
-                // collected is heard by the next look.
+                // An interrupt or timeout simply ends the nap. Uncollected completions are handled
+                // on the next pass.
                 let _ = uring.submitter().submit_with_args(1, &until);
             }
         });
     }
 
-    /// Leaves the sleeping to glommio until something is to be looked at here. It is not told of the next deadline: a timer of its own that
-    /// is given up just when it fires makes glommio 0.9 sleep on tasks that can run.
+    /// Lets glommio sleep until this ring needs attention. The deadline is set on this ring,
+    /// because cancelling a glommio timer just as it fires makes glommio 0.9 sleep with ready
+    /// tasks.
     async fn park(&self, next: Option<Instant>) {
         let mut was_parked = false;
         let unparked = poll_fn(|cx| {
@@ -234,42 +241,45 @@ impl Ring {
         }
     }
 
-    /// Resolves when something has completed, by glommio's rings. glommio has no public poll; what it takes for a TCP stream it polls when it
-    /// gets it, and that this is none shows when it is read.
+    /// Resolves when this ring has a completion, by waiting on glommio's rings. glommio has no
+    /// public poll operation, so the ring's descriptor is wrapped as a TCP stream. glommio polls
+    /// it, and the read then fails because it is not a socket.
     async fn news(&self) {
         let watched = {
             let uring = self.uring.borrow();
             let Some(uring) = &*uring else { return };
-            // SAFETY: the ring is there while it is borrowed.
+            // SAFETY: the ring stays open while it is borrowed.
             let ring = unsafe { BorrowedFd::borrow_raw(uring.as_raw_fd()) };
             ring.try_clone_to_owned()
         };
         match watched {
             Ok(watched) => {
-                // SAFETY: the descriptor was just made and is nobody else's.
+                // SAFETY: the descriptor was just created and has no other owner.
                 let mut watched = unsafe { TcpStream::from_raw_fd(watched.into_raw_fd()) };
                 let _ = backstop::set_by(watched.read(&mut [0])).await;
             }
-            // No descriptor is left: now and then has to do.
+            // No descriptor is available, so fall back to periodic polling.
             Err(_) => {
                 glommio::timer::sleep(driver::LOOK).await;
             }
         }
     }
 
-    /// The driver has something to look at.
+    /// Wakes the driver if it is parked.
     pub(crate) fn unpark(&self) {
         if let Some(driver) = self.parked.borrow_mut().take() {
             driver.wake();
         }
     }
 
-    /// The executor's thread ends: waits for the memory that the kernel has, and gives the ring back.
+    /// Waits until the kernel has returned all buffers, then closes the ring. Called when the
+    /// executor's thread ends.
     pub(crate) fn end(&self, operations: &RefCell<Operations>) {
         let Some(mut uring) = self.uring.take() else {
             return;
         };
-        // Files that were closed last: they would stay open, and locked, as long as the process lives.
+        // Submit pending closes. Those files would otherwise stay open and locked until the process
+        // exits.
         submit(&mut uring);
         while operations.borrow().have_memory() {
             let _ = uring.submit_and_wait(1);
@@ -326,16 +336,17 @@ fn entry_of(request: Request) -> squeue::Entry {
     }
 }
 
-/// Hands in what was begun, and lets the kernel finish what it has left for this thread. What it does not take now stays.
+/// Submits the queued entries and lets the kernel run its pending task work. Entries that it does
+/// not accept stay queued.
 fn submit(uring: &mut IoUring) {
     if let Err(error) = uring.submit() {
         tracing::trace!(%error, "a ring took nothing");
     }
 }
 
-/// A ring whose completions interrupt no task: they are made when the thread enters the kernel anyway. Kernels before 5.19 do not have it.
-/// That they wait for who collects them (`IORING_SETUP_DEFER_TASKRUN`) would be better still, but then nobody else hears of them for 10 to
-/// 20 ms, glommio's rings included.
+/// Creates a ring whose completions do not interrupt the thread but are posted on its next kernel
+/// entry. Kernels before 5.19 get a plain ring. `IORING_SETUP_DEFER_TASKRUN` would be better still,
+/// but hides completions from other pollers, including glommio's rings, for 10 to 20 ms.
 fn set_up() -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
     builder.setup_cqsize(COMPLETIONS);
@@ -348,16 +359,17 @@ fn set_up() -> io::Result<IoUring> {
         events: libc::POLLIN,
         revents: 0,
     };
-    // The first who ever polls a ring hears of what completes some milliseconds late: he shall not be a client's.
-    // SAFETY: the pointer is to one whole entry.
+    // The first poll of a ring sees completions a few milliseconds late, so do it now, before a
+    // client waits on it.
+    // SAFETY: the pointer refers to one valid entry.
     unsafe { libc::poll(&raw mut watched, 1, 0) };
     Ok(uring)
 }
 
-/// Raises the number of kernel threads that work for this one, on all of its rings, to [`WORKERS`].
+/// Raises this thread's limit of kernel workers, across all its rings, to [`WORKERS`].
 fn have_workers(uring: &IoUring) {
     let submitter = uring.submitter();
-    // Zero changes nothing, and tells how many there may be.
+    // Zeros leave the limits unchanged and return their current values.
     let mut most = [0, 0];
     let asked = submitter.register_iowq_max_workers(&mut most);
     if asked.is_ok() && most[0] < WORKERS {
@@ -365,7 +377,8 @@ fn have_workers(uring: &IoUring) {
     }
 }
 
-/// Awaits what completes on glommio's own rings, so that they are watched meanwhile.
+/// Awaits a future that completes on glommio's own rings, and makes the driver park so that they
+/// are watched.
 pub async fn elsewhere<F: Future>(future: F) -> F::Output {
     struct Awaited(Rc<Home>);
     impl Awaited {

@@ -23,7 +23,8 @@ pub(crate) struct Task<T> {
     waker: Rc<OnceCell<Waker>>,
 }
 
-/// Starts a task. An executor that was not made by this crate has no classes: the task joins the caller's queue.
+/// Spawns a task. An executor not created by this crate has no class queues, so the task joins the
+/// caller's queue.
 pub(crate) fn spawn<T: 'static>(
     class: Class,
     mut task: Pin<Box<dyn Future<Output = T>>>,

@@ -1,4 +1,4 @@
-//! A connection, as both of its ends see it.
+//! A simulated connection and its two ends.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,43 +14,43 @@ use super::super::site::{ProcessId, Shared, try_shared};
 use super::stream::{Incoming, Outgoing, Pipe};
 use super::{Parcel, REBOOT, Transport, Way};
 
-/// Why there is a connection no more.
+/// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// This end has closed it.
+    /// This end closed it.
     Here,
-    /// The other end has, for this reason.
+    /// The peer closed it.
     Closed {
-        /// By its code.
+        /// The peer's error code.
         code: u64,
-        /// In words.
+        /// The peer's reason text.
         reason: Bytes,
     },
-    /// Nothing was heard of the other end for too long.
+    /// The idle timeout expired.
     Silent,
-    /// The other end knows nothing of it.
+    /// The peer no longer knows the connection.
     Reset,
 }
 
-/// One of the two ends.
+/// One end of a connection.
 #[derive(Clone, Debug)]
 pub(super) struct End {
     pub(super) process: ProcessId,
     pub(super) address: SocketAddr,
-    /// Who it has proved to be.
+    /// The authenticated name of this end.
     pub(super) name: Option<Arc<str>>,
 }
 
 type Streams = (Arc<Pipe>, Arc<Pipe>);
 
-/// What the two ends have in common.
+/// The state shared by both ends.
 pub(super) struct Link {
     pub(super) ends: [End; 2],
     pub(super) transport: Transport,
-    /// After so long a silence an end gives it up.
+    /// The idle timeout.
     pub(super) timeout: Duration,
     state: Mutex<State>,
-    /// Pieces with data that were sent, by each end.
+    /// The number of data messages sent by each end.
     sent: [AtomicU64; 2],
 }
 
@@ -63,9 +63,9 @@ struct State {
 #[derive(Default)]
 struct Side {
     lost: Option<Lost>,
-    /// Its process has ended: what its tasks still do does not come through.
+    /// Whether this end's process has ended. Nothing that its tasks still send is delivered.
     is_dead: bool,
-    /// Streams that the other end has begun: what this one reads, and what it writes.
+    /// Streams opened by the peer, as this end's read and write pipes.
     begun: VecDeque<Streams>,
     waiting: Vec<Waker>,
 }
@@ -74,7 +74,7 @@ impl Link {
     pub(super) fn new(ends: [End; 2], transport: Transport, timeout: Duration) -> Arc<Self> {
         let mut state = State::default();
         if transport == Transport::Tcp {
-            // Its one stream is there from the start, for both.
+            // A TCP connection has one stream, which both ends have from the start.
             let (there, back) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
             let [caller, called] = &mut state.sides;
             caller
@@ -106,7 +106,7 @@ impl Link {
         }
     }
 
-    /// This end learns that the connection is lost, if it does not know.
+    /// Marks the connection as lost for one end, unless it already is.
     fn lose(&self, end: usize, why: Lost) {
         let (pipes, waiting) = {
             let mut state = self.state();
@@ -128,8 +128,8 @@ impl Link {
         shared.network.after(shared, time, lose);
     }
 
-    /// Nothing comes on this way any more, since the cut of this number. If it stays so, its end gives up, and so does the other, which hears
-    /// nothing from then on.
+    /// Handles the cut numbered `since` on `way`. If it lasts for the idle timeout, the receiving
+    /// end of a QUIC connection times out, and the other end follows one timeout later.
     pub(super) fn hears_nothing(self: &Arc<Self>, shared: &Shared, way: Way, since: u64) {
         let listening = (0..2).find(|end| self.way_from(1 - end) == way);
         let (Some(end), Transport::Quic) = (listening, self.transport) else {
@@ -147,7 +147,7 @@ impl Link {
             .after(shared, self.timeout, Box::new(give_up));
     }
 
-    /// A process at one of the ends is gone.
+    /// Handles the termination of the process at one end.
     pub(super) fn process_ends(
         self: &Arc<Self>,
         shared: &Shared,
@@ -169,7 +169,7 @@ impl Link {
         }
     }
 
-    /// Sends something from an end to the other.
+    /// Sends a message from one end to the other.
     fn send(
         self: &Arc<Self>,
         shared: &Shared,
@@ -185,7 +185,8 @@ impl Link {
     }
 }
 
-/// One end of a connection. The last clone, streams counted in, closes it when it is dropped.
+/// A handle to one end of a connection. The connection closes when the last clone or stream is
+/// dropped.
 #[derive(Clone)]
 pub struct Connection(Arc<Holder>);
 
@@ -194,19 +195,19 @@ struct Holder {
     end: usize,
 }
 
-/// A connection that others may close by letting go of it.
+/// A handle that does not keep the connection open.
 #[derive(Clone)]
 pub struct WeakConnection(Weak<Holder>);
 
 impl WeakConnection {
-    /// The connection, if somebody has it.
+    /// Returns the connection, if a strong handle still exists.
     #[must_use]
     pub fn upgrade(&self) -> Option<Connection> {
         self.0.upgrade().map(Connection)
     }
 }
 
-/// What the other end sends.
+/// A sender for the direction from the peer to this end.
 pub(super) struct WayBack(Arc<Link>, usize);
 
 impl WayBack {
@@ -222,49 +223,49 @@ impl Connection {
         Self(Arc::new(Holder { link, end }))
     }
 
-    /// This, without keeping it open.
+    /// Returns a handle that does not keep the connection open.
     #[must_use]
     pub fn downgrade(&self) -> WeakConnection {
         WeakConnection(Arc::downgrade(&self.0))
     }
 
-    /// The address of this end.
+    /// Returns the local address.
     #[must_use]
     pub fn local(&self) -> SocketAddr {
         self.0.link.ends[self.0.end].address
     }
 
-    /// The address of the other end.
+    /// Returns the peer's address.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.0.link.ends[1 - self.0.end].address
     }
 
-    /// Who the other end has proved to be.
+    /// Returns the peer's authenticated name.
     #[must_use]
     pub fn peer_name(&self) -> Option<&str> {
         self.0.link.ends[1 - self.0.end].name.as_deref()
     }
 
-    /// Why it is lost, if it is.
+    /// Returns why the connection ended, if it has.
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         self.0.link.state().sides[self.0.end].lost.clone()
     }
 
-    /// How many pieces with data were sent and received.
+    /// Returns the number of data messages sent by this end and by the peer.
     #[must_use]
     pub fn moved(&self) -> (u64, u64) {
         let sent = |end: usize| self.0.link.sent[end].load(Relaxed);
         (sent(self.0.end), sent(1 - self.0.end))
     }
 
-    /// Waits until it is lost.
+    /// Waits until the connection ends.
     pub async fn closed(&self) -> Lost {
         self.ask(|side| side.lost.clone()).await
     }
 
-    /// Begins a stream. The other end learns of it with the first bytes.
+    /// Opens a stream. The peer learns of it with the first bytes.
     ///
     /// # Errors
     /// The connection is lost.
@@ -274,7 +275,8 @@ impl Connection {
         Ok(self.streams((back, there), false))
     }
 
-    /// The next stream that the other end begins, or, of a TCP connection, its one stream.
+    /// Waits for the next stream that the peer opens, or returns the single stream of a TCP
+    /// connection.
     ///
     /// # Errors
     /// The connection is lost.
@@ -294,7 +296,7 @@ impl Connection {
         (outgoing, Incoming::new(self.clone(), read))
     }
 
-    /// Tells the other end that there is no connection any more, and why.
+    /// Closes the connection and sends the code and reason to the peer.
     pub fn close(&self, code: u64, reason: &[u8]) {
         self.0.close(code, reason);
     }
@@ -314,7 +316,7 @@ impl Connection {
         .await
     }
 
-    /// The other end is to know of a stream: what it reads, and what it writes.
+    /// Announces a new stream to the peer, with the peer's read and write pipes.
     pub(super) fn announce(&self, streams: Streams) {
         let (link, other) = (Arc::clone(&self.0.link), 1 - self.0.end);
         self.carry(move |_| {
@@ -327,13 +329,13 @@ impl Connection {
         });
     }
 
-    /// Sends something to the other end.
+    /// Sends a message to the peer.
     pub(super) fn carry(&self, arrival: impl FnOnce(&Shared) + 'static) {
         self.0.link.sent[self.0.end].fetch_add(1, Relaxed);
         self.0.carry(arrival);
     }
 
-    /// What the other end sends.
+    /// Returns a sender for the direction from the peer to this end.
     pub(super) fn way_back(&self) -> WayBack {
         WayBack(Arc::clone(&self.0.link), 1 - self.0.end)
     }
@@ -342,7 +344,7 @@ impl Connection {
 impl Holder {
     fn carry(&self, arrival: impl FnOnce(&Shared) + 'static) {
         let is_dead = self.link.state().sides[self.end].is_dead;
-        // A world that ends sends nothing.
+        // Nothing is sent while the simulation shuts down.
         if let (false, Some(shared)) = (is_dead, try_shared()) {
             self.link.send(&shared, self.end, arrival);
         }
@@ -361,7 +363,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // The two directions of a TCP connection end one by one, with what was sent.
+        // The two directions of a TCP connection close separately, after their data is delivered.
         if self.link.transport == Transport::Quic {
             self.close(0, b"");
         }

@@ -1,4 +1,4 @@
-//! How processes reach each other.
+//! Listening and connecting in the simulated network.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,37 +16,37 @@ use super::connection::{Connection, End, Link};
 use super::{Parcel, Transport, Way, address, process_at};
 use crate::sleep;
 
-/// How long a call waits for an answer before it is repeated.
+/// The retry interval of a connection attempt.
 const REPEATED_AFTER: Duration = Duration::from_millis(200);
 
-/// Ports for who calls begin here.
+/// The first ephemeral port.
 const FIRST_OWN_PORT: u16 = 32_768;
 
-/// Who is called, and how.
+/// The parameters of a connection attempt.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Where.
+    /// The destination address.
     pub to: SocketAddr,
-    /// Which shard there; any, if nobody says it.
+    /// The destination shard, or `None` for any.
     pub shard: Option<ShardId>,
-    /// By which transport.
+    /// The transport.
     pub transport: Transport,
-    /// Who the caller proves to be.
+    /// The caller's authenticated name.
     pub name: Option<Arc<str>>,
-    /// After so long a silence either end gives the connection up.
+    /// The idle timeout of both ends.
     pub timeout: Duration,
 }
 
-/// Why there is no connection.
+/// The reason why a connection attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectError {
-    /// Nobody listens there.
+    /// No listener is bound to the port.
     Refused,
     /// No process has this address.
     Unreachable,
 }
 
-/// Who listens in a world.
+/// The listeners of a simulation.
 #[derive(Default)]
 pub(super) struct Listeners(RefCell<BTreeMap<Port, Vec<Rc<Queue>>>>);
 
@@ -60,7 +60,7 @@ struct Queue {
 }
 
 impl Listeners {
-    /// The shard that a call reaches.
+    /// Selects the listener for a connection attempt.
     fn find(&self, call: &Call, draw: impl FnOnce(usize) -> usize) -> Option<Rc<Queue>> {
         let listeners = self.0.borrow();
         let here = listeners.get(&(call.to, call.transport))?;
@@ -78,7 +78,7 @@ impl Listeners {
             .is_some_and(|here| !here.is_empty())
     }
 
-    /// A process ends, and all that it listens to.
+    /// Removes all listeners of a process that has ended.
     pub(super) fn end(&self, process: ProcessId) {
         let mut ended = Vec::new();
         for queues in self.0.borrow_mut().values_mut() {
@@ -87,17 +87,18 @@ impl Listeners {
     }
 }
 
-/// Where connections arrive of one shard.
+/// One shard's listener.
 pub struct Listener {
     at: SocketAddr,
     transport: Transport,
     queue: Rc<Queue>,
 }
 
-/// Listens at a port of this process. Several of its shards may, and each gets some of the connections. `name` is who it proves to be.
+/// Listens on a port of this process. Several shards may listen on one port and share its
+/// connections. `name` is the listener's authenticated name.
 ///
 /// # Panics
-/// Outside of a world.
+/// If called outside of a simulation.
 #[must_use]
 pub fn listen(port: u16, transport: Transport, name: Option<Arc<str>>) -> Listener {
     let place = site::place().expect("a process of a world listens");
@@ -122,13 +123,13 @@ pub fn listen(port: u16, transport: Transport, name: Option<Arc<str>>) -> Listen
 }
 
 impl Listener {
-    /// Where it listens.
+    /// Returns the listening address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.at
     }
 
-    /// The next connection.
+    /// Waits for the next connection.
     pub async fn accept(&self) -> Connection {
         poll_fn(|cx| {
             let mut state = self.queue.state.borrow_mut();
@@ -156,7 +157,7 @@ impl Drop for Listener {
     }
 }
 
-/// What somebody waits for. The first answer counts.
+/// A slot for a reply. The first reply wins.
 struct Answer<T>(RefCell<Slot<T>>);
 
 type Slot<T> = (Option<T>, Option<Waker>);
@@ -177,7 +178,7 @@ impl<T> Answer<T> {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The answer, or `None` after so long a silence.
+    /// Waits for the reply, or returns `None` after `time`.
     async fn heard_within(&self, time: Duration) -> Option<T> {
         let heard = poll_fn(|cx| {
             let mut state = self.0.borrow_mut();
@@ -195,13 +196,14 @@ impl<T> Answer<T> {
     }
 }
 
-/// Connects to whoever listens, and waits for that as long as nobody says that there is none. By TCP the other end has a stream at once.
+/// Connects to a listener, retrying until the attempt is accepted or refused. With TCP, the peer
+/// has its stream immediately.
 ///
 /// # Errors
-/// [`ConnectError`].
+/// A [`ConnectError`] if the address is invalid or a TCP port has no listener.
 ///
 /// # Panics
-/// Outside of a world.
+/// If called outside of a simulation.
 pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
     let place = site::place().expect("a process of a world connects");
     let to = process_at(call.to.ip()).ok_or(ConnectError::Unreachable)?;
@@ -252,7 +254,7 @@ impl Request {
             answer,
         } = self;
         if Rc::strong_count(&answer) == 1 {
-            // Nobody calls any more.
+            // The caller has given up.
             return;
         }
         let transport = call.transport;
@@ -302,10 +304,11 @@ impl Request {
     }
 }
 
-/// Asks the system of another process whether somebody listens at a port of it. `None` where nothing answers for a while.
+/// Probes a port of another process and returns whether it has no listener. Returns `None` if there
+/// is no reply within `timeout`.
 ///
 /// # Panics
-/// Outside of a world.
+/// If called outside of a simulation.
 pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration) -> Option<bool> {
     let place = site::place().expect("a process of a world asks");
     let to = process_at(at.ip())?;
@@ -315,7 +318,7 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration)
     };
     let answer = Rc::new(Answer::default());
     let asked = Rc::clone(&answer);
-    // The system answers, whether the process runs or not.
+    // The operating system replies even if the process is not running.
     let ask = move |shared: &Shared| {
         let is_refused = !shared.network.listeners.is_any_at(at, transport);
         let tell = Box::new(move |_: &Shared| asked.give(is_refused));
@@ -325,7 +328,7 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration)
     answer.heard_within(timeout).await
 }
 
-/// Sends a question to a system, or its answer.
+/// Sends a probe or its reply.
 fn send(shared: &Shared, way: Way, arrival: Box<dyn FnOnce(&Shared)>) {
     let transport = Transport::Tcp;
     shared.network.carry(

@@ -1,13 +1,15 @@
-//! The network of a world: connections between processes whose bytes take their time, and which can be cut.
+//! The simulated network: connections between processes, with delays and partitions.
 //!
-//! Each process has an address of its own ([`address`]). Shards [`listen`] and [`connect`] by two transports, which differ in what becomes
-//! of a connection when the other end is silent:
-//! - [`Transport::Tcp`]: one stream each way. The system goes on for a process that does not run, and tells when it has ended.
-//! - [`Transport::Quic`]: many streams. Who hears nothing for a while gives the connection up, and nobody tells it anything.
+//! Each process has its own [`address`]. Shards [`listen`] and [`connect`] over two transports,
+//! which differ in how they handle a silent peer:
+//! - [`Transport::Tcp`]: one stream in each direction. The operating system keeps the connection
+//!   alive for a paused process and resets it when the process ends.
+//! - [`Transport::Quic`]: many streams. A silent peer is detected only by the idle timeout.
 //!
-//! What is lost on the way is sent again, so bytes are late and never missing; what cannot pass waits, until it can or somebody gives up.
+//! Lost data is retransmitted, so bytes may be late but are never missing. Data on a cut route
+//! waits until the route is restored or the connection times out.
 //!
-//! Not here: datagrams, congestion, and the bytes that a transport adds.
+//! Datagrams, congestion and transport overhead are not simulated.
 
 mod connection;
 mod listener;
@@ -30,21 +32,21 @@ pub use connection::{Connection, Lost, WeakConnection};
 pub use listener::{Call, ConnectError, Listener, connect, is_refused, listen};
 pub use stream::{Incoming, Outgoing, ReadEnd, WriteEnd};
 
-/// How a connection behaves. See [the module](self).
+/// The transport of a connection. See [the module](self) for the differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Transport {
-    /// One stream each way.
+    /// One stream in each direction.
     Tcp,
-    /// Many streams, and an end after a silence.
+    /// Many streams, with an idle timeout.
     Quic,
 }
 
-/// What the network does to everybody's bytes.
+/// Network conditions that apply to all connections.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// The longest time that they take when nothing is lost.
+    /// The maximum delay without packet loss.
     pub longest_delay: Duration,
-    /// How many of a thousand pieces are lost, and sent again.
+    /// The number of messages per thousand that are lost and retransmitted.
     pub lost: u32,
 }
 
@@ -57,23 +59,23 @@ impl Default for Weather {
     }
 }
 
-/// When a piece that was lost is sent again; twice that when it is lost again, and so on.
+/// The first retransmission delay. It doubles with each further loss.
 const SENT_AGAIN_AFTER: Duration = Duration::from_millis(30);
 
-/// How often it is lost at most.
+/// Maximum losses of one message.
 const MOST_LOSSES: u32 = 5;
 
-/// How long the system of a machine that had lost its power takes to be there again and to refuse what it does not know.
+/// The time a machine takes to reboot after a power loss and reset unknown connections.
 const REBOOT: Duration = Duration::from_secs(2);
 
-/// The address of a process.
+/// Returns the address of a process.
 #[must_use]
 pub fn address(process: ProcessId) -> IpAddr {
     let [_, high, middle, low] = process.0.to_be_bytes();
     Ipv4Addr::new(10, high, middle, low).into()
 }
 
-/// Whose address that is.
+/// Returns the process that has this address.
 fn process_at(address: IpAddr) -> Option<ProcessId> {
     match address {
         IpAddr::V4(address) => {
@@ -84,7 +86,7 @@ fn process_at(address: IpAddr) -> Option<ProcessId> {
     }
 }
 
-/// From one process to another.
+/// A one-way route between two processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Way {
     from: ProcessId,
@@ -100,7 +102,7 @@ impl Way {
     }
 }
 
-/// What happens when something has come to the end of its way.
+/// The action to run when a message arrives.
 type Arrival = Box<dyn FnOnce(&Shared)>;
 
 struct Parcel {
@@ -109,19 +111,21 @@ struct Parcel {
     arrival: Arrival,
 }
 
-/// Something that happens in the network.
+/// A scheduled network event.
 enum Happening {
     Arrives(Parcel),
-    /// Whatever the state of the network.
+    /// An event that fires regardless of cuts.
     Comes(Arrival),
 }
 
-/// How ways are cut: for all, or for processes alone that do not run, whose systems go on.
+/// The cuts of a route: complete ones, and those caused by a paused process whose operating system
+/// keeps running.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cuts {
     whole: u32,
     of_processes: u32,
-    /// Changes when it is cut, so that who gives up later knows whether it was mended in between.
+    /// Identifies the current cut, so that a timeout can detect whether the route was restored in
+    /// between.
     since: u64,
 }
 
@@ -131,13 +135,13 @@ impl Cuts {
     }
 }
 
-/// See the module's documentation.
+/// The state of the simulated network.
 pub(super) struct Network {
     random: RefCell<Rng>,
     weather: Cell<Weather>,
     due: RefCell<BTreeMap<(Moment, u64), Happening>>,
     cuts: RefCell<BTreeMap<Way, Cuts>>,
-    /// What waits for a way that is cut.
+    /// Messages that wait on a cut route.
     held: RefCell<BTreeMap<Way, Vec<Parcel>>>,
     links: RefCell<Vec<Weak<Link>>>,
     listeners: Listeners,
@@ -224,7 +228,7 @@ impl Network {
         self.change(shared, Way { from, to }, less);
     }
 
-    /// A process does not run, or runs again.
+    /// Applies or removes the cuts of a paused process.
     pub(super) fn pause(
         &self,
         shared: &Shared,
@@ -246,7 +250,8 @@ impl Network {
         }
     }
 
-    /// Changes what is cut, lets pass what had waited, and lets those who hear nothing any more give up in time.
+    /// Changes a route's cuts, resends its waiting messages, and starts idle timeouts if it is
+    /// newly cut.
     fn change(&self, shared: &Shared, way: Way, change: impl FnOnce(&mut Cuts)) {
         let (before, now) = {
             let mut all = self.cuts.borrow_mut();
@@ -274,7 +279,7 @@ impl Network {
         cuts.stops(Transport::Quic) && cuts.since == since
     }
 
-    /// Everybody reaches everybody, in good time.
+    /// Removes all explicit cuts and restores the default conditions.
     pub(super) fn heal(&self, shared: &Shared) {
         self.weather.set(Weather::default());
         let cut: Vec<Way> = self.cuts.borrow().keys().copied().collect();
@@ -290,7 +295,7 @@ impl Network {
         alive.filter(|link| link.is_of(process)).collect()
     }
 
-    /// A process ends, or its machine does: nothing that its tasks still do comes through.
+    /// Handles the end of a process or its machine. Nothing that its tasks still send is delivered.
     pub(super) fn end(&self, shared: &Shared, process: ProcessId, has_power: bool) {
         self.listeners.end(process);
         for link in self.links_of(process) {

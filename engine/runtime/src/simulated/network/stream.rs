@@ -10,63 +10,63 @@ use bytes::Bytes;
 
 use super::connection::{Connection, Lost};
 
-/// Bytes that are sent and not read at most.
+/// Maximum bytes sent but not yet read.
 const WINDOW: usize = 1 << 20;
 
-/// Bytes that have one way in common.
+/// Maximum bytes per message.
 const PART_LEN: usize = 64 << 10;
 
-/// Why nothing more is written.
+/// The reason why a stream can no longer be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteEnd {
-    /// The other end does not want it, by this code.
+    /// The peer stopped the stream with this code.
     Stopped(u64),
     /// The connection is lost.
     Lost(Lost),
-    /// The stream was finished or reset here.
+    /// This end finished or reset the stream.
     Closed,
 }
 
-/// Why nothing more is read.
+/// The reason why a stream can no longer be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadEnd {
-    /// The other end has given the stream up, by this code.
+    /// The peer reset the stream with this code.
     Reset(u64),
     /// The connection is lost.
     Lost(Lost),
 }
 
-/// What arrives.
+/// A message of a stream.
 enum Part {
     Bytes(Bytes),
     End,
 }
 
-/// See the module's documentation.
+/// The shared state of one direction of a stream.
 #[derive(Default)]
 pub(super) struct Pipe(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Parts that were sent.
+    /// The number of parts sent.
     sent: u64,
-    /// Bytes that were sent, and not read as far as the sender knows.
+    /// Bytes sent that the sender does not know to have been read.
     unread: usize,
-    /// Nothing more is sent.
+    /// Whether the sender has ended the stream.
     is_ended: bool,
-    /// All of it has arrived, as far as the sender knows.
+    /// Whether the sender knows that all data has arrived.
     is_received: bool,
     stopped: Option<u64>,
-    /// Who waits for the other end to read, or to have all of it.
+    /// Tasks that wait for the peer to read or to receive all data.
     senders: Vec<Waker>,
 
-    /// Parts that have arrived, and the first that was not read. They may overtake each other.
+    /// Parts that have arrived, possibly out of order. `next` is the first unread part.
     arrived: BTreeMap<u64, Part>,
     next: u64,
-    /// How many there ever were, and the number of the last.
+    /// The number of parts that have arrived. `end` is the number of the final part.
     count: u64,
     end: Option<u64>,
-    /// Bytes that were read since the sender was told.
+    /// Bytes read since the last window update.
     untold: usize,
     reset: Option<u64>,
     receivers: Vec<Waker>,
@@ -83,7 +83,7 @@ impl Pipe {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something has changed for one of the two, or both.
+    /// Wakes all senders and receivers.
     pub(super) fn wake_all(&self) {
         self.change(|state| {
             let mut all = std::mem::take(&mut state.senders);
@@ -92,13 +92,13 @@ impl Pipe {
         });
     }
 
-    /// Wakers are called when nothing is borrowed.
+    /// Changes the state, then calls the returned wakers after releasing the lock.
     fn change(&self, change: impl FnOnce(&mut State) -> Vec<Waker>) {
         let woken = change(&mut self.state());
         woken.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether that was the last that was missing.
+    /// Stores a part and returns whether the stream is now complete.
     fn arrive(&self, number: u64, part: Part) -> bool {
         let mut is_whole = false;
         self.change(|state| {
@@ -121,13 +121,13 @@ impl Pipe {
     }
 }
 
-/// What this end writes.
+/// The sending half of a stream.
 pub struct Outgoing {
     pipe: Arc<Pipe>,
     connection: Connection,
-    /// The other end knows that there is such a stream.
+    /// Whether the stream has been announced to the peer.
     is_known: AtomicBool,
-    /// To make it known: the other direction.
+    /// The opposite direction, which the announcement includes.
     back: Arc<Pipe>,
 }
 
@@ -146,7 +146,7 @@ impl Outgoing {
         }
     }
 
-    /// Its connection.
+    /// Returns the stream's connection.
     #[must_use]
     pub fn connection(&self) -> &Connection {
         &self.connection
@@ -161,10 +161,10 @@ impl Outgoing {
         }
     }
 
-    /// Sends as much of `bytes` as there is room for, and says how much.
+    /// Sends as much of `bytes` as the window allows and returns the number of bytes sent.
     ///
     /// # Errors
-    /// Nothing more can be written.
+    /// The stream is stopped or closed, or the connection is lost.
     pub fn try_write(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
         let (mut written, mut parts) = (0, Vec::new());
         {
@@ -184,7 +184,7 @@ impl Outgoing {
         Ok(written)
     }
 
-    /// Waits until there is room, or nothing more can be written.
+    /// Waits until the window has room or a write would fail.
     pub async fn writable(&self) {
         poll_fn(|cx| {
             let mut state = self.pipe.state();
@@ -197,10 +197,10 @@ impl Outgoing {
         .await;
     }
 
-    /// Sends all of it.
+    /// Sends all of `bytes`.
     ///
     /// # Errors
-    /// Nothing more can be written.
+    /// The stream is stopped or closed, or the connection is lost.
     pub async fn write(&self, mut bytes: &[u8]) -> Result<(), WriteEnd> {
         while !bytes.is_empty() {
             let written = self.try_write(bytes)?;
@@ -227,7 +227,7 @@ impl Outgoing {
         });
     }
 
-    /// Nothing more follows what was written. Whether that was news.
+    /// Ends the stream after the data written so far. Returns false if it was no longer writable.
     pub fn finish(&self) -> bool {
         let number = {
             let mut state = self.pipe.state();
@@ -241,7 +241,7 @@ impl Outgoing {
         true
     }
 
-    /// Gives the stream up: what was written and not read is gone.
+    /// Aborts the stream and discards unread data. Returns whether it was still open.
     pub fn reset(&self, code: u64) -> bool {
         let was_open = {
             let mut state = self.pipe.state();
@@ -261,7 +261,7 @@ impl Outgoing {
         was_open
     }
 
-    /// Waits until the other end has all of it (`None`), or does not want it, by the code.
+    /// Waits until the peer has received all data (`None`) or has stopped the stream with a code.
     ///
     /// # Errors
     /// The connection is lost.
@@ -287,7 +287,7 @@ impl Drop for Outgoing {
     }
 }
 
-/// What this end reads.
+/// The receiving half of a stream.
 pub struct Incoming {
     pipe: Arc<Pipe>,
     connection: Connection,
@@ -298,10 +298,11 @@ impl Incoming {
         Self { pipe, connection }
     }
 
-    /// The next bytes, `len` at most, if there are any now. None at all is the end.
+    /// Returns up to `len` bytes, or `None` if none are available yet. Empty bytes mean the end of
+    /// the stream.
     ///
     /// # Errors
-    /// Nothing more can be read.
+    /// The stream was reset, or the connection is lost.
     pub fn try_read(&self, len: usize) -> Result<Option<Bytes>, ReadEnd> {
         let mut state = self.pipe.state();
         if let Some(code) = state.reset {
@@ -337,7 +338,7 @@ impl Incoming {
         Ok(Some(bytes))
     }
 
-    /// Waits until there is something to read, the end, or an error.
+    /// Waits until data, the end of the stream or an error is available.
     pub async fn readable(&self) {
         poll_fn(|cx| {
             let mut state = self.pipe.state();
@@ -353,10 +354,10 @@ impl Incoming {
         .await;
     }
 
-    /// The next bytes, `len` at most. `None` is the end.
+    /// Reads up to `len` bytes, or returns `None` at the end of the stream.
     ///
     /// # Errors
-    /// Nothing more can be read.
+    /// The stream was reset, or the connection is lost.
     pub async fn read(&self, len: usize) -> Result<Option<Bytes>, ReadEnd> {
         loop {
             match self.try_read(len)? {
@@ -367,7 +368,7 @@ impl Incoming {
         }
     }
 
-    /// Tells the other end that nothing more will be read, and why.
+    /// Asks the peer to stop sending, with an error code.
     pub fn stop(&self, code: u64) {
         let pipe = Arc::clone(&self.pipe);
         self.connection.carry(move |_| {
