@@ -75,6 +75,36 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
+fn a_voter_whose_disk_hangs_starts_one_election_and_no_more() {
+    use millrace_model::{BrokerId, Timestamp};
+    use millrace_replication::quorum::{
+        Body, Effect, Input, Message, Quorum, QuorumSettings, Recovered,
+    };
+
+    let recovered = Recovered::bootstrap([1, 2, 3].map(BrokerId));
+    let settings = QuorumSettings::default();
+    let mut node = Quorum::new(BrokerId(1), settings, recovered, 0, Timestamp(0)).unwrap();
+    for _ in 0..10 {
+        let (now, mut effects) = (node.deadline(), Vec::new());
+        node.handle(now, Input::Tick, &mut effects);
+        // Every pre-vote is granted, and no write completes.
+        for effect in effects {
+            let Effect::Send(request) = effect else {
+                continue;
+            };
+            let response = Message {
+                from: request.to,
+                to: request.from,
+                body: Body::PreVoteAnswer { granted: true },
+                ..request
+            };
+            node.handle(now, Input::Message(response), &mut Vec::new());
+        }
+    }
+    assert_eq!(node.status().term.0, 1);
+}
+
+#[test]
 fn one_node_is_a_quorum() {
     let report = World::run(1, Plan::nodes(1)).unwrap();
     assert!(report.commands > 0);

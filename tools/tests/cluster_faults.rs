@@ -316,6 +316,25 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
 }
 
 #[test]
+fn the_last_broker_stays_ready_after_the_others_were_stopped() {
+    let cluster = TestCluster::new();
+    for broker in [3, 2] {
+        let pid = cluster.brokers[broker - 1]["pid"].to_string();
+        assert!(Command::new("kill").arg(&pid).status().unwrap().success());
+        let status = || fs::read_to_string(format!("/proc/{pid}/status"));
+        until("it has ended", || {
+            status().map_or(true, |it| it.contains("zombie"))
+        });
+    }
+    // Longer than the lease and the isolation timeout together.
+    std::thread::sleep(4 * WHILE_NOTHING_HAPPENS);
+    let listed = cluster.millctl(&["topic", "list"]).output().unwrap();
+    assert!(listed.status.success(), "{listed:?}");
+    let log = fs::read_to_string(cluster.place().join("broker-1/broker.log")).unwrap();
+    assert!(!log.contains("clients are disconnected"), "{log}");
+}
+
+#[test]
 fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back() {
     let mut cluster = TestCluster::new();
     let create = [

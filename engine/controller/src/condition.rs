@@ -176,6 +176,11 @@ impl Monitor {
         self.condition
     }
 
+    /// Returns whether heartbeats have failed to renew the lease in time.
+    pub(super) fn has_lapsed(&self) -> bool {
+        self.lapse.is_some()
+    }
+
     pub(super) fn full_files(&self) -> FullFiles {
         self.full_files.clone()
     }
@@ -221,10 +226,12 @@ impl Core {
         let brokers = self.unfenced_brokers().count();
         self.monitor.disk.tick(now, is_full, brokers);
         let fault = self.monitor.disk.fault();
+        self.report_disk(now, fault);
         if fault.is_some() && self.leading.is_some() {
+            // Append the report first: a successor that lacks it would lose its election.
+            self.tend_asks(now);
             self.hand_over();
         }
-        self.report_disk(now, fault);
         self.note_lapse(now);
         self.ask_for_conditions(now);
         let is_unresponsive = self.monitor.disk.pending_ms() >= UNRESPONSIVE_MS;
@@ -309,7 +316,7 @@ impl Core {
     }
 
     fn ask_for_conditions(&mut self, now: Timestamp) {
-        let has_lapsed = self.monitor.lapse.is_some();
+        let has_lapsed = self.monitor.has_lapsed();
         if now < self.monitor.ask_at || !(has_lapsed || self.monitor.disk.needs_reports()) {
             return;
         }

@@ -88,11 +88,16 @@ impl Core {
 
     /// Returns the brokers to probe: the quorum leader and all unfenced brokers. The quorum leader
     /// must fence them, and the clients of any broker depend on the partitions that they lead.
+    /// While the lease has lapsed, fenced voters are probed too, because a voter that was stopped
+    /// does not make this broker isolated.
     fn missed(&self) -> BTreeSet<BrokerId> {
         let brokers = self.cluster().brokers();
         let serving = brokers.filter(|broker| broker.state != BrokerState::Fenced);
         let serving = serving.map(|broker| broker.id);
         let mut missed: BTreeSet<BrokerId> = serving.chain(self.quorum().leader()).collect();
+        if self.monitor.has_lapsed() {
+            missed.extend(self.quorum().status().membership.voters);
+        }
         missed.remove(&self.identity().broker);
         missed
     }

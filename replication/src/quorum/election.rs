@@ -27,7 +27,12 @@ impl Quorum {
     /// Starts a pre-vote round after the election timeout.
     pub(super) fn campaign(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         self.election_deadline = self.draw_deadline(now);
-        if !self.may_campaign() {
+        // A node whose disk hangs cannot win, but each new term would reset the others' elections.
+        let is_writing = !self.writes.pending.is_empty();
+        if is_writing && matches!(self.role, Role::Candidate(_)) {
+            return;
+        }
+        if is_writing || !self.may_campaign() {
             self.role = Role::follower(None);
             return;
         }
