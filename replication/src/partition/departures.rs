@@ -32,6 +32,7 @@ pub(super) struct Departures<'a> {
     pub(super) members: &'a BTreeMap<BrokerId, Member>,
     pub(super) in_sync: &'a BTreeSet<BrokerId>,
     pub(super) leader_end: Offset,
+    pub(super) high_watermark: Offset,
     pub(super) settings: &'a ReplicaSettings,
 }
 
@@ -58,6 +59,10 @@ impl Departures<'_> {
         let lagging = after(behind, self.settings.max_lag_ms);
         match member.disconnected_since() {
             Some(_) if is_planted(Planted::DisconnectedStays) => Some(lagging),
+            // The follower may still be opening its logs, and no record waits for it.
+            Some(_) if !member.has_fetched() && self.high_watermark >= self.leader_end => {
+                Some(lagging)
+            }
             Some(since) if self.are_enough(Member::is_connected) => {
                 let timeout = self.settings.disconnect_timeout_ms;
                 Some(lagging.min(after(behind.max(since), timeout)))

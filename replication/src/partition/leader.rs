@@ -657,6 +657,7 @@ impl Leader {
             members: &self.members,
             in_sync: self.in_sync.committed(),
             leader_end: self.log.ends().durable,
+            high_watermark: self.high_watermark,
             settings: &self.settings,
         }
     }
