@@ -242,6 +242,14 @@ impl TcpConnection {
         self.received.get() + self.sent.get() + unread as u64
     }
 
+    /// Returns the bytes that the peer has sent so far, read or not. Returns `None` if flow control
+    /// may be holding further bytes at the peer.
+    #[must_use]
+    pub fn sent_by_peer(&self) -> Option<u64> {
+        let is_open = self.socket.is_window_open();
+        is_open.then(|| self.received.get() + self.socket.unread() as u64)
+    }
+
     /// Returns the bytes received so far.
     #[must_use]
     pub fn received(&self) -> u64 {

@@ -197,6 +197,31 @@ impl TcpSocket {
         }
     }
 
+    /// Returns whether less than half of the receive buffer is in use. Linux closes the receive
+    /// window only above that.
+    pub(super) fn is_window_open(&self) -> bool {
+        match &self.0 {
+            Carrier::System(stream) => {
+                // The first two fields of `SO_MEMINFO`: the memory in use and the buffer's size.
+                let mut memory = [0_u32; 2];
+                let mut len: libc::socklen_t = 8;
+                // SAFETY: the kernel writes at most `len` bytes, which is the size of `memory`.
+                let result = unsafe {
+                    libc::getsockopt(
+                        stream.as_raw_fd(),
+                        libc::SOL_SOCKET,
+                        libc::SO_MEMINFO,
+                        memory.as_mut_ptr().cast(),
+                        &raw mut len,
+                    )
+                };
+                result == 0 && memory[0] < memory[1] / 2
+            }
+            #[cfg(feature = "simulated")]
+            Carrier::Simulated(_) => false,
+        }
+    }
+
     /// Returns the number of bytes received but not yet read.
     pub(super) fn unread(&self) -> usize {
         match &self.0 {

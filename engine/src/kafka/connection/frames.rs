@@ -156,6 +156,11 @@ impl<'a> Frames<'a> {
         Ok(())
     }
 
+    /// Returns the number of bytes that were read from the socket ahead of the next frame.
+    pub(super) fn buffered(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Returns the API key of the next request as soon as it has arrived, or `None` at the end of
     /// the stream.
     pub(super) async fn next_api(&mut self) -> Result<Option<i16>, ReadEnd> {

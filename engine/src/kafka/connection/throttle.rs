@@ -122,8 +122,12 @@ impl Connection {
                 }
             }
         }
-        let (read, now) = (self.socket.received(), millrace_runtime::now());
-        let deadline = throttle.backlog.borrow_mut().deadline(read, now);
+        let consumed = self
+            .socket
+            .received()
+            .saturating_sub(frames.buffered() as u64);
+        let now = millrace_runtime::now();
+        let deadline = throttle.backlog.borrow_mut().deadline(consumed, now);
         let held = throttle.held_until.get().map(|(_, until)| until);
         if throttle.muted_until.get().max(held) <= Some(now) {
             return Ok(());
@@ -141,6 +145,13 @@ impl Connection {
             let look_again = deadline.max(now + CLOSE_DELAY);
             self.pause(until.min(look_again).saturating_duration_since(now))
                 .await;
+        }
+        // After the pause, whatever the client had queued has had time to arrive.
+        if let Some(sent) = self.socket.sent_by_peer() {
+            throttle
+                .backlog
+                .borrow_mut()
+                .mark(sent, millrace_runtime::now());
         }
         Ok(())
     }
