@@ -412,8 +412,10 @@ impl Coordinator {
         let new = after.by_name.difference(&before.by_name);
         // The broker assigns partitions only in consumer-protocol groups.
         let concerned = self.groups.values();
-        let concerned =
-            concerned.filter(|group| any_gone || group.members.group_type() == GroupType::Consumer);
+        let concerned = concerned.filter(|group| {
+            group.members.group_type() == GroupType::Consumer
+                || (any_gone && group.offsets.topics().any(gone))
+        });
         let names: Vec<String> = concerned.map(|group| group.name.clone()).collect();
         for name in names {
             self.context(now, &name, effects, |group, context| {

@@ -147,6 +147,12 @@ impl Offsets {
         self.by_topic.is_empty() && self.pending.is_empty()
     }
 
+    /// Returns the topics with a committed or pending offset, possibly with repetitions.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
+        let pending = self.pending.partitions().map(|(topic, _)| topic);
+        self.by_topic.keys().map(String::as_str).chain(pending)
+    }
+
     /// Iterates over the committed offsets, ordered by topic and partition.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, u32, &OffsetValue)> {
         self.by_topic.iter().flat_map(|(topic, partitions)| {

@@ -236,7 +236,7 @@ fn ask(
     client: Client,
     request: Request,
 ) -> Awaited<GroupMachine> {
-    images(shard).hasten_for(shard, &request);
+    images(shard).hasten_for(shard, coordinator, &request);
     coordinator.ask(|ticket| Input::Request {
         ticket,
         client,
@@ -427,7 +427,7 @@ async fn commit_here(
         }
     };
     let request = Request::CommitInTransaction(commit);
-    images(shard).hasten_for(shard, &request);
+    images(shard).hasten_for(shard, &coordinator, &request);
     let asked = coordinator.ask_in_transaction(guard, |ticket| Input::Request {
         ticket,
         client,

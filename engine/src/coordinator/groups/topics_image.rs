@@ -11,17 +11,17 @@
 //! attributed to an earlier topic of the same name.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_groups::{AlterOffsets, Input, Request, TopicsImage};
 use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use millrace_runtime::sleep;
+use millrace_runtime::{sleep, yield_to_all};
 
 use super::GroupMachine;
-use crate::coordinator::Coordinators;
+use crate::coordinator::{Coordinator, Coordinators};
 use crate::shard::Shard;
 
 /// The interval between images while topics keep changing. Groups learn of a new partition at most
@@ -40,6 +40,20 @@ pub(super) struct Images {
     is_news: Cell<bool>,
     /// Whether the delivery task is running.
     is_told: Cell<bool>,
+    /// Images that coordinators have yet to process, oldest first. A deletion makes a coordinator
+    /// visit all its groups, so the task delivers one at a time.
+    queue: RefCell<VecDeque<Delivery>>,
+}
+
+struct Delivery {
+    coordinator: Rc<Coordinator<GroupMachine>>,
+    image: Arc<TopicsImage>,
+}
+
+impl Delivery {
+    fn complete(self) {
+        self.coordinator.feed(Input::Topics(self.image));
+    }
 }
 
 impl Images {
@@ -63,12 +77,26 @@ impl Images {
         }
     }
 
-    /// Delivers a pending change immediately if the request may refer to a topic that the
-    /// coordinators do not know yet.
-    pub(super) fn hasten_for(&self, shard: &Shard, request: &Request) {
+    /// Delivers the images that are queued for a coordinator before it serves a request. Pending
+    /// changes are included if the request may refer to a topic that it does not know yet.
+    pub(super) fn hasten_for(
+        &self,
+        shard: &Shard,
+        coordinator: &Rc<Coordinator<GroupMachine>>,
+        request: &Request,
+    ) {
         if self.is_news.get() && !self.is_all_known(request) {
-            self.tell_now(shard);
+            self.enqueue(shard);
         }
+        while let Some(delivery) = self.dequeue(|it| Rc::ptr_eq(&it.coordinator, coordinator)) {
+            delivery.complete();
+        }
+    }
+
+    fn dequeue(&self, is_wanted: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
+        let mut queue = self.queue.borrow_mut();
+        let at = queue.iter().position(is_wanted)?;
+        queue.remove(at)
     }
 
     /// Returns whether the coordinators know all topics that a request commits or subscribes to.
@@ -95,7 +123,7 @@ impl Images {
         }
     }
 
-    fn tell_now(&self, shard: &Shard) {
+    fn enqueue(&self, shard: &Shard) {
         self.is_news.set(false);
         let image = self.image(shard);
         let told = self.told.replace(Some(Arc::clone(&image)));
@@ -106,10 +134,11 @@ impl Images {
         }
         let before = without(&image, &deleted);
         for coordinator in coordinators(shard).all_loaded() {
-            if let Some(before) = &before {
-                coordinator.feed(Input::Topics(Arc::clone(before)));
-            }
-            coordinator.feed(Input::Topics(Arc::clone(&image)));
+            let deliveries = before.iter().chain([&image]).map(|image| Delivery {
+                coordinator: Rc::clone(&coordinator),
+                image: Arc::clone(image),
+            });
+            self.queue.borrow_mut().extend(deliveries);
         }
     }
 }
@@ -117,8 +146,12 @@ impl Images {
 /// Delivers images to all coordinators until the topics stop changing.
 async fn tell(shard: Rc<Shard>) {
     let images = &coordinators(&shard).shared.images;
-    while images.is_news.get() {
-        images.tell_now(&shard);
+    while images.is_news.get() || !images.queue.borrow().is_empty() {
+        images.enqueue(&shard);
+        while let Some(delivery) = images.dequeue(|_| true) {
+            delivery.complete();
+            yield_to_all().await;
+        }
         sleep(PAUSE).await;
     }
     images.is_told.set(false);
