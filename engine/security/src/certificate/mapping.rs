@@ -109,9 +109,9 @@ impl Rule {
             Some(b'U') => (Case::Upper, &rest[1..]),
             _ => (Case::Kept, rest),
         };
-        let compiled = RegexBuilder::new(&format!("^(?:{pattern})$"))
-            .size_limit(MAX_PATTERN_SIZE)
-            .build();
+        let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_PATTERN_SIZE).build();
+        // Compiled alone first, because unbalanced parentheses would escape the anchors.
+        let compiled = compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$")));
         let compiled = compiled.map_err(|error| MappingError::Pattern {
             pattern: pattern.to_owned(),
             why: error.to_string(),
