@@ -10,6 +10,8 @@ millrace_model::planted_faults! {
     WrongTruncation,
     /// A follower does not update its producer state.
     ForgottenSequences,
+    /// A log forgets its oldest producer when it has 10,000.
+    EvictedProducers,
     /// Compaction treats keys with the same first byte as equal.
     ConfusedKeys,
     /// Compaction removes a tombstone in the first pass that sees it.

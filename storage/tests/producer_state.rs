@@ -100,6 +100,25 @@ fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery()
 }
 
 #[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "is_first_remembered(&leader)")]
+fn a_planted_eviction_is_caught() {
+    use millrace_storage::planted::{Planted, plant};
+    plant(Some(Planted::EvictedProducers));
+    the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery();
+}
+
+#[test]
+fn an_exempt_log_admits_producers_at_the_bound() {
+    let mut machine = Machine::new(1, small());
+    bound(&mut machine, 50);
+    let [flooded, exempt] = [0, 1].map(|partition| open_partition(&machine, partition));
+    assert_eq!((fill(&flooded), fill(&exempt)), (50, 0));
+    exempt.admit_all_producers();
+    produce(&exempt, 0, now()).unwrap();
+}
+
+#[test]
 fn logs_share_the_bound_and_one_log_cannot_take_all_of_it() {
     let mut machine = Machine::new(1, small());
     bound(&mut machine, 800);

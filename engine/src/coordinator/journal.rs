@@ -71,6 +71,8 @@ pub(super) struct Journal {
 impl Journal {
     /// Creates a writer for a log of which `bytes` were replayed.
     pub(super) fn new(partition: Rc<Partition>, bytes: u64) -> Self {
+        // A refused append would unload the coordinator and disturb all of its groups.
+        partition.log().admit_all_producers();
         Self {
             partition,
             appends: RefCell::default(),

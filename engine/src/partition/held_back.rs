@@ -45,10 +45,9 @@ impl Partition {
         if stable_end >= high_watermark || !self.is_leader() {
             return None;
         }
-        let producers = self.log.producers().into_iter();
-        let open = producers.filter_map(|producer| Some((producer.transaction_start?, producer)));
         // No transaction is open if only its marker remains to be committed.
-        let (start, producer) = open.min_by_key(|(start, _)| *start)?;
+        let producer = self.log.oldest_transaction()?;
+        let start = producer.transaction_start?;
         let since = self.appended_at(start, &producer).await;
         let longest = i64::try_from((max_timeout + GRACE).as_millis()).unwrap_or(i64::MAX);
         let held_back = HeldBack {

@@ -2,7 +2,7 @@
 //!
 //! Values are strings externally (configuration files, requests, the metadata log) and numbers
 //! internally. [`TopicSettings::resolve`] is the only conversion from one to the other.
-
+//!
 //! All Kafka topic settings are accepted, with Kafka's ranges. Values that Millrace ignores or
 //! adjusts are kept in [`TopicSettings::asked`], so that clients read back what was set.
 

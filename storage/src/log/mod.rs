@@ -467,6 +467,23 @@ impl<D: Disk> Log<D> {
             .end_offset_for(epoch, state.appender.accepted().offset)
     }
 
+    /// Exempts this log from the shard's bound on producer state, so that producers on other logs
+    /// cannot make its appends fail. Its producers still count toward the bound.
+    pub fn admit_all_producers(&self) {
+        self.shared.state.borrow_mut().producer_share.exempt();
+    }
+
+    /// Returns the producer of the oldest open transaction.
+    #[must_use]
+    pub fn oldest_transaction(&self) -> Option<ActiveProducer> {
+        let state = self.shared.state.borrow();
+        let open = state
+            .producers
+            .active()
+            .filter(|it| it.transaction_start.is_some());
+        open.min_by_key(|producer| producer.transaction_start)
+    }
+
     /// Returns the known idempotent producers, sorted by id.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {

@@ -54,7 +54,7 @@ pub(crate) struct State<D: Disk> {
     pub(crate) epochs: LeaderEpochs,
     pub(crate) producers: Producers,
     /// Updated whenever the number of producers may have changed.
-    producer_share: ProducerShare,
+    pub(super) producer_share: ProducerShare,
     pub(crate) log_start: Offset,
     pub(crate) deleted: Option<Deleted>,
     /// See [`StartFile::life`](crate::start_file::StartFile::life).

@@ -71,11 +71,16 @@ impl ProducerBudget {
 pub(crate) struct ProducerShare {
     budget: Rc<ProducerBudget>,
     held: usize,
+    is_exempt: bool,
 }
 
 impl ProducerShare {
     pub(crate) fn new(budget: Rc<ProducerBudget>, held: usize) -> Self {
-        let mut share = Self { budget, held: 0 };
+        let mut share = Self {
+            budget,
+            held: 0,
+            is_exempt: false,
+        };
         share.set(held);
         share
     }
@@ -94,10 +99,16 @@ impl ProducerShare {
             true => limit,
             false => limit - limit / RESERVED_PART,
         };
-        match self.budget.used.get() < limit && self.held < MAX_PRODUCERS_OF_LOG {
+        let has_room = self.is_exempt || self.budget.used.get() < limit;
+        match has_room && self.held < MAX_PRODUCERS_OF_LOG {
             true => Ok(()),
             false => Err(SequenceError::TooManyProducers { id }),
         }
+    }
+
+    /// Admits producers from now on even when the shared budget is used up.
+    pub(crate) fn exempt(&mut self) {
+        self.is_exempt = true;
     }
 
     pub(crate) fn expiration_ms(&self) -> i64 {

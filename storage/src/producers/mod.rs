@@ -435,6 +435,9 @@ impl Producers {
     }
 
     fn insert(&mut self, id: ProducerId, producer: Producer) {
+        if is_planted(Planted::EvictedProducers) && self.known.len() >= 10_000 {
+            self.known.pop_first();
+        }
         self.by_age.insert((producer.last_appended(), id));
         self.known.insert(id, Box::new(producer));
     }
