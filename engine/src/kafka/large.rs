@@ -25,7 +25,13 @@ impl Listings {
         if !is_listing(request) {
             return None;
         }
-        self.turns(request.api()).acquire(1).await.ok()
+        self.turn_of(request.api()).await
+    }
+
+    /// Waits until no other listing of this API is being built. Metadata calls this itself, after
+    /// its own waits, so that the requests of many clients do not wait one after the other.
+    pub(super) async fn turn_of(&self, api: ApiKey) -> Option<Permit> {
+        self.turns(api).acquire(1).await.ok()
     }
 
     fn turns(&self, api: ApiKey) -> MemoryBudget {
@@ -42,7 +48,6 @@ impl Listings {
 /// Returns whether a short request may have a large response.
 fn is_listing(request: &Request) -> bool {
     match request {
-        Request::Metadata(request) => request.topics.is_none(),
         Request::DescribeLogDirs(request) => request.topics.is_none(),
         Request::ListGroups(_)
         | Request::ListTransactions(_)

@@ -294,6 +294,9 @@ impl Reader<'_> {
             drop(waiting);
             match memory {
                 Ok(memory) => self.frame(&header, memory, seen).await?,
+                Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.client_resends => {
+                    return Err(Ending::Reset(code));
+                }
                 Err(code) => self.refuse(&header, code),
             }
             drop(begun);

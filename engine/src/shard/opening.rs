@@ -302,7 +302,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
     if let (Some(partition), Ok(settings)) =
         (shard.partitions.open(id), shard.metadata.settings(id))
     {
-        partition.apply_settings(settings);
+        partition.apply_settings(of_log(settings, id));
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
     shard.deadlines.note(id, clock::timestamp());

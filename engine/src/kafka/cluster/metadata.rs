@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_kafka::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+    ApiKey, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use millrace_model::{ErrorCode, TopicId, is_internal_topic};
@@ -44,7 +44,9 @@ pub(in crate::kafka) async fn metadata(
         // Version 0 has no null: an empty list means all topics.
         Some(topics) => topics.is_empty() && context.version == 0,
     };
+    let _turn;
     let topics = if asks_for_all {
+        _turn = shard.kafka().listings().turn_of(ApiKey::Metadata).await;
         all(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;

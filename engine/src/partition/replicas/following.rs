@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use futures_lite::future::or;
-use millrace_model::{ErrorCode, LogId};
+use millrace_model::{ErrorCode, LogId, MAX_FRAME_LEN};
 use millrace_net::Stint;
 use millrace_replication::partition::{FollowerInput, Input, LeaderMessage, SessionId};
 use millrace_storage::ReplicaRun;
@@ -189,8 +189,13 @@ impl<I: Incoming> Reader<'_, I> {
         len: usize,
         mark: ReplicaMark,
     ) -> Result<(), Why> {
-        let memory = self.context.budget.acquire(len).await;
-        let memory = memory.map_err(|_| "its frames are longer than the shard's memory")?;
+        let budget = &self.context.budget;
+        if len > budget.limit().max(MAX_FRAME_LEN) {
+            return Err("the leader's frames are longer than any valid run");
+        }
+        // The leader may have a larger budget. Its batch must be copied, so it gets the whole budget.
+        let memory = budget.acquire(len.min(budget.limit())).await;
+        let memory = memory.map_err(|_| "too many streams wait for the shard's memory")?;
         let chunks = loop {
             if let Some(chunks) = self.records.take_run(len) {
                 break chunks;
