@@ -1,4 +1,5 @@
-//! Changes of a log from outside: delete-records, truncation, retention, flushes, settings.
+//! Applies administrative operations to a simulated log: delete-records, truncation, retention,
+//! flushes and settings.
 
 use std::rc::Rc;
 
@@ -68,7 +69,8 @@ async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
         }
         Err(error) => {
             excuse(subject, &error)?;
-            // A log that still takes appends, or will once there is room, was not changed.
+            // If the log still accepts appends, or will once there is space, the truncation had no
+            // effect.
             if matches!(subject.log.latched(), None | Some(Latch::Full)) {
                 subject.ledger.borrow_mut().not_truncated(before);
             }
@@ -89,7 +91,7 @@ async fn maintain(subject: &Subject) -> Result<(), Violation> {
         let deleted = ledger.newest_deleted(start, subject.log.log_start().0);
         let limit = world.clock.get() - i64::try_from(ms).expect("a few milliseconds");
         let young = deleted.filter(|newest| *newest > limit);
-        // Delete-records may have moved the start meanwhile; then age says nothing.
+        // Delete-records may have moved the start in the meantime, in which case age is irrelevant.
         let asked = subject.world.now() != now;
         ensure!(
             young.is_none() || asked,
@@ -139,7 +141,8 @@ fn epochs(subject: &Subject) -> Result<(), Violation> {
 fn change_settings(subject: &Subject) {
     let mut settings = subject.settings.borrow().clone();
     let world = &subject.world;
-    // Where a journal is used, that decides whether a log uses it.
+    // With a journal, toggle `write.caching` more often, because it determines whether the log uses
+    // the journal.
     let change = match subject.journal.is_some() && world.one_in(2) {
         true => 0,
         false => world.below(4),
@@ -165,7 +168,7 @@ fn change_settings(subject: &Subject) {
     subject.log.apply_settings(Rc::new(settings));
 }
 
-/// Lets the log give small batches to the journal from now on.
+/// Enables the journal for the log's small batches.
 pub(super) async fn use_journal(subject: &Subject) -> Result<(), Violation> {
     match subject.log.use_journal().await {
         Ok(()) => Ok(()),

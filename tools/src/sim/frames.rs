@@ -1,18 +1,18 @@
-//! The checkers' own reading of stored frames, apart from the product's: byte positions of
-//! the frame header (`storage/FORMAT.md`) and of Kafka's record batch version 2.
+//! The checkers' parser for stored frames, independent of the product's. It uses the layouts of the
+//! frame header (`storage/FORMAT.md`) and of Kafka's v2 record batch.
 
 use millrace_model::LogId;
 
 use super::trace::{Violation, ensure};
 
-/// Bytes of a frame header.
+/// The size of a frame header in bytes.
 const HEADER: usize = 64;
 
-/// In a record batch, everything from its version on is the producer's, byte for byte.
-/// Before it stand the base offset, the length and the leader epoch.
+/// From the magic byte on, a stored batch is identical to what the producer sent. The base offset,
+/// length and leader epoch come before it.
 const FIXED_FROM: usize = 16;
 
-/// One frame, cut out of what a reader got.
+/// One frame from the result of a read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawFrame<'a> {
     /// Offset of the first record.
@@ -23,12 +23,12 @@ pub(super) struct RawFrame<'a> {
     pub(super) epoch: u32,
     /// The record batch.
     pub(super) batch: &'a [u8],
-    /// Bytes of the whole frame.
+    /// Size of the whole frame in bytes.
     pub(super) len: usize,
 }
 
 impl<'a> RawFrame<'a> {
-    /// The frame that `bytes` begins with, as the log `id` must have stored it.
+    /// Parses and validates the frame at the start of `bytes` for the log `id`.
     pub(super) fn read(bytes: &'a [u8], id: LogId) -> Result<Self, Violation> {
         ensure!(bytes.len() >= HEADER, "{} bytes are no frame", bytes.len());
         let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
@@ -93,7 +93,7 @@ impl<'a> RawFrame<'a> {
     }
 }
 
-/// The record batch inside a frame that was built to be sent.
+/// Returns the record batch inside a produced frame.
 pub(super) fn batch_of(frame: &[u8]) -> &[u8] {
     let len = u32::from_le_bytes(frame[12..16].try_into().expect("4 bytes"));
     &frame[HEADER..HEADER + len as usize]

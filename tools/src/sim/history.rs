@@ -1,4 +1,5 @@
-//! One history: a few lives of a few logs on one disk, and the rot in between.
+//! Runs one history: several process lives with a few logs on one disk, and bit rot between the
+//! lives.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -15,24 +16,24 @@ use super::producer::Producer;
 use super::trace::{Trace, Violation};
 use super::world::{Allowed, World, trace};
 
-/// Where the logs are on the disk.
+/// The data directory.
 pub(super) const ROOT: &str = "/data";
 
 /// The clock when a history begins.
 const FIRST_MS: i64 = 1_700_000_000_000;
 
-/// Runs the history of `seed`.
+/// Runs the history for `seed`.
 ///
 /// # Errors
-/// The first thing that happened and must not.
+/// The first violation.
 pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     run_with(seed, trace, false)
 }
 
-/// The same for logs that share journals. Bits turn in those only.
+/// Runs a history with logs that share journals. Bit rot affects only the journals.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub(super) fn run_journaled(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     run_with(seed, trace, true)
 }
@@ -83,7 +84,7 @@ pub(super) fn segment_bytes(world: &World) -> u64 {
     8192 + world.below(60_000)
 }
 
-/// What outlives a life: a log's ledger, its settings and its producers.
+/// The state that persists across lives: a log's ledger, settings and producers.
 pub(super) struct Kept {
     pub(super) name: usize,
     pub(super) id: LogId,
@@ -91,16 +92,16 @@ pub(super) struct Kept {
     pub(super) settings: RefCell<TopicSettings>,
     pub(super) producers: Vec<Rc<Producer>>,
     pub(super) rot: RefCell<Option<Rot>>,
-    /// Whether it called itself damaged in the last life.
+    /// Whether the log reported damage in the previous life.
     pub(super) damaged: Cell<bool>,
 }
 
-/// A bit that was turned.
+/// A flipped bit.
 pub(super) struct Rot {
     path: PathBuf,
     byte: u64,
     bit: u8,
-    /// The byte's value since then.
+    /// The byte's value after the flip.
     value: u8,
 }
 
@@ -137,8 +138,8 @@ impl Kept {
         }
     }
 
-    /// Between two lives: turns a bit somewhere in the log's files, at times, or turns an
-    /// earlier one back, after which a log that refused to go on must be whole again.
+    /// Between two lives, occasionally flips a bit in the log's files or restores an earlier flip.
+    /// After a restore, a log that reported damage must be intact again.
     fn turn_bits(&self, world: &World, disk: &MemoryDisk) {
         if let Some(rot) = self.rot.take() {
             let content = disk.content(&rot.path).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The journals that logs share, one a core: how many cores there are changes between lives, and bits turn in their files.
+//! Simulates the shared journals, one per core. The number of cores changes between lives, and the
+//! journal files suffer bit rot.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -13,20 +14,20 @@ use super::producer;
 use super::trace::{Violation, ensure};
 use super::world::{Subject, World, trace};
 
-/// Bytes of a block of a journal.
+/// The size of a journal block in bytes.
 const BLOCK: usize = 4096;
 
 type MemoryStorage = Storage<MemoryDisk>;
 
-/// What outlives a life of the journals.
+/// The journal state that persists across lives.
 pub(super) struct Journals {
-    /// Cores that the broker last ran with. It has each log on one of them.
+    /// The number of cores in the last run. Each log belongs to one of them.
     cores: Cell<u32>,
-    /// Whether their number stays, and every log is used in each life.
+    /// Whether the number of cores is fixed and every log is used in each life.
     is_steady: bool,
     chunk_blocks: u32,
     chunks: u32,
-    /// A bit turns in one of them, once.
+    /// Whether one bit flips in a journal during this history.
     rots: Cell<bool>,
 }
 
@@ -41,7 +42,7 @@ impl Journals {
         }
     }
 
-    /// One journal that stays as it is.
+    /// Creates a single journal without core changes or bit rot.
     pub(super) fn steady(world: &World) -> Self {
         Self {
             is_steady: true,
@@ -54,8 +55,8 @@ impl Journals {
         self.is_steady
     }
 
-    /// A storage for each core of this life, with its journal. `None` if the disk does not let it be, so that all logs are left
-    /// alone.
+    /// Opens a storage and its journal for each core of this life. Returns `None` if a disk error
+    /// prevents it, in which case no log is used.
     pub(super) async fn open(&self, life: &Life) -> Result<Option<Vec<MemoryStorage>>, Violation> {
         let cores = match !self.is_steady && life.world.one_in(3) {
             true => 1 + life.world.below(3) as u32,
@@ -104,8 +105,8 @@ impl Journals {
         }
     }
 
-    /// Brings into the logs what the journals of the former cores hold, after which there are others. Where a log is damaged
-    /// everything stays as it was. False if the disk does not let it be.
+    /// Drains the old cores' journals into the logs and switches to `cores`. If a log is damaged,
+    /// the number of cores is unchanged. Returns `false` if a disk error prevents the drain.
     async fn change_cores(&self, life: &Life, cores: u32) -> Result<bool, Violation> {
         let storage = life.storage();
         let before = storage.directories().await;
@@ -134,7 +135,7 @@ impl Journals {
         Ok(false)
     }
 
-    /// Whether nothing is left in any of them.
+    /// Drains all journals. Returns whether they are now empty.
     async fn drain(
         &self,
         life: &Life,
@@ -153,7 +154,7 @@ impl Journals {
         Ok(is_empty)
     }
 
-    /// Between two lives: turns a bit in a journal, at most once in a history.
+    /// Between two lives, flips a bit in a journal, at most once per history.
     pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[Kept]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
         let is_rotten = logs.iter().any(|log| log.ledger.borrow().is_rotten());
@@ -161,7 +162,7 @@ impl Journals {
         let Some((path, len)) = file.filter(|_| self.rots.get() && !is_rotten) else {
             return;
         };
-        // Mostly in one of the last writes: the others are hardly ever needed.
+        // Prefer one of the latest writes, because older ones are rarely needed.
         let content = disk.content(path).expect("the file was just listed");
         let mut writes: Vec<(u64, u64)> = (0..)
             .zip(content.chunks(BLOCK))
@@ -186,7 +187,8 @@ impl Journals {
         }
     }
 
-    /// The end of a calm life, all open logs flushed: the journal goes round, whatever logs that are not open hold of it.
+    /// After a fault-free life with all open logs flushed, checks that the journal can wrap around
+    /// despite the runs of closed logs.
     pub(super) async fn settle(&self, life: &Life, subjects: &[Subject]) -> Result<(), Violation> {
         let is_sound = |subject: &&Subject| subject.log.latched().is_none();
         let is_calm = !life.allowed.errors && !life.allowed.full && !self.rots.get();
@@ -208,7 +210,8 @@ impl Journals {
     ) -> Result<(), Violation> {
         let stats = || storage.journal_stats().expect("it was opened");
         let before = stats();
-        // With more than that held for good there need not be room, and in a small chunk never is.
+        // Space is not guaranteed if more than this is held permanently, or if the chunks are
+        // small.
         let is_roomy = self.chunk_blocks >= 8 && self.chunks >= 3 && before.held_blocks <= 2;
         if !is_roomy || subject.log.use_journal().await.is_err() {
             return Ok(());
@@ -235,7 +238,7 @@ impl Journals {
     }
 }
 
-/// The serial of the write that begins with this block (`storage/FORMAT.md`).
+/// Returns the serial of the write that starts in this block (`storage/FORMAT.md`).
 fn serial_of(block: &[u8]) -> u64 {
     u64::from_le_bytes(block[8..16].try_into().expect("8 bytes"))
 }

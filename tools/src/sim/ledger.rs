@@ -1,8 +1,8 @@
-//! What one log must hold, by what it has promised: the checker's model of a log.
+//! The checker's model of a log: what the log must contain, given what it has acknowledged.
 //!
-//! It knows nothing of segments, writes or recovery. It is told every accepted batch, every
-//! position that the log has shown, and every change that was asked for, and says whether
-//! what the log shows next can be.
+//! The model knows nothing of segments, writes or recovery. It records every accepted batch, every
+//! reported position and every requested change, and checks that each new observation is consistent
+//! with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,10 +12,10 @@ use millrace_model::LogId;
 use super::frames::RawFrame;
 use super::trace::{Violation, ensure};
 
-/// Batches for which a repetition is recognised.
+/// The number of recent batches for which duplicates are detected.
 const REMEMBERED: usize = 5;
 
-/// An idempotent producer's mark on a batch.
+/// An idempotent producer's id, epoch and sequence range for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) id: i64,
@@ -34,7 +34,7 @@ pub(super) struct Sent {
     pub(super) stamp: Option<Stamp>,
 }
 
-/// What must be answered to a batch.
+/// The expected outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Append,
@@ -43,7 +43,7 @@ pub(super) enum Verdict {
         next: u64,
     },
     OutOfOrder,
-    /// Neither a repetition that is remembered nor the next batch.
+    /// The batch is neither a remembered duplicate nor the next in sequence.
     Stale,
     Fenced,
 }
@@ -55,7 +55,7 @@ struct Entry {
     sent: Sent,
 }
 
-/// The model of one log. See the module's documentation.
+/// The expected contents and positions of one log.
 #[derive(Clone, Debug)]
 pub(super) struct Ledger {
     id: LogId,
@@ -63,29 +63,28 @@ pub(super) struct Ledger {
     entries: BTreeMap<u64, Entry>,
     /// The highest log start that was seen.
     start: u64,
-    /// The highest log start that anything asked for.
+    /// The highest log start offset that any operation has requested.
     start_limit: u64,
-    /// Batches that the log gave up after a failed write, which may have reached the disk
-    /// all the same, and may be there after the next crash.
+    /// Batches that the log rolled back after a failed write. They may have reached the disk
+    /// anyway, and may reappear after the next crash.
     ghosts: Vec<(u64, Entry)>,
-    /// Everything below must survive whatever comes.
+    /// Everything below must survive any fault.
     kept: u64,
-    /// The durable end before the last time it moved: above it, rot may look like a torn
-    /// write.
+    /// The previous durable end. Above it, bit rot may look like a torn write.
     before_last_write: u64,
-    /// Every place where the durable end has been.
+    /// All past values of the durable end.
     steps: BTreeSet<u64>,
-    /// Everything below was shown to readers in this life.
+    /// Everything below was visible to readers in this life.
     shown: u64,
-    /// A truncation that did not confirm: it may have happened or not.
+    /// The target of an unconfirmed truncation, which may or may not have happened.
     truncating: Option<u64>,
-    /// Bits were turned in the log's files.
+    /// Whether bits were flipped in the log's files.
     rotten: bool,
-    /// Times that the end went back.
+    /// The number of times that the end offset has decreased.
     cuts: u64,
     /// See [`Ledger::forgetful_verdict`].
     forgetful: bool,
-    /// The log's removal was begun, and must be finished before it is opened again.
+    /// Whether the log's removal has begun. It must be finished before the log is reopened.
     removing: bool,
 }
 
@@ -109,7 +108,7 @@ impl Ledger {
         }
     }
 
-    /// The end of what was accepted.
+    /// Returns the end of the accepted batches.
     pub(super) fn end(&self) -> u64 {
         self.entries
             .last_key_value()
@@ -128,7 +127,7 @@ impl Ledger {
         self.rotten = true;
     }
 
-    /// This ledger as it was when only what is below `durable` had been promised.
+    /// Returns a copy of the ledger in which only the data below `durable` is guaranteed.
     pub(super) fn as_of(&self, durable: u64) -> Self {
         let mut earlier = self.clone();
         earlier.kept = durable;
@@ -136,7 +135,7 @@ impl Ledger {
         earlier
     }
 
-    /// The bits that were turned are turned back.
+    /// Records that the flipped bits were restored.
     pub(super) fn healed(&mut self) {
         self.rotten = false;
     }
@@ -150,18 +149,18 @@ impl Ledger {
         live.map(|(base, _)| *base).chain([self.end()]).collect()
     }
 
-    /// What the log must answer to a batch of an idempotent producer.
+    /// Returns the expected outcome for an idempotent producer's batch.
     pub(super) fn verdict(&self, stamp: Stamp) -> Verdict {
         self.verdict_from(0, stamp)
     }
 
-    /// Another answer that is right as well: on a full disk old segments go without a note of
-    /// the producers in them, who are then unknown after a restart.
+    /// Returns an alternative valid outcome. On a full disk, old segments are deleted without a
+    /// producer snapshot, so their producers are unknown after a restart.
     pub(super) fn forgetful_verdict(&self, stamp: Stamp) -> Option<Verdict> {
         self.forgetful.then(|| self.verdict_from(self.start, stamp))
     }
 
-    /// The disk was full at some time.
+    /// Records that the disk has been full.
     pub(super) fn was_full(&mut self) {
         self.forgetful = true;
     }
@@ -202,8 +201,8 @@ impl Ledger {
         }
     }
 
-    /// The log accepted a batch. `may_drop` if a fault may have made it give up what it had
-    /// accepted before and not written.
+    /// Records an accepted batch. `may_drop` is whether a fault may have rolled back earlier
+    /// unwritten batches.
     pub(super) fn accepted(
         &mut self,
         (base, next): (u64, u64),
@@ -233,7 +232,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The log's positions, as it shows them.
+    /// Checks the log's reported positions.
     pub(super) fn seen(&mut self, start: u64, durable: u64, ack: u64) -> Result<(), Violation> {
         self.start_seen(start)?;
         ensure!(
@@ -278,7 +277,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A batch up to `next` was acknowledged by a log that promises to keep it.
+    /// Records a durable acknowledgement up to `next`.
     pub(super) fn promised(&mut self, next: u64) {
         if next > self.kept {
             self.before_last_write = self.kept;
@@ -287,7 +286,7 @@ impl Ledger {
         }
     }
 
-    /// Something may move the log start up to here.
+    /// Allows the log start offset to advance up to `to`.
     pub(super) fn may_start_at(&mut self, to: u64) {
         self.start_limit = self.start_limit.max(to);
     }
@@ -313,13 +312,13 @@ impl Ledger {
         self.truncating.is_some()
     }
 
-    /// What [`Ledger::begin_truncate`] changes.
+    /// Returns the pending truncation, which [`Ledger::begin_truncate`] changes.
     pub(super) fn truncation(&self) -> Option<u64> {
         self.truncating
     }
 
-    /// The truncation was refused, and so is none; `before` is [`Ledger::truncation`] from
-    /// before it was begun.
+    /// Undoes a rejected truncation. `before` is the value of [`Ledger::truncation`] before it
+    /// began.
     pub(super) fn not_truncated(&mut self, before: Option<u64>) {
         self.truncating = before;
     }
@@ -328,8 +327,8 @@ impl Ledger {
         self.truncating = Some(self.truncating.map_or(to, |earlier| earlier.min(to)));
     }
 
-    /// Where the last write begins in the file, at the latest: what ends the file after a
-    /// truncation is a write of before, of which only the cut end is known.
+    /// Returns the offset from which the file's last write may extend. After a truncation the file
+    /// ends with an earlier write, of which only the truncated end is known.
     fn last_write(&self) -> u64 {
         let Some(to) = self.truncating else {
             return self.before_last_write;
@@ -338,20 +337,20 @@ impl Ledger {
         self.before_last_write.min(before)
     }
 
-    /// A truncation confirmed: nothing at or above `to` may ever be seen again.
+    /// Records a confirmed truncation. The batches at or above `to` must never reappear.
     pub(super) fn truncated(&mut self, to: u64) {
         self.truncating = None;
         self.entries.split_off(&to);
         self.ghosts.clear();
         self.kept = self.end();
-        // What now ends the file is a write of before, of which only the cut end is known.
+        // The file now ends with an earlier write, of which only the truncated end is known.
         self.steps.split_off(&self.kept);
         self.before_last_write = self.steps.last().copied().unwrap_or(0);
         self.shown = self.shown.min(self.end());
         self.cuts += 1;
     }
 
-    /// In this life the log gave up what it had accepted from `end` on.
+    /// Records that the log rolled back the batches from `end` on in this life.
     pub(super) fn drop_from(&mut self, end: u64) -> Result<(), Violation> {
         ensure!(
             end >= self.kept,
@@ -374,11 +373,11 @@ impl Ledger {
         Ok(())
     }
 
-    /// The log was opened again, after whatever: checks where it begins and ends.
-    /// `damaged` if it said that it is damaged, and so serves less than it holds.
+    /// Checks the start and end of a reopened log. `damaged` is whether it reported damage and
+    /// therefore serves less than it holds.
     ///
-    /// Returns the offset from which on the log may hold any of several things. What stands
-    /// there is to be given to [`Ledger::adopt`] up to the end.
+    /// Returns the offset from which the log's content is uncertain. Pass the frames from there to
+    /// the end to [`Ledger::adopt`].
     pub(super) fn reopened(
         &mut self,
         start: u64,
@@ -412,14 +411,15 @@ impl Ledger {
         self.ghosts.extend(self.entries.split_off(&open));
         self.truncating = None;
         self.kept = end;
-        // Other batches may come to stand above, and no write ends inside of one.
+        // Different batches may be stored above this offset later, and no write ends inside a
+        // batch.
         self.steps.split_off(&(open + 1));
         self.before_last_write = self.before_last_write.min(open);
         Ok(Some(open))
     }
 
-    /// Takes the frames that a log holds after a crash for what it holds from now on, if
-    /// they are some that it may hold.
+    /// Accepts the frames found after a crash as the log's content, if each matches an uncertain
+    /// batch.
     pub(super) fn adopt(&mut self, mut bytes: &[u8]) -> Result<(), Violation> {
         while !bytes.is_empty() {
             let frame = RawFrame::read(bytes, self.id)?;
@@ -443,7 +443,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// All that may be there was adopted.
+    /// Checks that all surviving batches were adopted.
     pub(super) fn adopted(&mut self) -> Result<(), Violation> {
         ensure!(
             self.end() == self.kept,
@@ -456,8 +456,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks frames that a reader got: the batches at `base..next`, whole, in order, each
-    /// as it was sent. Returns the number of frames.
+    /// Checks that the frames from a read are the batches at `base..next`, complete, in order and
+    /// unmodified. Returns the number of frames.
     pub(super) fn check_run(
         &self,
         mut bytes: &[u8],
@@ -512,7 +512,7 @@ impl Ledger {
         (offset < end).then_some((offset, entry.sent.timestamp))
     }
 
-    /// No idempotent producer's batch stands in the log twice.
+    /// Checks that no idempotent batch is in the log twice.
     pub(super) fn check_duplicates(&self) -> Result<(), Violation> {
         let mut seen = BTreeMap::new();
         let from = if self.forgetful { self.start } else { 0 };

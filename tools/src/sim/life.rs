@@ -1,5 +1,5 @@
-//! One life of the process: the logs are opened and checked, actors work on them, and in the
-//! end what should work must work.
+//! One life of the simulated process: the logs are opened and checked, actors use them, and a final
+//! phase checks liveness.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -19,13 +19,14 @@ use super::trace::{Violation, ensure};
 use super::world::{Allowed, Subject, World, trace};
 use super::{admin, producer, reader};
 
-/// Appends that are tried before a log without faults is said not to heal.
+/// The number of appends to attempt before concluding that a fault-free log does not recover.
 const HEALING_ATTEMPTS: u32 = 60;
 
-/// What passes on the clock between two of them.
+/// The simulated time between two such attempts.
 const HEALING_STEP_MS: i64 = 100;
 
-/// I/O points within which a planned crash strikes; a life without one passes about as many.
+/// The number of I/O points within which a scheduled crash occurs. A life without a crash passes
+/// about as many.
 const CRASH_WITHIN: u64 = 900;
 
 /// One life of the process.
@@ -36,7 +37,7 @@ pub(super) struct Life {
     pub(super) epoch: LeaderEpoch,
     pub(super) tasks: LocalTasks,
     pub(super) allowed: Allowed,
-    /// The last life sees no faults, and everything must work in the end.
+    /// Whether this is the last life, which has no faults and in which everything must work.
     pub(super) last: bool,
     /// The journals that the logs share, if they do.
     pub(super) journals: Option<Rc<Journals>>,
@@ -70,7 +71,7 @@ impl Life {
         }
     }
 
-    /// Lets the actors work, and notes what of it outlives this life.
+    /// Runs the actors and saves the state that persists into the next life.
     fn work(&self, subjects: &[Subject], logs: &[Kept]) -> Result<Result<(), Violation>, Stalled> {
         let actors = self.clone().live(subjects.to_vec(), plans(logs));
         let lived = self.tasks.block_on(actors);
@@ -84,10 +85,12 @@ impl Life {
         lived
     }
 
-    /// What comes after this life: the disk as the next one finds it.
+    /// Ends the life with a power failure or a kill, and returns the disk as the next life finds
+    /// it.
     pub(super) fn end(&self, rng: &mut fastrand::Rng) -> MemoryDisk {
         self.tasks.kill_all();
-        // What a killed process leaves matters most to those who share a file.
+        // Kill more often with journals, because a killed process's leftovers matter most in a
+        // shared file.
         let power = match self.journals {
             Some(_) => rng.bool(),
             None => rng.u8(..3) > 0,
@@ -111,7 +114,7 @@ impl Life {
     pub(super) fn plan_faults(&self) {
         let world = &self.world;
         if !world.one_in(4) {
-            // Often while the logs are opened, or soon after.
+            // Bias the crash toward the opening of the logs and the time soon after.
             let points = world.below(CRASH_WITHIN) >> (2 * world.below(3));
             trace!(world, "crash after {points} points");
             self.disk.crash_after(points);
@@ -129,7 +132,7 @@ impl Life {
         }
     }
 
-    /// Storage of random limits on the disk of this life.
+    /// Creates a storage with random limits on this life's disk.
     pub(super) fn storage(&self) -> Storage<MemoryDisk> {
         let limits = StorageLimits {
             read_cache_bytes: 1 + self.world.below(100_000) as usize,
@@ -162,7 +165,7 @@ impl Life {
         Ok(subjects)
     }
 
-    /// Whether the disk may fail so in this life.
+    /// Whether this life's faults explain the error.
     pub(super) fn is_excused(&self, error: &DiskError) -> bool {
         match error.is_full() {
             true => self.allowed.full,
@@ -177,7 +180,7 @@ impl Life {
         plan: Plan,
     ) -> Result<Option<Subject>, Violation> {
         if self.journals.as_ref().is_some_and(|it| !it.is_steady()) {
-            // Some are not used in this life. The journal goes on without them.
+            // Leave some logs closed in this life. The journal must continue without them.
             if !self.come_and_gone(storage, &plan).await? || self.world.one_in(5) {
                 return Ok(None);
             }
@@ -229,8 +232,8 @@ impl Life {
         Ok(Some(subject))
     }
 
-    /// At times the log is removed, and another with its name comes after it. False if it cannot be finished in this life, so
-    /// that it is left alone.
+    /// Occasionally removes the log, so that it is re-created with the same id. Returns `false` if
+    /// a removal cannot be finished in this life, in which case the log is not used.
     async fn come_and_gone(
         &self,
         storage: &Storage<MemoryDisk>,
@@ -250,8 +253,8 @@ impl Life {
         Ok(true)
     }
 
-    /// Finds out which of the batches that may have survived have, and checks that the others
-    /// have. False if the disk does not let it be read, so that the log is left alone in this
+    /// Determines which uncertain batches survived, and checks that all guaranteed ones did.
+    /// Returns `false` if a disk error prevents reading, in which case the log is not used in this
     /// life.
     async fn check_reopened(subject: &Subject) -> Result<bool, Violation> {
         let (start, end) = (subject.log.log_start(), subject.log.accepted_end());
@@ -333,8 +336,8 @@ impl Life {
         self.tasks.spawn(async move { world.note(actor.await) })
     }
 
-    /// The end of a calm life: what was accepted is made durable and read. Where no fault
-    /// stands in the way, the log must still take appends.
+    /// Ends a life without a crash by making all accepted batches durable and reading them. Unless
+    /// a fault prevents it, the log must still accept appends.
     pub(super) async fn settle(&self, subject: &Subject) -> Result<(), Violation> {
         self.disk.set_capacity(None);
         if !subject.is_damaged() && !subject.ledger.borrow().is_rotten() && !subject.allowed.errors
@@ -372,7 +375,7 @@ impl Life {
     }
 }
 
-/// What a life needs of a log, for itself.
+/// A life's own copy of a log's configuration and model.
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) name: usize,
@@ -393,7 +396,7 @@ pub(super) fn plans(logs: &[Kept]) -> Vec<Plan> {
     logs.iter().map(plan).collect()
 }
 
-/// What can be made to fail.
+/// The operations that can be made to fail.
 const OPERATIONS: [Operation; 11] = [
     Operation::Write,
     Operation::Write,

@@ -1,33 +1,33 @@
-//! The simulator of crashes: random lives of a few logs on a disk in memory that crashes,
-//! rots, fails and fills up, each history following from its seed.
+//! The crash simulator. It runs a few logs on an in-memory disk with crashes, bit rot, I/O errors
+//! and limited space. Each history is determined by its seed.
 //!
-//! A *history* is a few *lives* of the process. In each life the logs are opened, and
-//! producers (idempotent and plain), readers and an administrator work on them at once,
-//! interleaved by a seeded executor, until the power goes, the process ends, or all is
-//! done. Then the next life opens what is left and checks it.
+//! A *history* consists of a few *lives* of the process. In each life the logs are opened and used
+//! concurrently by producers (idempotent and plain), readers and an administrator, interleaved by a
+//! seeded executor. A life ends with a power failure or a kill, or when the work is done. The next
+//! life opens and checks what remains.
 //!
-//! The checkers ([`ledger`]) share no code with the log: they know what was accepted,
-//! acknowledged and shown, and nothing of segments or recovery. They hold that
-//! - nothing that was acknowledged or durable is missing after a crash, except what write
-//!   caching had not flushed;
-//! - no batch of an idempotent producer stands in the log twice, and every repetition, gap
-//!   and old epoch gets the answer that it must get;
-//! - offsets have no gaps and the order of acceptance is kept, byte for byte;
-//! - an offset that was shown to a reader never shows anything else, unless truncated;
-//! - the log start never goes back;
-//! - a bit that turns in a file is noticed where it matters, and wrong bytes are never
-//!   served. Rot in the last device write of all may be taken for a torn write, as it
-//!   cannot be told from one; nothing below that write may go with it;
-//! - a log that was full takes appends again once there is room, and nothing waits for
-//!   ever.
+//! The checkers ([`ledger`]) share no code with the log. They know what was accepted, acknowledged
+//! and read, and nothing of segments or recovery. They check that:
+//! - No acknowledged or durable data is missing after a crash, except data that write caching had
+//!   not flushed.
+//! - No idempotent batch is in the log twice, and every duplicate, gap and old epoch gets the
+//!   correct response.
+//! - Offsets have no gaps, and batches keep their order and exact bytes.
+//! - An offset that a reader has seen never changes its content, unless it is truncated.
+//! - The log start offset never decreases.
+//! - A flipped bit is detected where it matters, and corrupt bytes are never served. Corruption in
+//!   the very last device write is indistinguishable from a torn write and may be treated as one,
+//!   but no earlier data may be lost.
+//! - A log accepts appends again once a full disk has space, and no task waits forever.
 //!
-//! Every fourth history is one of a log that is compacted by key at random moments, with a checker of
-//! its own: [`compaction`].
+//! Every fourth history uses a log that is compacted at random moments and has its own checker; see
+//! [`compaction`].
 //!
-//! Histories of logs that share journals are run apart: there a log is written now by itself, now by way of its core's
-//! journal, and the number of cores changes ([`journals`]). Bits turn in the journals only.
+//! Histories with shared journals are run separately. There, a log alternates between writing
+//! directly and through its core's journal, and the number of cores changes ([`journals`]). Bit rot
+//! affects only the journals.
 //!
-//! Not here: replication, the network, and the real disk.
+//! Replication, the network and real disks are not covered.
 
 mod admin;
 pub mod brokers;

@@ -1,4 +1,4 @@
-//! Faults that can be planted in the product, whichever crate they are in.
+//! The faults that can be planted in any of the product's crates.
 
 use millrace_engine::planted as engine;
 use millrace_groups::planted as groups;
@@ -9,7 +9,7 @@ use millrace_transactions::planted as transactions;
 
 macro_rules! places {
     ($($variant:ident: $place:ident,)+) => {
-        /// A fault, in whichever crate. It is planted in a thread, one in each crate.
+        /// A fault in any crate. Faults are planted per thread, at most one in each crate.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(missing_docs, reason = "they are named like the crates")]
         pub enum Planted {
@@ -17,10 +17,10 @@ macro_rules! places {
         }
 
         impl Planted {
-            /// The fault of this name.
+            /// Returns the fault with this name.
             ///
             /// # Errors
-            /// There is none; says which there are.
+            /// A message that lists the known faults if the name is unknown.
             pub fn named(name: &str) -> Result<Self, String> {
                 let mut names = Vec::new();
                 $(for fault in $place::Planted::ALL {
@@ -33,14 +33,14 @@ macro_rules! places {
                 Err(format!("there are {}", names.join(", ")))
             }
 
-            /// Plants it in this thread.
+            /// Plants the fault in the current thread.
             pub fn plant(self) {
                 match self {
                     $(Self::$variant(fault) => $place::plant(Some(fault)),)+
                 }
             }
 
-            /// Takes it away.
+            /// Removes the fault from the current thread.
             pub fn take_away(self) {
                 match self {
                     $(Self::$variant(_) => $place::plant(None),)+

@@ -1,5 +1,5 @@
-//! Every prefix of the writes of a workload: the disk after each single change that reached
-//! it, opened and checked.
+//! Checks every prefix of a workload's writes, by opening and checking the disk as it was after
+//! each single change.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,15 +18,15 @@ use super::{producer, reader};
 /// Batches that each producer of the workload sends.
 const BATCHES: u64 = 12;
 
-/// After so many changes of the disk so much was durable.
+/// Pairs of a disk change count and the durable end at that point.
 type Marks = Rc<RefCell<Vec<(usize, u64)>>>;
 
-/// Runs the workload of `seed`, then opens every prefix. Returns how many there are.
+/// Runs the workload for `seed`, then opens every prefix. Returns the number of prefixes.
 pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<usize, Violation> {
     run_with(seed, trace, false)
 }
 
-/// The same for a log that uses a journal.
+/// Like `run`, for a log that uses a journal.
 pub(super) fn run_journaled(seed: u64, trace: Rc<Trace>) -> Result<usize, Violation> {
     run_with(seed, trace, true)
 }
@@ -94,7 +94,7 @@ async fn workload(life: Life, plans: Vec<Plan>, marks: Marks) -> Result<(), Viol
     life.settle(&subject).await
 }
 
-/// Notes how much is durable whenever that changes.
+/// Records the durable end whenever it changes.
 async fn mark(subject: Subject, disk: MemoryDisk, marks: Marks) {
     loop {
         let durable = subject.log.durable_end().0;

@@ -1,4 +1,4 @@
-//! Producers, idempotent and plain, well-behaved and not.
+//! Simulated producers, idempotent and plain, which send both valid and invalid batches.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,13 +16,13 @@ use super::ledger::{Sent, Stamp, Verdict};
 use super::trace::{Violation, ensure};
 use super::world::{AppendFailure, Subject, World, trace};
 
-/// Batches in flight at most, which is what idempotence allows.
+/// The maximum number of batches in flight, as allowed by idempotence.
 const MAX_IN_FLIGHT: usize = 5;
 
-/// Bytes of a frame that the log writes over: the batch's base offset and leader epoch.
+/// The bytes of a frame that the log overwrites: the batch's base offset and leader epoch.
 const ASSIGNED: [Range<usize>; 2] = [64..72, 76..80];
 
-/// An idempotent producer that lives through crashes and repeats what was not acknowledged.
+/// An idempotent producer that survives crashes and resends unacknowledged batches.
 #[derive(Debug)]
 pub(super) struct Producer {
     id: i64,
@@ -33,7 +33,7 @@ pub(super) struct Producer {
 struct State {
     epoch: i16,
     next: i32,
-    /// What was sent and not acknowledged, oldest first.
+    /// The unacknowledged batches, oldest first.
     in_flight: VecDeque<Sending>,
     /// The last acknowledged batches.
     done: VecDeque<Sending>,
@@ -43,7 +43,7 @@ struct State {
 struct Sending {
     frame: Rc<[u8]>,
     sent: Sent,
-    /// Offset after its last record, once the log of this life has taken it.
+    /// Offset after its last record, once the log has accepted it in this life.
     next: Option<Offset>,
 }
 
@@ -55,7 +55,7 @@ impl Producer {
         }
     }
 
-    /// Sends `batches` new batches, after repeating what an earlier life left open.
+    /// Resends the batches left from an earlier life, then sends `batches` new ones.
     pub(super) async fn run(&self, subject: &Subject, batches: u64) -> Result<(), Violation> {
         self.resume(subject).await?;
         for _ in 0..batches {
@@ -74,7 +74,7 @@ impl Producer {
         self.collect(subject).await
     }
 
-    /// One append: mostly a new batch, at times a repetition or a gap.
+    /// Performs one append: usually a new batch, sometimes a duplicate or a sequence gap.
     fn step(&self, subject: &Subject) -> Result<bool, Violation> {
         let (world, next) = (&subject.world, self.state.borrow().next);
         match world.below(12) {
@@ -111,7 +111,7 @@ impl Producer {
         state.done.get(index).cloned()
     }
 
-    /// Appends a batch and holds the answer against what the ledger says it must be.
+    /// Appends a batch and checks the result against the ledger's expectation.
     fn send(&self, subject: &Subject, sending: &Sending) -> Result<Option<Offset>, Violation> {
         let stamp = sending.stamp();
         subject.observe()?;
@@ -180,8 +180,8 @@ impl Producer {
         }
     }
 
-    /// Goes on where the log stands after a crash: repeats what is open, in order. If even
-    /// what was acknowledged is gone, as write caching allows, begins a new epoch.
+    /// Resends the unacknowledged batches in order after a crash. If acknowledged batches were
+    /// lost, which write caching allows, starts a new epoch instead.
     async fn resume(&self, subject: &Subject) -> Result<(), Violation> {
         if self.has_lost(subject) {
             trace!(
@@ -240,7 +240,7 @@ impl Sending {
     }
 }
 
-/// A plain producer: sends, and waits for every acknowledgement that it wants.
+/// Runs a non-idempotent producer, which waits for some of its acknowledgements.
 pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Violation> {
     for _ in 0..batches {
         subject.world.pause().await;
@@ -269,7 +269,8 @@ pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Vio
     Ok(())
 }
 
-/// Appends one plain batch and waits for its acknowledgement; false if it is not taken.
+/// Appends one plain batch and waits for its acknowledgement. Returns `false` if it is not
+/// accepted.
 pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
     let sending = build(&subject.world, subject.id, None);
     match subject.append(&sending.frame, &sending.sent) {
@@ -282,7 +283,7 @@ pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
     }
 }
 
-/// Sends a frame with a bit turned: it must be refused and leave nothing behind.
+/// Appends a frame with a flipped bit, which must be rejected without changing the log.
 fn damaged_append(subject: &Subject, sending: &Sending) -> Result<Option<Offset>, AppendFailure> {
     let mut frame = sending.frame.to_vec();
     let at = subject.world.below(frame.len() as u64) as usize;
@@ -340,7 +341,7 @@ fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> Send
     }
 }
 
-/// A value that no other has: a random number, repeated up to a random length.
+/// Returns a unique value: a random number repeated up to a random length.
 fn value(world: &World) -> Vec<u8> {
     let unique = world.below(u64::MAX).to_le_bytes();
     let len = match world.below(10) {

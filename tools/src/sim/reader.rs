@@ -1,4 +1,4 @@
-//! Readers: at random offsets, while everything else goes on.
+//! Simulated readers, which read at random offsets concurrently with the other actors.
 
 use millrace_model::{Offset, Timestamp};
 use millrace_storage::{Latch, ReadError};
@@ -6,7 +6,7 @@ use millrace_storage::{Latch, ReadError};
 use super::trace::{Violation, ensure};
 use super::world::{Subject, trace};
 
-/// Reads `times` times at random places.
+/// Performs `times` random reads.
 pub(super) async fn run(subject: &Subject, times: u64) -> Result<(), Violation> {
     for _ in 0..times {
         subject.world.pause().await;
@@ -35,8 +35,8 @@ pub(super) async fn read_all(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Shows the ledger everything from `from` to the end of a log that was just opened. False
-/// if the disk does not let it.
+/// Passes all frames from `from` to the end of a reopened log to the ledger. Returns `false` if a
+/// disk error prevents it.
 pub(super) async fn adopt(subject: &Subject, from: Offset) -> Result<bool, Violation> {
     let (mut at, end) = (from, subject.log.accepted_end());
     while at < end {
@@ -81,8 +81,8 @@ async fn somewhere(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-/// One read and all its checks. The offset to go on at, or nothing when the log has
-/// changed so much meanwhile that the place is gone, or is damaged there.
+/// Performs and checks one read. Returns the next offset, or `None` if a concurrent change removed
+/// the position or the log is damaged there.
 async fn piece(
     subject: &Subject,
     from: Offset,
@@ -144,8 +144,8 @@ fn excuse(
     let fine = match error {
         ReadError::OutOfRange { .. } => changed || from < subject.log.log_start(),
         ReadError::Damaged { .. } => changed || subject.ledger.borrow().is_rotten(),
-        // A segment was removed, and the disk failed before that was durable: the log is
-        // latched, and where it starts is found out when it is opened again.
+        // The disk failed before a segment's removal was durable. The log is latched, and its start
+        // is determined when it is reopened.
         ReadError::Disk(error) if error.is_not_found() => changed || has_failed(subject),
         ReadError::Disk(_) => subject.allowed.errors,
     };
@@ -153,7 +153,7 @@ fn excuse(
     Ok(())
 }
 
-/// Whether the disk has failed the log, which it may.
+/// Whether an allowed disk error has latched the log.
 fn has_failed(subject: &Subject) -> bool {
     subject.allowed.errors && matches!(subject.log.latched(), Some(Latch::Failed(_)))
 }

@@ -1,4 +1,4 @@
-//! Runs histories, one or many at once, and catches what goes wrong.
+//! Runs histories, singly or in parallel, and catches violations and panics.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,23 +9,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use super::trace::{Trace, Violation};
 use super::{compaction, history, prefix};
 
-/// A history that ran to its end.
+/// The result of a completed history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The same for each run of a seed.
+    /// A hash of the trace, which is the same for every run of a seed.
     pub hash: u64,
-    /// What happened: everything if asked for, else the end of it.
+    /// The trace: all lines if requested, otherwise the last ones.
     pub lines: Vec<String>,
 }
 
-/// A history in which something happened that must not.
+/// A history that ended in a violation.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Reproduces it.
+    /// The seed that reproduces it.
     pub seed: u64,
-    /// What happened.
+    /// A description of the violation.
     pub violation: String,
-    /// What led to it.
+    /// The trace lines that led to it.
     pub lines: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// One in so many histories is of a compacted log.
+/// One in this many histories uses a compacted log.
 const COMPACTED: u64 = 4;
 
 /// Runs the history of `seed`. `keep_all` keeps its whole trace.
@@ -57,10 +57,10 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     })
 }
 
-/// Runs the history of `seed` with logs that share a journal, as [`run_history`].
+/// Like [`run_history`], with logs that share a journal.
 ///
 /// # Errors
-/// As [`run_history`].
+/// Same as [`run_history`].
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     let trace = Rc::new(Trace::new(keep_all));
     caught(seed, &trace, history::run_journaled)?;
@@ -70,19 +70,19 @@ pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Fa
     })
 }
 
-/// Runs a workload without faults, and opens and checks the disk as each prefix of its
-/// writes leaves it. Returns how many prefixes there were.
+/// Runs a workload without faults, then opens and checks the disk after each prefix of its writes.
+/// Returns the number of prefixes.
 ///
 /// # Errors
-/// As [`run_history`].
+/// Same as [`run_history`].
 pub fn run_every_prefix(seed: u64) -> Result<usize, Box<Failure>> {
     caught(seed, &Rc::new(Trace::new(false)), prefix::run)
 }
 
-/// The same for a log that uses a journal.
+/// Like `run_every_prefix`, for a log that uses a journal.
 ///
 /// # Errors
-/// As [`run_history`].
+/// Same as [`run_history`].
 pub fn run_every_journaled_prefix(seed: u64) -> Result<usize, Box<Failure>> {
     caught(seed, &Rc::new(Trace::new(false)), prefix::run_journaled)
 }
@@ -105,14 +105,14 @@ fn caught<T>(
     }))
 }
 
-/// How one history is run.
+/// A function that runs one history.
 pub type RunHistory = fn(u64, bool) -> Result<Report, Box<Failure>>;
 
-/// Runs the histories of `histories` seeds from `first` on, on `jobs` threads, and calls
-/// `done` after each. Stops at the first failure.
+/// Runs `histories` consecutive seeds from `first` on `jobs` threads, calling `done` after each.
+/// Stops at the first failure.
 ///
 /// # Errors
-/// The failure with the lowest seed of those that were seen.
+/// The failure with the lowest seed among those observed.
 pub fn run_many(
     first: u64,
     histories: u64,
@@ -122,10 +122,10 @@ pub fn run_many(
     run_many_of(run_history, (first, histories), jobs, done)
 }
 
-/// The same for histories of another kind.
+/// Like [`run_many`], with a custom function for each history.
 ///
 /// # Errors
-/// As [`run_many`].
+/// Same as [`run_many`].
 pub fn run_many_of(
     run: RunHistory,
     seeds: (u64, u64),
@@ -135,7 +135,7 @@ pub fn run_many_of(
     each_seed(|seed| run(seed, false).map(drop), seeds, jobs, done)
 }
 
-/// What every simulator does with many seeds: see [`run_many`].
+/// Runs a range of seeds in parallel, for any simulator; see [`run_many`].
 pub(super) fn each_seed(
     run: impl Fn(u64) -> Result<(), Box<Failure>> + Sync,
     (first, histories): (u64, u64),

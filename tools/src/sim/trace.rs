@@ -1,14 +1,14 @@
-//! What happened, line by line, and the first thing that must not happen.
+//! A history's event trace and the violation type.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::fmt;
 use std::fmt::Write as _;
 
-/// Lines that are kept of a history that is not traced, to be shown if it fails.
+/// The number of lines kept for an untraced history, to be shown if it fails.
 const TAIL_LINES: usize = 40;
 
-/// Something that a log must never do.
+/// A violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -29,7 +29,7 @@ macro_rules! ensure {
 
 pub(super) use ensure;
 
-/// The lines of one history. Their hash tells whether two runs were the same.
+/// The trace of one history. Its hash shows whether two runs were identical.
 #[derive(Debug, Default)]
 pub struct Trace {
     keep_all: bool,
@@ -38,7 +38,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// An empty trace, which keeps all lines or only the last ones.
+    /// Creates an empty trace that keeps all lines or only the last ones.
     #[must_use]
     pub fn new(keep_all: bool) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Trace {
         lines.push_back(text);
     }
 
-    /// Equal for equal histories.
+    /// Returns the hash, which is equal for identical histories.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash.get()

@@ -1,5 +1,5 @@
-//! What the actors of one life share: the open log, its ledger, the clock and the faults
-//! that are allowed to show.
+//! The state shared by the actors of one life: the open log, its ledger, the clock and the allowed
+//! faults.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,14 +21,14 @@ macro_rules! trace {
 
 pub(super) use trace;
 
-/// What the whole history shares.
+/// The state shared by the whole history.
 #[derive(Clone)]
 pub(super) struct World {
     pub(super) trace: Rc<Trace>,
     pub(super) rng: Rc<RefCell<fastrand::Rng>>,
-    /// Milliseconds since the epoch, as the broker's clock shows them.
+    /// The broker's clock, in milliseconds since the Unix epoch.
     pub(super) clock: Rc<Cell<i64>>,
-    /// The first violation that any actor met.
+    /// The first violation that any actor found.
     pub(super) violation: Rc<RefCell<Option<Violation>>>,
 }
 
@@ -37,7 +37,7 @@ impl World {
         Timestamp(self.clock.get())
     }
 
-    /// Notes the first violation, for the other actors may stumble over its consequences.
+    /// Keeps only the first violation, because other actors may fail as a consequence of it.
     pub(super) fn note(&self, result: Result<(), Violation>) {
         if let Err(violation) = result {
             trace!(self, "violation: {violation}");
@@ -49,12 +49,12 @@ impl World {
         self.rng.borrow_mut().u64(..end.max(1))
     }
 
-    /// True once in `times`.
+    /// Returns true with a probability of one in `times`.
     pub(super) fn one_in(&self, times: u64) -> bool {
         self.below(times) == 0
     }
 
-    /// Lets others run, for a random while.
+    /// Yields a random number of times.
     pub(super) async fn pause(&self) {
         self.clock.set(self.clock.get() + 1);
         for _ in 0..self.below(6) {
@@ -63,7 +63,7 @@ impl World {
     }
 }
 
-/// Which faults this life may see, and so which errors are no violation.
+/// The faults that may occur in this life, and therefore the errors that are not violations.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Allowed {
     /// I/O errors.
@@ -87,9 +87,9 @@ pub(super) struct Subject {
     pub(super) settings: Rc<RefCell<TopicSettings>>,
     /// Whether write caching was ever on in this life.
     pub(super) cached: Rc<Cell<bool>>,
-    /// Appends under way; a truncation waits until there are none.
+    /// The number of appends in progress. A truncation waits until there are none.
     pub(super) appending: Rc<Cell<u32>>,
-    /// A truncation waits or runs; appends wait.
+    /// Whether a truncation is waiting or running, which blocks appends.
     pub(super) closed: Rc<Cell<bool>>,
     pub(super) writing: Rc<Cell<bool>>,
     /// The storage whose journal the log shares with others.
@@ -118,7 +118,8 @@ impl Subject {
         });
     }
 
-    /// Whether the log is not written for now: the journal takes what is not durable, or has all of it.
+    /// Whether to skip writing the log for now, because the journal takes or already has all
+    /// non-durable frames.
     fn leaves_to_journal(&self) -> bool {
         let Some(storage) = &self.journal else {
             return false;
@@ -135,7 +136,7 @@ impl Subject {
         !self.log.has_volatile()
     }
 
-    /// Looks at everything that the log shows, and holds it against the ledger.
+    /// Checks the log's reported positions and state against the ledger.
     pub(super) fn observe(&self) -> Result<(), Violation> {
         let (start, durable) = (self.log.log_start().0, self.log.durable_end().0);
         let (ack, readable) = (self.log.ack_end().0, self.log.readable_end().0);
@@ -176,7 +177,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Appends a frame and holds the answer against the ledger.
+    /// Appends a frame and checks the result against the ledger.
     pub(super) fn append(&self, frame: &[u8], sent: &Sent) -> Result<Appended, AppendFailure> {
         let chunks = self.in_chunks(frame);
         let epoch = self.epoch.0;
@@ -203,7 +204,8 @@ impl Subject {
         Ok(appended)
     }
 
-    /// Waits until what ends at `next` is acknowledged, or never will be.
+    /// Waits until the batch that ends at `next` is acknowledged. Returns `false` if it never will
+    /// be.
     pub(super) async fn acknowledged(&self, next: Offset) -> Result<bool, Violation> {
         let cuts = self.ledger.borrow().cuts();
         loop {
@@ -227,7 +229,7 @@ impl Subject {
         }
     }
 
-    /// Waits until no truncation waits or runs, then counts as an append under way.
+    /// Waits until no truncation is waiting or running, then registers an append in progress.
     pub(super) async fn enter(&self) {
         while self.closed.get() {
             self.wait().await;
@@ -239,7 +241,7 @@ impl Subject {
         self.appending.set(self.appending.get() - 1);
     }
 
-    /// Keeps appends out, and waits until none is under way.
+    /// Blocks new appends and waits until none is in progress.
     pub(super) async fn close(&self) {
         while self.closed.get() {
             self.wait().await;
@@ -250,7 +252,7 @@ impl Subject {
         }
     }
 
-    /// Lets others run, and waits for ever once the disk has stopped.
+    /// Yields, or waits forever if the disk has stopped.
     async fn wait(&self) {
         if self.disk.is_crashed() {
             std::future::pending::<()>().await;
@@ -258,7 +260,7 @@ impl Subject {
         yield_now().await;
     }
 
-    /// Whether a refusal with this code needs no other reason than the log's state.
+    /// Whether the log's state alone explains a rejection with this code.
     pub(super) fn excused(&self, code: ErrorCode) -> bool {
         match code {
             ErrorCode::KafkaStorageError => self.log.latched().is_some(),
@@ -267,18 +269,18 @@ impl Subject {
         }
     }
 
-    /// Whether a truncation is under way, or failed half-way: then what stands above its
-    /// place may be gone from the files.
+    /// Whether a truncation is in progress or failed partway, so that data above its target may be
+    /// gone from the files.
     pub(super) fn is_truncating(&self) -> bool {
         self.closed.get() || self.ledger.borrow().is_truncating()
     }
 
-    /// Whether the log says that it is damaged, and so serves less than it holds.
+    /// Whether the log reports damage and therefore serves less than it holds.
     pub(super) fn is_damaged(&self) -> bool {
         matches!(self.log.latched(), Some(Latch::Damaged { .. }))
     }
 
-    /// Adds to the trace where the log stands.
+    /// Adds the log's positions to the trace.
     pub(super) fn trace_positions(&self) {
         let log = &self.log;
         trace!(
@@ -302,7 +304,7 @@ impl Subject {
         settings.retention_ms.is_some() || settings.retention_bytes.is_some()
     }
 
-    /// Whether a fault of this life may make the log give up what it has not written.
+    /// Whether a fault in this life may make the log roll back unwritten batches.
     fn may_drop(&self) -> bool {
         self.allowed.full || self.allowed.errors
     }
@@ -318,7 +320,7 @@ impl Subject {
     }
 }
 
-/// Why an append did not happen.
+/// The reason why an append failed.
 #[derive(Debug)]
 pub(super) enum AppendFailure {
     Refused(ErrorCode, String),

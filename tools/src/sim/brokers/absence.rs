@@ -1,8 +1,8 @@
-//! A replica of a compacted topic is away for longer than `delete.retention.ms`, while keys that it holds are deleted. Once it is
-//! back in sync, no replica may have a value for these keys.
+//! A replica of a compacted topic is offline for longer than `delete.retention.ms` while keys that
+//! it holds are deleted. Once it is back in sync, no replica may have a value for these keys.
 //!
-//! The broker leads one partition and follows two, so its replicas return to leaders that have seen them in their epoch, and to one
-//! that has not.
+//! The broker leads one partition and follows two, so its replicas return both to leaders that have
+//! seen them in the current epoch and to one that has not.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -38,14 +38,15 @@ const SETTINGS: [(&str, &str); 5] = [
 const DELETED: &[u8] = b"deleted";
 const FILLER: &[u8] = b"filler";
 
-/// Records that follow the tombstones, one in 100 ms: time for several passes of compaction.
+/// The number of records after the tombstones. At one per 100 ms, this leaves time for several
+/// compaction passes.
 const FILLERS: u64 = 60;
 
-/// Each step ends within this time.
+/// The timeout for each step.
 const STEP: Duration = Duration::from_secs(30);
 
 impl History {
-    /// Returns how many records were acknowledged.
+    /// Runs the scenario and returns the number of acknowledged records.
     pub(super) fn try_long_absence(
         &self,
         away: &Machine,
@@ -119,7 +120,7 @@ async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
     }
 }
 
-/// The keys that have a value in one replica. A replica can be read once it is in sync.
+/// Returns the keys that have a value in one replica, waiting until it is in sync and can be read.
 async fn live_keys(broker: SocketAddr, partition: i32) -> Vec<Bytes> {
     let (mut has_value, mut from) = (BTreeMap::new(), 0);
     while from < FILLERS + 2 {

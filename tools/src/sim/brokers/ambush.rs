@@ -1,8 +1,9 @@
-//! Things that happen while a leader's change of an in-sync set is under way.
+//! Injects faults while a leader's ISR change is in progress.
 //!
-//! That takes milliseconds, and the leader has to reckon with every outcome meanwhile. Here the proposal and its answer are held up, as a
-//! lost packet would do it. While the proposal is, something happens to who is about to join; while the answer is, the leadership ends and
-//! another one of the same broker begins.
+//! A change normally takes milliseconds, during which the leader must allow for every outcome. This
+//! module delays the proposal and its response, as a lost packet would. While the proposal is
+//! delayed, a fault hits a replica that is about to join. While the response is delayed, the broker
+//! loses and regains leadership.
 
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ use super::history::History;
 use super::nemesis::Nemesis;
 use super::operator;
 
-/// For how long each is held up at most: together less than a broker waits for the controller.
+/// The maximum delays. Their sum is below the broker's timeout for the controller.
 const HOLDS: [(&str, Duration); 2] = [
     (PROPOSAL, Duration::from_millis(400)),
     (ANSWER_TO_PROPOSAL, Duration::from_millis(1_200)),
 ];
 
-/// What happens to those who are about to join, in turns: one may not any more, so the proposal is refused; the next falls behind.
+/// The faults applied in turn to joining replicas. One makes the replica ineligible, so the
+/// proposal is rejected; the next makes it fall behind.
 const TO_JOINER: [Fault; 6] = [
     Fault::Restart,
     Fault::Pause,
@@ -32,14 +34,14 @@ const TO_JOINER: [Fault; 6] = [
 ];
 
 impl History {
-    /// From now on proposals are held up, or they are not.
+    /// Enables or disables the delays.
     pub(super) fn set_ambushes(&self, are_set: bool) {
         for (name, longest) in HOLDS {
             self.world.set_hitch(name, are_set.then_some(longest));
         }
     }
 
-    /// A proposal of a broker, or its answer, is held up from now on.
+    /// Injects a fault when a broker's proposal, or the response to it, starts being delayed.
     pub(super) fn ambush(&self, hitch: Hitch, nemesis: &mut Nemesis, random: &mut fastrand::Rng) {
         self.setting.faults.borrow_mut().add(Fault::LateProposal);
         let leader = BrokerId(hitch.process.0);

@@ -1,4 +1,4 @@
-//! What is asked for while all is well, and so must not be refused.
+//! Requests that are sent while the cluster is healthy and therefore must succeed.
 
 use futures_lite::future::zip;
 use millrace_kafka::{
@@ -13,10 +13,11 @@ use crate::sim::trace::{Violation, ensure};
 
 const DELETE_RECORDS: i16 = 2;
 
-/// Batches that each leader is flooded with, and their bytes: three times the memory of a shard that has little.
+/// The number and size of the batches that flood each leader: three times the memory of a small
+/// shard.
 const FLOOD: (usize, usize) = (24, 64 << 10);
 
-/// Writes to a topic that acknowledges from memory, and deletes all of it at once.
+/// Writes to a topic with `write.caching` and immediately deletes the records.
 pub(super) async fn delete_at_once(setting: Setting) {
     const NAME: &str = "cached";
     while !create(&setting.client, NAME, 1, 1, &[("write.caching", "true")]).await {
@@ -53,7 +54,8 @@ pub(super) async fn delete_at_once(setting: Setting) {
     }
 }
 
-/// Sends more than their memory holds to three leaders that follow each other, to all at once.
+/// Floods three leaders that replicate each other, concurrently, with more data than fits in their
+/// memory.
 pub(super) async fn flood(setting: Setting) {
     const NAME: &str = "flooded";
     let client = &setting.client;
@@ -93,7 +95,7 @@ async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A connection on which a batch was acknowledged.
+/// Returns a connection to the leader, once it has acknowledged a batch.
 async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
     loop {
         if let Some((mut link, _)) = client.leader(topic, partition).await

@@ -1,4 +1,4 @@
-//! A client of Kafka's protocol, down to its bytes.
+//! A minimal Kafka protocol client for the simulator.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -17,25 +17,26 @@ use millrace_runtime::{random, sleep};
 
 use super::told::Told;
 
-/// How long a client waits for a connection, and for an answer beyond what it has allowed the broker.
+/// The timeout for connecting, and for a response in addition to the time that the request allows
+/// the broker.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Bytes read at a time.
 const READ_LEN: usize = 64 << 10;
 
-/// The versions that clients here speak.
+/// The API versions that the simulated clients use.
 pub(super) const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 2;
 
-/// The topic of the groups' coordinators.
+/// The group coordinators' topic.
 pub(super) const OFFSETS: &str = "__consumer_offsets";
 
-/// Why a client has no answer.
+/// The reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoAnswer {
     /// The connection is lost.
     Lost,
-    /// It is whole, and nothing comes.
+    /// The connection is open, but the response timed out.
     Silence,
 }
 
@@ -45,14 +46,15 @@ pub(super) struct Link {
     recv: Incoming,
     received: BytesMut,
     next: i32,
-    /// An answer did not come in time, and would be taken for the next one.
+    /// Whether a response timed out. The connection is then unusable, because that response could
+    /// be mistaken for the next.
     is_given_up: bool,
     name: String,
     to: SocketAddr,
 }
 
 impl Link {
-    /// Connects, unless that takes too long.
+    /// Connects, or returns `None` on failure or timeout.
     pub(super) async fn connect(to: SocketAddr, name: &str) -> Option<Self> {
         let connecting = async {
             let call = connect(Call {
@@ -76,12 +78,12 @@ impl Link {
         within(PATIENCE, connecting).await
     }
 
-    /// Whom it reaches.
+    /// Returns the broker's address.
     pub(super) fn to(&self) -> SocketAddr {
         self.to
     }
 
-    /// Sends a request; several may be sent before the first is answered.
+    /// Sends a request. Requests may be pipelined.
     pub(super) async fn send(&mut self, version: i16, request: &Request) -> Option<()> {
         if self.is_given_up {
             return None;
@@ -98,7 +100,7 @@ impl Link {
         within(PATIENCE, async { self.send.write(&frame).await.ok() }).await
     }
 
-    /// The next answer, if it comes in time.
+    /// Receives the next response within `time`.
     pub(super) async fn receive(
         &mut self,
         api: ApiKey,
@@ -130,7 +132,7 @@ impl Link {
         }
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(super) async fn ask(
         &mut self,
         version: i16,
@@ -139,7 +141,7 @@ impl Link {
         self.ask_for(version, request, Duration::ZERO).await
     }
 
-    /// The same, where the broker may take so long.
+    /// Like `ask`, but allows the broker an additional `time`.
     pub(super) async fn ask_for(
         &mut self,
         version: i16,
@@ -154,14 +156,14 @@ impl Link {
     }
 }
 
-/// What a coordinator coordinates, by Kafka's number.
+/// The coordinator type, with Kafka's key type numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Coordinates {
     Group = 0,
     Transactions = 1,
 }
 
-/// Does something, unless it takes too long.
+/// Runs `work` with a timeout.
 pub(super) async fn within<T>(time: Duration, work: impl Future<Output = Option<T>>) -> Option<T> {
     let over = async {
         sleep(time).await;
@@ -170,36 +172,36 @@ pub(super) async fn within<T>(time: Duration, work: impl Future<Output = Option<
     or(work, over).await
 }
 
-/// Takes a little time before something is tried again.
+/// Sleeps for a short random backoff before a retry.
 pub(super) async fn pause() {
     sleep(Duration::from_millis(20 + random() % 100)).await;
 }
 
-/// What a client knows of the cluster.
+/// A client's knowledge of the cluster.
 #[derive(Clone)]
 pub(super) struct Client {
-    /// Where it asks first, by the numbers of brokers from 1 on.
+    /// The bootstrap addresses, ordered by broker id from 1.
     pub(super) brokers: Vec<SocketAddr>,
-    /// How many of them have ever run: nobody has heard of the others.
+    /// The number of those brokers that have ever run. Clients do not know about the others.
     pub(super) known: Rc<Cell<usize>>,
     pub(super) name: String,
     pub(super) told: Rc<Told>,
 }
 
 impl Client {
-    /// Any broker.
+    /// Returns a random known broker.
     pub(super) fn some_broker(&self) -> BrokerId {
         let count = self.known.get() as u64;
         BrokerId(u32::try_from(1 + random() % count).unwrap_or(1))
     }
 
-    /// A connection to any broker.
+    /// Connects to a random known broker.
     pub(super) async fn any(&self) -> Option<Link> {
         let at = self.some_broker().0 as usize - 1;
         Link::connect(self.brokers[at], &self.name).await
     }
 
-    /// What any broker says of a topic.
+    /// Fetches a topic's metadata from a random broker.
     pub(super) async fn metadata(&self, topic: &str) -> Option<MetadataResponse> {
         let topic = MetadataRequestTopic {
             name: Some(topic.to_owned()),
@@ -208,7 +210,7 @@ impl Client {
         self.metadata_of(Some(vec![topic])).await
     }
 
-    /// The same of these topics, or of all.
+    /// Fetches the metadata of these topics, or of all topics, from a random broker.
     pub(super) async fn metadata_of(
         &self,
         topics: Option<Vec<MetadataRequestTopic>>,
@@ -227,7 +229,8 @@ impl Client {
         }
     }
 
-    /// A connection to who leads a partition, as far as any broker knows, and in which epoch.
+    /// Connects to a partition's leader, according to a random broker's metadata, and returns the
+    /// leader epoch too.
     pub(super) async fn leader(&self, topic: &str, partition: i32) -> Option<(Link, i32)> {
         let metadata = self.metadata(topic).await?;
         let partitions = &metadata.topics.first()?.partitions;
@@ -243,7 +246,7 @@ impl Client {
         Some((link, partition.leader_epoch))
     }
 
-    /// A connection to who coordinates a group or a transactional id, as far as any broker knows.
+    /// Connects to the coordinator of a group or transactional id, according to a random broker.
     pub(super) async fn coordinator(&self, what: Coordinates, key: &str) -> Option<Link> {
         let request = FindCoordinatorRequest {
             key: key.to_owned(),
@@ -260,7 +263,8 @@ impl Client {
         self.at(&found.host, found.port).await
     }
 
-    /// A connection to who coordinates a group, and the leader epoch of its log. There is one such log.
+    /// Connects to a group's coordinator and returns the leader epoch of the single offsets
+    /// partition too.
     pub(super) async fn coordinator_of(&self, group: &str) -> Option<(Link, i32)> {
         let link = self.coordinator(Coordinates::Group, group).await?;
         let (leader, epoch) = self.leader(OFFSETS, 0).await?;

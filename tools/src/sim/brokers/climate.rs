@@ -1,37 +1,40 @@
-//! What sets one history of a cluster apart from the others.
+//! The random configuration that distinguishes one cluster history from another.
 //!
-//! Some defects need several rare things at once, which a mix that is the same in all histories hardly ever brings together. So each history
-//! has much of some things and nothing of others (Groce and others, "Swarm Testing", 2012).
+//! Some defects need several rare events at once, which a uniform fault mix almost never produces.
+//! Each history therefore emphasizes some features and omits others (Groce et al., "Swarm Testing",
+//! 2012).
 
 use std::time::Duration;
 
-/// For so long a follower that stores nothing may hold an acknowledgement up, in the most patient of climates.
+/// The largest `replica.lag.time.max.ms` of any climate. A stalled follower can delay an
+/// acknowledgement for this long.
 pub(super) const LONGEST_LAG_MS: u32 = 30_000;
 
-/// Bytes by which a long record is longer than others: twenty fill the memory of a shard that has little.
+/// The extra bytes in a long record. Twenty such records fill a small shard's memory.
 pub(super) const LONG: usize = 25_000;
 
-/// See the module's documentation.
+/// The features and fault rates of one history.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
 pub(super) struct Climate {
-    /// Shards have little memory, and at times producers send more than it holds.
+    /// Whether shards have little memory, which producers sometimes exceed.
     pub(super) is_tight: bool,
-    /// For so long a follower may lag and stay in sync.
+    /// How long a follower may lag and stay in sync.
     lag_ms: u32,
-    /// By so much longer a write may take on every disk, while things go wrong.
+    /// The maximum extra write latency on every disk during the fault phase.
     pub(super) slow_disks: Duration,
     /// The longest time between two faults.
     pub(super) fault_every_ms: u64,
-    /// One machine has too much to do and next to no space, and a topic there keeps little.
+    /// Whether one machine is overloaded and nearly out of space, with a topic that has short
+    /// retention.
     pub(super) is_burdened: bool,
-    /// Things happen while a change of an in-sync set is under way: see [`super::ambush`].
+    /// Whether faults are injected during ISR changes; see [`super::ambush`].
     pub(super) has_ambushes: bool,
-    /// Topics come and go.
+    /// Whether topics are repeatedly created and deleted.
     pub(super) has_passing_topics: bool,
-    /// Things happen to a coordinator right behind its answer.
+    /// Whether faults hit a coordinator right after it responds.
     pub(super) strikes_coordinators: bool,
-    /// Records are deleted that only memory holds.
+    /// Whether records are deleted while they are only in memory.
     pub(super) deletes_cached: bool,
 }
 
@@ -51,7 +54,8 @@ impl Climate {
         }
     }
 
-    /// What its brokers are set to: times so short that a history sees them run out, and one coordinator for all groups.
+    /// Returns the broker settings: timeouts short enough to expire within a history, and one
+    /// coordinator for all groups.
     pub(super) fn settings(&self) -> String {
         let memory = match self.is_tight {
             true => "512KiB",

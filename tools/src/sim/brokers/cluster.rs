@@ -1,4 +1,4 @@
-//! A history of a cluster that people change: who works in it beside the clients of every history, and what must be in the end.
+//! A history in which operators change the cluster: the additional actors and the final checks.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -24,26 +24,28 @@ use super::replicas;
 use super::setting::{ALONE, Setting};
 use crate::sim::trace::{Violation, ensure};
 
-/// So many records are long at a time, where memory is tight: four times what a shard holds.
+/// The number of long records in a burst when memory is tight: four times a shard's memory.
 const SURGE: u64 = 80;
 
-/// How a topic is set that keeps little: its segments are sealed and removed all the time, beside its writes.
+/// Settings for a topic with short retention, whose segments are constantly sealed and deleted
+/// during writes.
 const KEEPS_LITTLE: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.bytes", "8192")];
 
-/// Within this of the last fault, all is well. Replicas may have to move first.
+/// The time after the last fault within which the cluster must be healthy. Replicas may have to
+/// move first.
 pub(super) const HEAL: Duration = Duration::from_secs(120);
 
-/// Between two looks at the whole cluster.
+/// The interval between checks of the whole cluster.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Within this the cluster has the topics that only these histories have.
+/// The timeout for creating the additional topics of these histories.
 const SETUP: Duration = Duration::from_secs(30);
 
-/// For the clients of the topic without replicas.
+/// Returns the setting for the clients of the unreplicated topic.
 pub(super) fn alone(setting: &Setting, climate: Option<Climate>) -> Setting {
     let mut alone = setting.around(ALONE);
     if climate.is_some_and(|climate| climate.is_burdened) {
-        // Most writes need another block.
+        // With this padding, most writes need a new block.
         (alone.padding, alone.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
         alone.ledger.deletes(0, u64::MAX);
     }
@@ -51,7 +53,8 @@ pub(super) fn alone(setting: &Setting, climate: Option<Climate>) -> Setting {
 }
 
 impl History {
-    /// Lets things go wrong while people change the cluster. Returns whose work ends, and who reads.
+    /// Injects faults while operators change the cluster. Returns the tasks that will finish, and
+    /// the readers.
     pub(super) fn trouble_cluster(
         &self,
         climate: Climate,
@@ -67,7 +70,7 @@ impl History {
         readers.extend(self.consume_natively());
         if climate.has_ambushes {
             self.set_ambushes(true);
-            // So that somebody has to join.
+            // Restart a broker so that a replica has to rejoin the ISR.
             nemesis.strike_with(&self.world, Fault::Restart);
         }
         let chaos_ends = self.world.age() + CHAOS;
@@ -80,14 +83,16 @@ impl History {
             }
         }
         self.set_ambushes(false);
-        // After the last fault no other one makes good by chance what a broker leaves undone.
+        // Inject this fault last, so that no later fault accidentally repairs what a broker leaves
+        // undone.
         if random.u8(..4) == 0 {
             nemesis.strike_with(&self.world, Fault::FailingOpen);
         }
         Ok((working, readers))
     }
 
-    /// Lets time pass until then, and strikes at the moments that clients and brokers come to.
+    /// Advances time to `until`, injecting faults at the trigger points that clients and brokers
+    /// reach.
     fn lie_in_wait(
         &self,
         until: Duration,
@@ -109,7 +114,7 @@ impl History {
         Ok(())
     }
 
-    /// Makes the topics that only these histories have, and asks for what must work while all is well.
+    /// Creates the additional topics and runs the requests that must succeed on a healthy cluster.
     fn prepare(&self, climate: Climate, nemesis: &mut Nemesis) -> Result<(), Violation> {
         let setting = self.setting.clone();
         let prepared = self.client(async move {
@@ -122,7 +127,7 @@ impl History {
             while !passing::create(client, ALONE, 1, 1, settings).await {
                 pause().await;
             }
-            // The first who asks has the topic made that coordinators write to.
+            // The first FindCoordinator request creates the offsets topic.
             let group = Coordinates::Group;
             while client.coordinator(group, "any").await.is_none() {
                 pause().await;
@@ -154,7 +159,7 @@ impl History {
         Ok(())
     }
 
-    /// Lets time pass until a client has done something.
+    /// Advances time until a client task completes.
     pub(super) fn wait_for<T>(
         &self,
         done: &Outcome<T>,
@@ -170,7 +175,7 @@ impl History {
         }
     }
 
-    /// The ids of all topics.
+    /// Returns the ids of all topics.
     pub(super) fn topics(&self, end: Duration) -> Result<BTreeSet<String>, Violation> {
         let client = self.setting.client.clone();
         let asked = self.client(async move {
@@ -185,7 +190,8 @@ impl History {
         Ok(topics.iter().map(|it| it.topic_id.to_string()).collect())
     }
 
-    /// People who change the cluster, members of groups, and clients of other topics. Returns whose work ends.
+    /// Starts the operator, the group members and the clients of other topics. Returns the tasks
+    /// that will finish.
     fn change_cluster(&self, climate: Climate) -> Vec<Outcome<()>> {
         for protocol in groups::members() {
             self.client(groups::live(self.setting.clone(), protocol));
@@ -195,7 +201,7 @@ impl History {
             leaving: None,
         };
         let mut working = vec![self.client(operator.run())];
-        // One is refused while another one goes on.
+        // Use several producers, so that one is rejected while another continues.
         let producers = if climate.is_burdened { 6 } else { 1 };
         for number in 1..=producers {
             let alone = Producer {
@@ -212,7 +218,7 @@ impl History {
         working
     }
 
-    /// A producer of the native protocol for each partition.
+    /// Starts a native producer for each partition.
     fn produce_natively(&self) -> Vec<Outcome<()>> {
         let producer = |partition: i32| {
             let producer = NativeProducer {
@@ -225,7 +231,8 @@ impl History {
         (0..self.setting.partitions).map(producer).collect()
     }
 
-    /// A consumer of the native protocol for each partition, and one of Kafka's for the topic without replicas.
+    /// Starts a native consumer for each partition, and a Kafka consumer for the unreplicated
+    /// topic.
     fn consume_natively(&self) -> Vec<Reader> {
         let consumer = |partition| {
             let position = Rc::new(Cell::new(Position::default()));
@@ -247,7 +254,8 @@ impl History {
         natives.chain([alone]).collect()
     }
 
-    /// Lets time pass until the cluster is as people want it, and looks at every replica.
+    /// Advances time until the cluster reaches the state that the operator requested, then checks
+    /// every replica.
     pub(super) fn wait_for_cluster(
         &self,
         nemesis: &mut Nemesis,
@@ -292,7 +300,7 @@ impl History {
                 "a replica does not hand out all that is committed"
             );
             self.pass(LOOK)?;
-            // A failure that was planned for a disk may come as late as this.
+            // A scheduled disk failure can occur this late.
             self.restart_failed(nemesis)?;
         }
         Ok(())

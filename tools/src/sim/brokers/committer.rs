@@ -1,4 +1,4 @@
-//! Commits offsets of a group, one after the other, and asks what is committed.
+//! Commits a group's offsets sequentially and reads back the committed offset.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use super::setting::{Setting, TOPIC};
 const OFFSET_COMMIT: i16 = 7;
 const OFFSET_FETCH: i16 = 7;
 
-/// See the module's documentation.
+/// A client that commits increasing offsets and checks what the coordinator returns.
 pub(super) struct Committer {
     pub(super) setting: Setting,
     pub(super) group: String,
 }
 
 impl Committer {
-    /// Commits until it is quiet, and what is asked then is what was committed last.
+    /// Commits until the quiet phase, then reads back the last committed offset.
     pub(super) async fn run(self) {
         let mut next = 0;
         loop {
@@ -38,7 +38,7 @@ impl Committer {
         }
     }
 
-    /// Whether all is done.
+    /// Commits on one connection. Returns whether the work is finished.
     async fn commit(&self, mut link: Link, next: &mut i64) -> bool {
         let ledger = &self.setting.ledger;
         loop {

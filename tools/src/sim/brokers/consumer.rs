@@ -1,4 +1,4 @@
-//! A consumer of one partition, from its start on.
+//! A simulated Kafka consumer that reads one partition from its start.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,21 +13,21 @@ use super::setting::Setting;
 use super::watcher::{EARLIEST, offset_at};
 use crate::sim::trace::Violation;
 
-/// How long a broker may wait for records.
+/// The maximum wait of a Fetch request.
 const WAIT: Duration = Duration::from_millis(200);
 
-/// Bytes of an answer.
+/// The maximum size of a Fetch response in bytes.
 const MAX_BYTES: i32 = 64 << 10;
 
-/// How far a consumer has come.
+/// A consumer's progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     pub(super) next: u64,
-    /// What a leader has said last.
+    /// The high watermark that a leader last reported.
     pub(super) high_watermark: u64,
 }
 
-/// See the module's documentation.
+/// A consumer that reads one partition and reports its records to the checkers.
 pub(super) struct Consumer {
     pub(super) setting: Setting,
     pub(super) partition: i32,
@@ -36,7 +36,7 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    /// Reads for ever.
+    /// Reads forever.
     pub(super) async fn run(self) {
         let mut newest = 0;
         loop {
@@ -99,7 +99,7 @@ impl Consumer {
         }
     }
 
-    /// Goes on where the log starts by now. What was not deleted must be there.
+    /// Continues at the current log start offset, and checks that only deleted records are skipped.
     async fn skip_deleted(&self, mut link: Link, leader_epoch: i32) {
         let (setting, partition) = (&self.setting, self.partition);
         let asked = offset_at(

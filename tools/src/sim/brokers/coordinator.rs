@@ -1,4 +1,4 @@
-//! A coordinator as a client sees it: somewhere among the brokers, and asked again until it has an answer.
+//! A client's connection to a coordinator, with discovery and retries.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use millrace_model::ErrorCode;
 
 use super::client::{Client, Coordinates, Link, pause};
 
-/// How long a client waits for an answer.
+/// The timeout for a response.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// See the module's documentation.
+/// Sends requests to the coordinator of one group or transactional id.
 pub(super) struct Coordinator {
     client: Client,
     what: Coordinates,
@@ -30,7 +30,7 @@ impl Coordinator {
         }
     }
 
-    /// Asks until the answer is none that wants to be asked again.
+    /// Sends a request, retrying until the response has no retriable error.
     pub(super) async fn ask(
         &mut self,
         version: i16,
@@ -50,21 +50,21 @@ impl Coordinator {
         }
     }
 
-    /// Says something, and does not wait for what comes of it.
+    /// Sends a request without waiting for the response.
     pub(super) async fn tell(&mut self, version: i16, request: impl Into<Request>) {
         if let Some(link) = self.link().await {
-            // Nobody looks at what becomes of it.
+            // The result is deliberately ignored.
             let _ = link.send(version, &request.into()).await;
         }
         self.forget();
     }
 
-    /// Who has answered last, unless that is lost.
+    /// Returns the coordinator's address, if connected.
     pub(super) fn broker(&self) -> Option<SocketAddr> {
         self.link.as_ref().map(Link::to)
     }
 
-    /// The connection is closed.
+    /// Closes the connection.
     pub(super) fn forget(&mut self) {
         self.link = None;
     }
@@ -84,7 +84,7 @@ impl Coordinator {
     }
 }
 
-/// Whether a coordinator that says so may be asked again.
+/// Whether a request that failed with this code can be retried on the same coordinator.
 fn is_there(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -94,7 +94,7 @@ fn is_there(code: ErrorCode) -> bool {
     )
 }
 
-/// The first thing that is wrong with an answer.
+/// Returns the first error code in a response.
 fn code_of(response: &Response) -> ErrorCode {
     let first = |mut codes: Box<dyn Iterator<Item = i16> + '_>| codes.find(|code| *code != 0);
     let code = match response {

@@ -1,68 +1,69 @@
-//! What goes wrong in a history, what people ask of the cluster meanwhile, and how often it has happened.
+//! The faults and operator actions in a history, and their counts.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Something that a cluster has to bear.
+/// A fault or operator action that the cluster must tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A broker's process is killed; what was written stays in the system's cache.
+    /// A broker's process is killed. Written data stays in the OS cache.
     Kill,
-    /// A broker loses its power: what was not durable may be gone, the last write torn.
+    /// A broker loses power. Non-durable data may be lost and the last write torn.
     PowerLoss,
-    /// Killed, and some file cannot be opened at the next start.
+    /// A broker is killed, and a file cannot be opened at the next start.
     FailingOpen,
-    /// A broker stops in good order.
+    /// A broker shuts down cleanly.
     Stop,
-    /// A broker stops in good order, and starts again at once.
+    /// A broker shuts down cleanly and restarts immediately.
     Restart,
-    /// A broker stands still.
+    /// A broker's process is paused.
     Pause,
-    /// Two brokers do not reach each other.
+    /// Two brokers cannot reach each other.
     Cut,
-    /// What one broker sends to another gets lost, not the other way round.
+    /// Traffic from one broker to another is lost, in one direction only.
     CutOneWay,
     /// A broker is cut off from all the others.
     CutOff,
-    /// Clients do not reach a broker.
+    /// Clients cannot reach a broker.
     ClientsCut,
-    /// What is sent comes late.
+    /// The network delays and drops packets.
     Storm,
-    /// A disk takes its time.
+    /// A disk is slow.
     SlowDisk,
     /// No write to a disk completes.
     HungDisk,
-    /// A disk takes no more.
+    /// A disk is full.
     FullDisk,
-    /// Others fill a disk and free it all the time: a write finds space or none, and a long one never.
+    /// Other processes constantly fill and free a disk. A small write may find space, and a large
+    /// one never does.
     CrowdedDisk,
     /// Some tasks of a broker run late.
     Overload,
-    /// A change of an in-sync set, or its answer, is held up.
+    /// An ISR change, or its response, is delayed.
     LateProposal,
-    /// An operation of a disk fails, and the broker is started anew.
+    /// A disk operation fails, and the broker is restarted.
     FailingDisk,
-    /// A machine loses its power, and a bit of a log turns.
+    /// A machine loses power, and a bit in a log flips.
     BitRot,
-    /// A wall clock is set.
+    /// A wall clock jumps.
     ClockStep,
     /// A broker joins the cluster.
     AddedBroker,
-    /// A partition is to have other replicas.
+    /// A partition is reassigned.
     Reassignment,
-    /// Partitions are given to their preferred leaders.
+    /// Leadership moves to the preferred leaders.
     MovedLeaders,
-    /// Somebody asks that a broker votes in the quorum, and it does.
+    /// An operator adds a broker to the quorum's voters.
     AddedVoter,
-    /// Somebody asks that a broker votes no more, and it does not.
+    /// An operator removes a broker from the quorum's voters.
     RemovedVoter,
-    /// A broker is decommissioned: others take over what it holds.
+    /// A broker is decommissioned, and other brokers take over its replicas.
     Decommission,
-    /// A broker that holds nothing is struck off, and comes back as a new one.
+    /// A broker without replicas is unregistered and returns as a new broker.
     StruckOff,
     /// Records are deleted at the start of a log.
     Deletion,
-    /// A member of a group goes without a word.
+    /// A group member disappears without leaving the group.
     LostMember,
     /// Nothing is written for longer than `replica.lag.time.max.ms`.
     QuietPeriod,
@@ -70,7 +71,7 @@ pub enum Fault {
     LongAbsence,
 }
 
-/// How often each happened.
+/// The number of occurrences of each fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults(BTreeMap<Fault, u64>);
 
@@ -85,7 +86,7 @@ impl Faults {
         }
     }
 
-    /// How often this happened.
+    /// Returns how often `fault` occurred.
     #[must_use]
     pub fn count(&self, fault: Fault) -> u64 {
         self.0.get(&fault).copied().unwrap_or(0)

@@ -1,4 +1,5 @@
-//! How a consumer asks for records, and what it makes of those that it is handed: Kafka's rules for what is passed over.
+//! Builds a consumer's Fetch requests and interprets the responses, following Kafka's rules for
+//! which records to skip.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,29 +13,30 @@ use crate::sim::trace::{Violation, ensure};
 
 pub(super) const FETCH: i16 = 11;
 
-/// Bytes of unpacked records.
+/// The decompression limit in bytes.
 const MAX_UNPACKED: usize = 16 << 20;
 
-/// The type of a marker that aborts, in the key of its record.
+/// The type of an abort marker, as found in its record's key.
 const ABORT: &[u8] = &[0, 0];
 
-/// What a consumer wants to see of transactions.
+/// A consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum View {
-    /// All records, whatever becomes of their transactions.
+    /// `read_uncommitted`: all records, whatever the outcome of their transactions.
     All,
-    /// Those of committed transactions, and those of none.
+    /// `read_committed`: committed and non-transactional records.
     Committed,
 }
 
-/// What a consumer asks of one partition.
+/// The parameters of a fetch from one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Question {
     pub(super) topic: &'static str,
     pub(super) partition: i32,
     pub(super) from: u64,
     pub(super) view: View,
-    /// Who has led before and does not know it yet refuses. Below zero any replica answers.
+    /// The expected leader epoch, so that a stale leader rejects the fetch. If negative, any
+    /// replica responds.
     pub(super) leader_epoch: i32,
     pub(super) max_bytes: i32,
     /// How long a broker may wait for records.
@@ -64,7 +66,7 @@ impl Question {
     }
 }
 
-/// What a broker says of the one partition that was asked for.
+/// Extracts the single requested partition from a Fetch response.
 pub(super) fn partition_of(response: Response) -> Option<PartitionData> {
     let Response::Fetch(response) = response else {
         panic!("records were asked for, {response:?} came");
@@ -73,7 +75,7 @@ pub(super) fn partition_of(response: Response) -> Option<PartitionData> {
     topic.partitions.into_iter().next()
 }
 
-/// A record that a consumer takes.
+/// A record that is delivered to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Taken {
     pub(super) offset: u64,
@@ -82,21 +84,21 @@ pub(super) struct Taken {
     pub(super) producer_id: i64,
 }
 
-/// What a consumer makes of an answer.
+/// The interpreted contents of a Fetch response.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) records: Vec<Taken>,
-    /// The ends of transactions: where they stand, and whose.
+    /// The transaction markers, as offset and producer id.
     pub(super) markers: Vec<(u64, i64)>,
-    /// Where it goes on.
+    /// The next offset to fetch.
     pub(super) next: u64,
 }
 
 impl Fetched {
-    /// Takes what was handed out `from` this offset on.
+    /// Interprets the response to a fetch at offset `from`.
     ///
     /// # Errors
-    /// Something that no broker may answer.
+    /// A violation if the response is invalid.
     pub(super) fn take(data: PartitionData, from: u64, view: View) -> Result<Self, Violation> {
         let mut dropping = Dropping::new(&data, view)?;
         let mut rest: Bytes = data.records.into_bytes();
@@ -144,9 +146,9 @@ impl Fetched {
     }
 }
 
-/// Whose records a consumer drops, as it goes through an answer.
+/// Tracks the producers whose records are aborted at the current point in a response.
 struct Dropping {
-    /// Aborted transactions that it has not come to: where they begin, and whose they are.
+    /// The aborted transactions not yet reached, as first offset and producer id.
     ahead: VecDeque<(u64, i64)>,
     producers: BTreeSet<i64>,
 }
@@ -175,14 +177,14 @@ impl Dropping {
         })
     }
 
-    /// The consumer comes to a batch that ends there.
+    /// Advances to a batch that ends at `end`.
     fn reach(&mut self, end: u64) {
         while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first < end) {
             self.producers.insert(producer);
         }
     }
 
-    /// A marker of a producer, by the key of its record.
+    /// Handles a producer's marker, given its record's key.
     fn end(&mut self, producer: i64, key: Option<&[u8]>) {
         if key.and_then(|key| key.get(2..4)) == Some(ABORT) {
             self.producers.remove(&producer);
@@ -194,7 +196,7 @@ impl Dropping {
     }
 }
 
-/// The next whole batch: the last one may be cut off.
+/// Splits off the next complete batch. The last batch of a response may be truncated.
 pub(super) fn next_batch(rest: &mut Bytes) -> Option<Bytes> {
     let len = rest.get(8..12)?;
     let len = i32::from_be_bytes(len.try_into().expect("it has four bytes"));

@@ -1,7 +1,8 @@
-//! Whoever may be elected has all that is committed, durably, at every moment.
+//! Checks that every electable replica has all committed records durably, at all times.
 //!
-//! Clients would see a breach of this only if the leader failed before the replica has caught up. So this checker, and no other, looks into
-//! the brokers: at what their metadata says of a partition, and at where their logs end.
+//! Clients would notice a violation only if the leader failed before the replica caught up. This is
+//! therefore the only checker that inspects the brokers: their partition metadata and their log end
+//! offsets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,12 +15,12 @@ use super::machine::Machine;
 use super::setting::Setting;
 use crate::sim::trace::{Violation, ensure};
 
-/// The newest state of each partition that any broker ever had. No leader has acted on a later one.
+/// The newest state of each partition that any broker has had. No leader has acted on a later one.
 #[derive(Default)]
 pub(super) struct Heirs(RefCell<BTreeMap<PartitionId, Partition>>);
 
 impl Heirs {
-    /// To be called before any broker ends, too.
+    /// Runs the check. It must also be called before any broker stops.
     pub(super) fn check(
         &self,
         machines: &[Rc<Machine>],

@@ -1,4 +1,5 @@
-//! One history: brokers come up, things go wrong under load, then they go well again, and all must be as if nothing had been.
+//! Runs one history: the brokers start, faults are injected under load, the faults are healed, and
+//! the cluster must recover completely.
 
 use std::cell::Cell;
 use std::fmt;
@@ -33,75 +34,78 @@ use crate::sim::Failure;
 use crate::sim::runner::message;
 use crate::sim::trace::{Violation, ensure};
 
-/// Within this the cluster has come up and has its topic.
+/// The timeout for the cluster to start and create its topic.
 const SETUP: Duration = Duration::from_secs(30);
 
-/// How long nothing goes wrong before.
+/// The fault-free time before the first fault.
 const CALM: Duration = Duration::from_secs(1);
 
-/// How long things go wrong.
+/// The duration of the fault phase.
 pub(super) const CHAOS: Duration = Duration::from_secs(8);
 
-/// How often they do.
+/// The maximum interval between faults, in milliseconds.
 const FAULT_EVERY: u64 = 900;
 
-/// Within this of the last fault, all is well.
+/// The time after the last fault within which the cluster must be healthy.
 const HEAL: Duration = Duration::from_secs(60);
 
-/// Between two looks.
+/// The interval between checks.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 
-/// The same while things go wrong around transactions: what a client wants to happen between two steps has to come at once.
+/// The interval between checks in the fault phase with transactions. A fault that a client requests
+/// between two steps must happen immediately.
 const CLOSE_LOOK: Duration = Duration::from_millis(1);
 
 /// Partitions of the topic.
 const PARTITIONS: i32 = 3;
 
-/// Processes of clients begin here.
+/// The first process id for clients.
 pub(super) const CLIENTS: u32 = 1000;
 
-/// Producers with transactions, of both flows in turns.
+/// The number of transactional producers, which alternate between the two protocol versions.
 const TRANSACTORS: u32 = 4;
 
-/// Compaction is looked for at this interval.
+/// Makes brokers check for compaction frequently.
 const COMPACTS_SOON: &str = "log.retention.check.interval.ms = 500\n";
 
-/// What clients do.
+/// The client workload of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// They write records, read all there is, commit offsets, and create and delete topics.
+    /// Clients produce, consume, commit offsets, and create and delete topics.
     Records,
-    /// Some write in transactions, others beside them in none, and some read only what is committed.
+    /// Transactional and non-transactional producers write concurrently, and some consumers use
+    /// `read_committed`.
     Transactions,
-    /// They speak both protocols and are members of groups, while people change the cluster: see [`super::operator`].
+    /// Clients use both protocols and join groups while an operator changes the cluster; see
+    /// [`super::operator`].
     Cluster,
-    /// They write steadily through one lasting fault: see [`super::stalls`].
+    /// Clients produce steadily through one lasting fault; see [`super::stalls`].
     Stalls,
 }
 
-/// What a history that went well has to say.
+/// The summary of a successful history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// The same for each run of a seed.
+    /// A hash of the run, which is the same for every run of a seed.
     pub hash: u64,
     /// Virtual time.
     pub time: Duration,
-    /// Records that producers were told are kept.
+    /// Records acknowledged to producers.
     pub acknowledged: u64,
-    /// Offsets with a record that somebody knows.
+    /// Offsets whose record a client has read or had acknowledged.
     pub read: u64,
-    /// Offsets that groups committed, but for those in transactions.
+    /// Offsets that groups committed outside transactions.
     pub commits: u64,
-    /// Transactions that producers were told are committed.
+    /// Transactions whose commit was acknowledged.
     pub transactions: u64,
-    /// What went wrong, and what people asked for.
+    /// The faults and operator actions.
     pub faults: Faults,
 }
 
-/// Runs the history of `seed`.
+/// Runs the history for `seed`.
 ///
 /// # Errors
-/// [`Failure`] with the first thing that happened and must not, or with the message of a panic.
+/// [`Failure`] with the first violation, or the message of a panic.
 pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
     let ran = catch_unwind(AssertUnwindSafe(|| History::run(load, seed)));
     let violation = match ran {
@@ -117,7 +121,7 @@ pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
     }))
 }
 
-/// Somebody who reads a partition.
+/// A handle to a consumer of one partition.
 pub(super) struct Reader {
     pub(super) partition: i32,
     pub(super) view: View,
@@ -135,25 +139,27 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Whether it has not come to the high watermark. For a reader of committed records, an open transaction lies before that.
+    /// Whether the consumer has not reached the high watermark. An open transaction keeps a
+    /// `read_committed` consumer behind.
     fn is_behind(&self) -> bool {
         let Position {
             next,
             high_watermark,
         } = self.position.get();
-        // Not everybody is told of what comes later.
+        // Not every consumer learns of later high watermarks.
         let end = high_watermark.max(self.ledger.acknowledged_end(self.partition));
         next < end || high_watermark == 0
     }
 }
 
-/// Those whose work ends, and those who read.
+/// The client tasks that will finish, and the consumers.
 pub(super) type Clients = (Vec<Outcome<()>>, Vec<Reader>);
 
-/// Producers of the native protocol have numbers from here on.
+/// The first producer number for native producers.
 pub(super) const FIRST_NATIVE: u32 = 50;
 
-/// Every third producer has no id, nor have those a partition's order of numbers that may abort.
+/// Whether the ledger checks this producer's sequence. Every third Kafka producer has no producer
+/// id, and transactional producers may abort.
 pub(super) fn is_idempotent(number: u32) -> bool {
     number < FIRST_PRODUCER && (number >= FIRST_NATIVE || !number.is_multiple_of(3))
 }
@@ -163,14 +169,14 @@ pub(super) struct History {
     pub(super) world: World,
     pub(super) machines: Vec<Rc<Machine>>,
     pub(super) setting: Setting,
-    /// Of a cluster that people change.
+    /// The climate of a history with an operator.
     climate: Option<Climate>,
     heirs: Heirs,
-    /// How often something has happened to a replica that was about to join.
+    /// The number of faults injected into replicas that were about to join the ISR.
     pub(super) ambushed: Cell<usize>,
-    /// Clients around a topic without replicas, where there is one.
+    /// The setting for the clients of the unreplicated topic, if there is one.
     pub(super) alone: Setting,
-    /// The process of the last client.
+    /// The process id of the most recent client.
     clients: Rc<Cell<u32>>,
 }
 
@@ -185,13 +191,13 @@ impl History {
         let (settings, padding, long_records) = match climate {
             Some(climate) => (climate.settings(), climate::LONG, 0),
             None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
-            // Some have little memory and much to hold.
+            // Some histories combine little memory with large records.
             None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
             None => (of_three("8MiB"), 0, 0),
         };
         let (voters, machines) = match load {
             Load::Records | Load::Transactions | Load::Stalls => (3, 3),
-            // One or two more may join.
+            // One or two more brokers may join.
             Load::Cluster if random.u8(..8) == 0 => (5, 6),
             Load::Cluster => (3, 5),
         };
@@ -218,7 +224,7 @@ impl History {
             strikes_coordinators: climate.is_some_and(|it| it.strikes_coordinators),
             padding,
             long_records: Rc::new(Cell::new(long_records)),
-            // Those beside transactions are only to be there.
+            // With transactions, the plain producers only provide background load.
             longest_pause_ms: match load {
                 Load::Records | Load::Stalls => 15,
                 Load::Cluster => 40,
@@ -252,7 +258,7 @@ impl History {
         })
     }
 
-    /// The process of the last client.
+    /// Returns the process id of the most recent client.
     pub(super) fn last_client(&self) -> u32 {
         self.clients.get()
     }
@@ -261,13 +267,13 @@ impl History {
         Rc::clone(&self.machines[broker.0 as usize - 1])
     }
 
-    /// How many brokers run.
+    /// Returns the number of running brokers.
     pub(super) fn brokers(&self) -> usize {
         let running = self.machines.iter().filter(|machine| machine.is_up());
         running.count()
     }
 
-    /// Starts a client as a process of its own.
+    /// Starts a client in its own process.
     pub(super) fn client<T: 'static>(
         &self,
         client: impl Future<Output = T> + 'static,
@@ -311,7 +317,7 @@ impl History {
             }
         }
         self.wait_for_replicas(&mut nemesis, end)?;
-        // They may have been at the end before the last record was acknowledged.
+        // Consumers may have reached the end before the last record was acknowledged.
         while readers.iter().any(Reader::is_behind) {
             ensure!(
                 self.world.age() < end,
@@ -352,7 +358,8 @@ impl History {
         })
     }
 
-    /// Lets things go wrong with three brokers. Returns whose work ends, and who reads.
+    /// Injects faults into a three-broker cluster. Returns the tasks that will finish, and the
+    /// consumers.
     fn trouble_three(
         &self,
         nemesis: &mut Nemesis,
@@ -385,7 +392,7 @@ impl History {
         Ok((working, readers))
     }
 
-    /// Producers of records in no transaction, one or two for each partition.
+    /// Starts one or two non-transactional producers for each partition.
     pub(super) fn produce(&self, random: &mut fastrand::Rng) -> Vec<Outcome<()>> {
         let mut working = Vec::new();
         let mut number = 0;
@@ -404,7 +411,7 @@ impl History {
         working
     }
 
-    /// Those who read, and who ask where partitions end.
+    /// Starts the consumers, and the clients that query partition end offsets.
     pub(super) fn consume(&self) -> Vec<Reader> {
         let mut readers = Vec::new();
         for partition in 0..PARTITIONS {
@@ -439,7 +446,7 @@ impl History {
         }
     }
 
-    /// Groups that commit offsets, beside topics that come and go.
+    /// Starts groups that commit offsets, and a client that creates and deletes topics.
     fn commit(&self) -> Vec<Outcome<()>> {
         let passing = self.client(passing::come_and_go(self.setting.clone()));
         let groups = ["billing", "shipping"].into_iter();
@@ -453,7 +460,7 @@ impl History {
         committers.chain([passing]).collect()
     }
 
-    /// Producers in transactions, and who looks at what all replicas make of them.
+    /// Starts the transactional producers, and a client that samples all replicas.
     fn transact(&self) -> Vec<Outcome<()>> {
         self.client(replicas::sample(self.setting.clone(), PARTITIONS));
         let all = (0..TRANSACTORS).map(|at| {
@@ -468,11 +475,11 @@ impl History {
         all.collect()
     }
 
-    /// Has everything read that readers of committed records are handed by each replica.
+    /// Reads and checks all committed records from every replica.
     fn compare_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
         let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
         while !compared.is_there() {
-            // A broker may have been in sync while it was about to stop.
+            // A broker may have been in sync just before it stopped.
             nemesis.mend_due(&self.world);
             ensure!(
                 self.world.age() < end,
@@ -483,7 +490,8 @@ impl History {
         Ok(())
     }
 
-    /// Restarts brokers with a log that a failed write has made read-only, as their messages ask for.
+    /// Restarts the brokers that have a log made read-only by a failed write, as their log messages
+    /// advise.
     pub(super) fn restart_failed(&self, nemesis: &mut Nemesis) -> Result<(), Violation> {
         let ask = |machine: &Rc<Machine>| {
             let asked = machine.needs_restart(&self.world)?;
@@ -499,13 +507,13 @@ impl History {
         Ok(())
     }
 
-    /// Lets time pass until every replica is in sync.
+    /// Advances time until every replica is in sync.
     fn wait_for_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
         loop {
             nemesis.mend_due(&self.world);
             let client = self.setting.client.clone();
             let asked = self.client(async move { client.metadata(TOPIC).await });
-            // What was read last may be older than the last acknowledgement.
+            // The last read may predate the last acknowledgement.
             self.pass(Duration::from_secs(1))?;
             let known = asked.take().flatten();
             let partitions = known.and_then(|mut known| Some(known.topics.pop()?.partitions));
@@ -535,17 +543,18 @@ impl History {
         told.or(violation).map_or(Ok(()), Err)
     }
 
-    /// Lets time pass.
+    /// Advances virtual time.
     pub(super) fn pass(&self, time: Duration) -> Result<(), Violation> {
         let end = self.world.age() + time;
-        // What clients take for the age of the world stands still between two looks.
+        // Advance in steps, because the clients' view of the world's age is updated only at each
+        // check.
         while self.world.age() < end {
             self.pass_until(LOOK.min(end - self.world.age()), || false)?;
         }
         Ok(())
     }
 
-    /// Lets time pass until the next look, but no longer than until something holds.
+    /// Advances time by `time` or until `holds` returns true, then runs the checks.
     pub(super) fn pass_until(
         &self,
         time: Duration,
@@ -574,7 +583,8 @@ impl History {
             machine.start(&self.world);
         }
         let client = self.setting.client.clone();
-        // Transactions go over segments, and are read from what these tell of them.
+        // Use short segments, so that transactions span segments and reads use the segments'
+        // transaction indexes.
         let segment_ms = match self.load {
             Load::Records | Load::Stalls => "604800000",
             Load::Transactions | Load::Cluster => "400",

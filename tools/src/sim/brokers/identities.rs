@@ -1,4 +1,5 @@
-//! What simulated brokers show to each other. Nobody encrypts anything, but a broker has its certificate all the same.
+//! The peer certificates of simulated brokers. The simulation does not encrypt, but each broker
+//! still needs a certificate.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -8,19 +9,19 @@ use millrace_net::{PeerFiles, PeerIdentity};
 
 use crate::cluster::certificates::{Authority, Terms};
 
-/// Brokers that there can be.
+/// The maximum number of brokers.
 pub(super) const MOST: u32 = 6;
 
-/// The cluster of all histories.
+/// The cluster id of all histories.
 pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// The identity of a broker, made once for the whole program.
+/// Returns a broker's identity. Identities are generated once per process.
 pub(super) fn of(broker: BrokerId) -> PeerIdentity {
     static ALL: OnceLock<Vec<PeerIdentity>> = OnceLock::new();
     let all = ALL.get_or_init(|| {
         let dir = std::env::temp_dir().join(format!("millrace-sim-{}", std::process::id()));
         let made = make(&dir);
-        // What is left over is a few kilobytes for the system to remove.
+        // A failure leaves only a few kilobytes in the temporary directory.
         let _ = std::fs::remove_dir_all(&dir);
         made
     });

@@ -1,11 +1,12 @@
-//! What clients were told, and whether it fits.
+//! Records the responses that clients received and checks them for consistency.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::sim::trace::{Violation, ensure};
 
-/// A record: its producer, and its number among those of this producer. What it says is both.
+/// A record's identity: its producer and its number in that producer's sequence. The record's value
+/// contains both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Sent {
     pub(super) producer: u32,
@@ -18,7 +19,7 @@ impl Sent {
     }
 
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
-        // Spaces that only make it longer follow.
+        // Ignore the trailing padding.
         let text = text.split(|byte| *byte == b' ').next()?;
         let (producer, number) = std::str::from_utf8(text).ok()?.split_once('/')?;
         Some(Self {
@@ -28,26 +29,27 @@ impl Sent {
     }
 }
 
-/// What is known of one partition.
+/// The observations of one partition.
 #[derive(Default)]
 struct Partition {
-    /// Which record stands at an offset, by who has read it or was told so.
+    /// The record at each offset, as read or acknowledged.
     at: BTreeMap<u64, Sent>,
-    /// Where records were said to stand.
+    /// The acknowledged records, with their offsets if reported.
     acknowledged: BTreeMap<Sent, Option<u64>>,
-    /// Where the log started when a record was acknowledged, if retention works on it.
+    /// The log start offset when each record was acknowledged, if the topic has retention.
     started: BTreeMap<Sent, u64>,
-    /// The end of what was acknowledged.
+    /// The end of the acknowledged records.
     end: u64,
-    /// For each leader epoch that was seen before all later ones, what was acknowledged by then: its leader has that.
+    /// For each leader epoch that was observed before all later ones, the acknowledged end at that
+    /// time. That epoch's leader must have those records.
     begun: BTreeMap<i32, u64>,
-    /// The lowest and the highest end that clients were told in a leader epoch.
+    /// The lowest and highest end offsets reported to clients in each leader epoch.
     told_ends: BTreeMap<i32, (u64, u64)>,
-    /// Somebody has asked for the deletion of what is below.
+    /// A client has requested the deletion of the records below this offset.
     deleted_to: u64,
 }
 
-/// See the module's documentation.
+/// The checker for records and committed offsets, based only on what clients observed.
 #[derive(Default)]
 pub(super) struct Ledger {
     partitions: RefCell<BTreeMap<i32, Partition>>,
@@ -56,7 +58,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Notes the first violation, for what comes after may be its consequence.
+    /// Keeps only the first violation, because later ones may be its consequences.
     pub(super) fn note(&self, result: Result<(), Violation>) {
         if let Err(violation) = result {
             self.violation.borrow_mut().get_or_insert(violation);
@@ -71,7 +73,7 @@ impl Ledger {
         change(self.partitions.borrow_mut().entry(partition).or_default())
     }
 
-    /// A record was acknowledged, at this offset if that was said.
+    /// Records an acknowledgement, with the offset if it was reported.
     pub(super) fn acknowledged(&self, partition: i32, sent: Sent, offset: Option<u64>) {
         self.note(self.of(partition, |known| {
             known.acknowledged.insert(sent, offset);
@@ -80,25 +82,26 @@ impl Ledger {
         }));
     }
 
-    /// The log started there when this record was acknowledged.
+    /// Records the log start offset at the time of an acknowledgement.
     pub(super) fn acknowledged_from(&self, partition: i32, sent: Sent, start: u64) {
         if self.has_retention(partition) {
             self.of(partition, |known| known.started.insert(sent, start));
         }
     }
 
-    /// Whether any record may be removed at any time. A log need not know a producer's batch again that is gone: a new replica never
-    /// had it, and a full disk has no room for a note of it.
+    /// Whether retention may delete any record at any time. A log need not recognize a duplicate of
+    /// a deleted batch: a new replica never had it, and a full disk has no room for the producer
+    /// snapshot.
     pub(super) fn has_retention(&self, partition: i32) -> bool {
         self.kept_from(partition) == u64::MAX
     }
 
-    /// A record was read at this offset.
+    /// Records that a record was read at this offset.
     pub(super) fn read(&self, partition: i32, offset: u64, sent: Sent) {
         self.note(self.of(partition, |known| known.stands(partition, offset, sent)));
     }
 
-    /// Somebody was told that a partition is led in this epoch.
+    /// Records that a client learned of this leader epoch.
     pub(super) fn sighted(&self, partition: i32, epoch: i32) {
         self.of(partition, |known| {
             if known
@@ -111,7 +114,7 @@ impl Ledger {
         });
     }
 
-    /// Who leads a partition in this epoch says that it ends there.
+    /// Checks the end offset reported by the leader of this epoch.
     pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
         let least = self.of(partition, |known| known.begun.get(&epoch).copied());
         self.note(match least {
@@ -122,10 +125,10 @@ impl Ledger {
         });
     }
 
-    /// Who leads a partition in an epoch says that this begins at `start`, and that the partition ends at `end`. A leader before it may have
-    /// told any end up to that start, so it is to tell none below (KIP-207).
+    /// Checks that a leader reports no end offset below `start`, the start of its epoch. An earlier
+    /// leader may have reported any end up to that offset (KIP-207).
     pub(super) fn begins(&self, (partition, epoch): (i32, i32), start: u64, end: u64) {
-        // An epoch whose first records are deleted begins with the log.
+        // If an epoch's first records are deleted, it starts at the log start offset.
         if end < start && self.kept_from(partition) < start {
             self.note(Err(Violation(format!(
                 "partition {partition} ends at {end} by its leader in epoch {epoch}, which begins at {start}"
@@ -133,8 +136,9 @@ impl Ledger {
         }
     }
 
-    /// Who asks the leader of an epoch for the end is told that so much is committed. With records it may for a moment tell less than an
-    /// earlier one, as Kafka's leaders do.
+    /// Checks that the end offsets returned by offset queries do not decrease across epochs. Fetch
+    /// responses are exempt: as in Kafka, a new leader may briefly report a lower high watermark
+    /// there.
     pub(super) fn commits_to(&self, partition: i32, epoch: i32, end: u64) {
         self.note(self.of(partition, |known| {
             let (lowest, highest) = known.told_ends.entry(epoch).or_insert((end, end));
@@ -154,30 +158,30 @@ impl Ledger {
         }));
     }
 
-    /// Somebody is about to ask for the deletion of what is below.
+    /// Records that a client is about to delete the records below `before`.
     pub(super) fn deletes(&self, partition: i32, before: u64) {
         self.of(partition, |known| {
             known.deleted_to = known.deleted_to.max(before);
         });
     }
 
-    /// What nobody has asked to delete begins there.
+    /// Returns the first offset whose deletion no client has requested.
     pub(super) fn kept_from(&self, partition: i32) -> u64 {
         self.of(partition, |known| known.deleted_to)
     }
 
-    /// The end of what was acknowledged.
+    /// Returns the end of the acknowledged records.
     pub(super) fn acknowledged_end(&self, partition: i32) -> u64 {
         self.of(partition, |known| known.end)
     }
 
-    /// The end of what was acknowledged or read.
+    /// Returns the end of the records that were acknowledged or read.
     pub(super) fn committed_end(&self, partition: i32) -> u64 {
         let last = self.of(partition, |known| known.at.keys().next_back().copied());
         last.map_or(0, |last| last + 1)
     }
 
-    /// Somebody is told that a partition starts there.
+    /// Checks a log start offset that was reported to a client.
     pub(super) fn starts(&self, partition: i32, start: u64) {
         let deleted_to = self.kept_from(partition);
         self.note(match start <= deleted_to {
@@ -188,7 +192,7 @@ impl Ledger {
         });
     }
 
-    /// What a group has asked to be committed, and what it was told that is.
+    /// Records a group's commit request and whether it was acknowledged.
     pub(super) fn committed(&self, group: &str, asked: i64, is_done: bool) {
         let mut commits = self.commits.borrow_mut();
         let (done, highest) = commits.entry(group.to_owned()).or_insert((-1, -1));
@@ -198,7 +202,7 @@ impl Ledger {
         }
     }
 
-    /// What a group was told to be committed.
+    /// Checks the committed offset that was returned to a group.
     pub(super) fn found(&self, group: &str, offset: i64) {
         let known = self.commits.borrow().get(group).copied();
         let (done, highest) = known.unwrap_or((-1, -1));
@@ -211,7 +215,7 @@ impl Ledger {
         });
     }
 
-    /// Every record that somebody knows, with its partition and offset.
+    /// Calls `look` for every known record, with its partition and offset.
     pub(super) fn each(&self, mut look: impl FnMut(i32, u64, Sent)) {
         for (partition, known) in &*self.partitions.borrow() {
             known
@@ -221,7 +225,7 @@ impl Ledger {
         }
     }
 
-    /// How much was acknowledged, read and committed.
+    /// Returns the numbers of acknowledged records, read records and commits.
     pub(super) fn sums(&self) -> (u64, u64, u64) {
         let partitions = self.partitions.borrow();
         let acknowledged = partitions
@@ -241,7 +245,8 @@ impl Ledger {
         )
     }
 
-    /// Looks at a partition after all of it was read, up to `end`. `idempotent` says which producers are.
+    /// Audits a partition after it was read completely, up to `end`. `idempotent` identifies the
+    /// idempotent producers.
     pub(super) fn audit(&self, partition: i32, end: u64, idempotent: impl Fn(u32) -> bool) {
         self.note(self.of(partition, |known| known.audit(partition, end, idempotent)));
     }
@@ -264,7 +269,7 @@ impl Partition {
         idempotent: impl Fn(u32) -> bool,
     ) -> Result<(), Violation> {
         let mut places: BTreeMap<Sent, u64> = BTreeMap::new();
-        // Of each producer its last record, and where that stands.
+        // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (offset, sent) in self.at.range(..end) {
             let twice = places.insert(*sent, *offset);
@@ -273,7 +278,8 @@ impl Partition {
             }
             let started = self.started.get(sent);
             if twice.is_some_and(|first| started.is_some_and(|start| first < *start)) {
-                // Retention had taken it when it was sent again. What follows it is held to every rule.
+                // Retention had deleted the first copy when the record was resent. All rules still
+                // apply to later records.
                 last.insert(sent.producer, (sent.number, *offset));
                 continue;
             }
@@ -283,7 +289,7 @@ impl Partition {
             );
             let before = last.insert(sent.producer, (sent.number, *offset));
             let expected = before.map_or(0, |(number, _)| number + 1);
-            // Nobody may have read what was deleted.
+            // Deleted records may never have been read.
             let may_miss = before.map_or(0, |(_, at)| at + 1) < self.deleted_to;
             ensure!(
                 sent.number == expected || may_miss && sent.number > expected,

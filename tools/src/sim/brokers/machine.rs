@@ -1,4 +1,4 @@
-//! A machine: its disk, and the broker that runs on it or does not.
+//! A simulated machine: a disk and, when it is running, a broker.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -15,38 +15,38 @@ use millrace_storage::disk::{Pace, ShardDisk};
 
 use super::identities;
 
-/// Where brokers are reached.
+/// The brokers' ports.
 pub(super) const QUIC: u16 = 9644;
 const KAFKA: u16 = 9092;
 
-/// How a broker ends.
+/// How a broker is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// The machine loses its power.
+    /// The machine loses power.
     PowerLoss,
-    /// The process is killed, the machine goes on.
+    /// The process is killed, and the machine keeps running.
     Kill,
 }
 
-/// See the module's documentation.
+/// A simulated machine, whose disk outlives its broker processes.
 pub(super) struct Machine {
     pub(super) id: BrokerId,
     pub(super) process: ProcessId,
     shards: ShardCount,
-    /// Brokers that vote on metadata when the cluster begins: the first ones.
+    /// The number of initial metadata voters, which are the first brokers.
     voters: u32,
-    /// Settings that not every history has.
+    /// Additional settings for this history.
     settings: String,
     seed: u64,
     disk: RefCell<MemoryDisk>,
     pub(super) pace: Pace,
     lives: Cell<u32>,
-    /// The last of them that was told to stop.
+    /// The most recent run that was asked to stop.
     stops_in: Cell<Option<u32>>,
     broker: RefCell<Option<SimulatedBroker>>,
     stopped: Rc<Cell<Option<Option<BrokerEpoch>>>>,
     clean_from: Cell<Option<BrokerEpoch>>,
-    /// An operation of its disk fails in this life, and it may be one without which no broker starts.
+    /// Whether a disk operation will fail in this run, which may prevent the broker from starting.
     may_fail: Cell<bool>,
 }
 
@@ -76,7 +76,7 @@ impl Machine {
         })
     }
 
-    /// Where its Kafka clients connect.
+    /// Returns the address for Kafka clients.
     pub(super) fn kafka(&self) -> SocketAddr {
         SocketAddr::new(address(self.process), KAFKA)
     }
@@ -85,7 +85,7 @@ impl Machine {
         self.disk.borrow().clone()
     }
 
-    /// One of the next operations of its disk fails.
+    /// Makes one of the disk's next operations fail.
     pub(super) fn fail(&self, operation: Operation, after: u64) {
         self.may_fail.set(true);
         self.disk().fail(operation, after);
@@ -95,7 +95,7 @@ impl Machine {
         self.broker.borrow().is_some()
     }
 
-    /// Whether the broker that runs here was told to stop.
+    /// Whether the running broker was asked to stop.
     pub(super) fn is_stopping(&self) -> bool {
         self.is_up() && self.stops_in.get() == Some(self.lives.get())
     }
@@ -105,7 +105,7 @@ impl Machine {
         self.lives.get() > 0
     }
 
-    /// Whether a broker is to run here.
+    /// Whether a broker should be running here.
     pub(super) fn belongs(&self) -> bool {
         self.id.0 <= self.voters || self.has_lived()
     }
@@ -137,7 +137,7 @@ impl Machine {
         built.unwrap_or_else(|error| panic!("{error}")).config
     }
 
-    /// What no other life of a broker in this history has, and another one in each history.
+    /// Returns an incarnation id that is unique across broker runs and histories.
     fn incarnation(&self) -> IncarnationId {
         let life = (u128::from(self.seed) << 64)
             | (u128::from(self.id.0) << 32)
@@ -145,7 +145,7 @@ impl Machine {
         IncarnationId(life.to_be_bytes())
     }
 
-    /// Starts the broker, if it does not run.
+    /// Starts the broker unless it is running.
     pub(super) fn start(&self, world: &World) {
         if self.is_up() {
             return;
@@ -164,7 +164,7 @@ impl Machine {
         self.broker.replace(Some(broker));
     }
 
-    /// Ends it at once.
+    /// Terminates the broker immediately.
     pub(super) fn end(&self, world: &World, end: End, random: &mut fastrand::Rng) {
         if self.broker.take().is_none() {
             return;
@@ -180,17 +180,18 @@ impl Machine {
             }
         };
         self.may_fail.set(false);
-        // What the process has had is gone, but for the memory that it names in circles.
+        // Clear the old disk explicitly, because reference cycles in the dead process would keep
+        // its memory alive.
         self.disk.replace(left).clear();
     }
 
-    /// Asks the broker that runs whether one of its logs takes no writes until it starts again.
+    /// Asks the running broker whether one of its logs is read-only until a restart.
     pub(super) fn needs_restart(&self, world: &World) -> Option<Outcome<bool>> {
         let broker = self.broker.borrow();
         Some(broker.as_ref()?.needs_restart(world, self.process))
     }
 
-    /// How the partitions of a topic stand at the broker that runs.
+    /// Returns the running broker's view of a topic's partitions.
     pub(super) fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
         let broker = self.broker.borrow();
         broker
@@ -198,7 +199,7 @@ impl Machine {
             .map_or_else(Vec::new, |it| it.replicas(topic))
     }
 
-    /// Begins to shut down in good order.
+    /// Starts a clean shutdown.
     pub(super) fn begin_to_stop(&self, world: &World) {
         if let Some(broker) = &*self.broker.borrow() {
             self.stopped.set(None);
@@ -207,7 +208,8 @@ impl Machine {
         }
     }
 
-    /// Whether it has shut down since [`Machine::begin_to_stop`]; then it is gone.
+    /// Whether the broker has shut down since [`Machine::begin_to_stop`]. If so, its process is
+    /// removed.
     pub(super) fn has_stopped(&self, world: &World, random: &mut fastrand::Rng) -> bool {
         let has_ended = self
             .broker
@@ -224,10 +226,10 @@ impl Machine {
         true
     }
 
-    /// Whether it serves.
+    /// Whether the broker is serving.
     ///
     /// # Errors
-    /// It could not start.
+    /// The reason why it failed to start.
     pub(super) fn serves(&self) -> Result<bool, String> {
         match &*self.broker.borrow() {
             Some(broker) => match broker.serves() {

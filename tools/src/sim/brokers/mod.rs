@@ -1,32 +1,41 @@
-//! The simulator of whole brokers: the shards that ship, with their sessions, replicas, coordinators and controllers, as processes of one
-//! world in virtual time, each history following from its seed.
+//! The whole-broker simulator. It runs the production shards, with their sessions, replicas,
+//! coordinators and controllers, as processes of one world in virtual time. Each history is
+//! determined by its seed.
 //!
-//! There are four kinds of histories, which differ in what clients do: see [`Load`].
+//! There are four kinds of history, which differ in their client workload; see [`Load`].
 //!
-//! A history begins with three brokers of one or more shards. Clients that speak the bytes of Kafka's protocol produce, consume and
-//! commit, while a [`nemesis`] kills, pauses and cuts off brokers, lets machines lose their power, and disturbs network and disks. Then all
-//! is made well, and within a bound of virtual time every client must have ended its work.
+//! A history starts with three brokers of one or more shards. Clients produce, consume and commit
+//! over Kafka's wire protocol, while a [`nemesis`] kills, pauses and isolates brokers, cuts their
+//! power, and disturbs the network and disks. All faults are then healed, and every client must
+//! finish within a bounded virtual time.
 //!
-//! In a [`cluster`] that people change there are more brokers, an [`operator`], clients of the [`native`] protocol and members of
-//! [`groups`]; logs rot, and clocks are set. Each such history has a [`climate`] of its own, and in some of them faults wait in [`ambush`].
+//! A [`cluster`] history adds more brokers, an [`operator`], clients of the [`native`] protocol,
+//! members of [`groups`], bit rot and clock jumps. Each such history has its own [`climate`], and
+//! some inject faults during ISR changes ([`ambush`]).
 //!
-//! The checker ([`ledger`]) knows what clients were told and nothing of the product. It holds that
-//! - a record that was acknowledged stands for ever where it was said to stand;
-//! - there is one record at an offset for ever, whoever reads it, and whenever;
-//! - of an idempotent producer no record stands twice, none is missing before another one, and none is out of order;
-//! - an offset that a group committed stays until a later commit;
-//! - a leader has what was acknowledged before its epoch, and says so when it is asked for the end;
-//! - of transactions readers see all or nothing, and so do groups: see [`transactions`];
-//! - whoever may be elected has all that is committed: see [`heirs`], the only checker that looks into brokers;
-//! - while all is well nothing is refused ([`calm`]), and a topic that is deleted leaves nobody waiting and no files ([`passing`]);
-//! - brokers agree about who leads what, and about the metadata: see [`told`];
-//! - no two members of a group read the same partition, and a cluster that is left alone becomes what people wanted: see [`quorum`];
-//! - whoever asks is answered as long as its connection is whole, and in the end every replica is in sync again;
-//! - brokers that nobody uses any more are silent: see [`silence`]. So far this is asked in a cluster that people change.
+//! The checker ([`ledger`]) uses only what clients observed and knows nothing of the product. The
+//! checked properties are:
+//! - An acknowledged record stays at its reported offset forever.
+//! - Each offset has the same record for every reader at all times.
+//! - An idempotent producer's records have no duplicates, gaps or reordering.
+//! - A group's committed offset persists until a later commit.
+//! - A leader has everything acknowledged before its epoch, and reports an end offset that includes
+//!   it.
+//! - Consumers and groups see all of a transaction or none of it; see [`transactions`].
+//! - Every electable replica has all committed records; see [`heirs`], the only checker that
+//!   inspects brokers.
+//! - A healthy cluster rejects nothing ([`calm`]), and a deleted topic leaves no waiting clients
+//!   and no files ([`passing`]).
+//! - Brokers agree on leaders and metadata; see [`told`].
+//! - No two members of a group own the same partition, and an undisturbed cluster converges to the
+//!   requested state; see [`quorum`].
+//! - Every request on an intact connection gets a response, and every replica is eventually in sync
+//!   again.
+//! - Unused brokers are idle; see [`silence`]. Only cluster histories check this.
 //!
-//! A history of [`stalls`] has one lasting fault instead, and checks how long producers wait.
+//! A [`stalls`] history has one lasting fault instead, and checks how long producers wait.
 //!
-//! Not here: QUIC itself, TLS, and the system's files and sockets.
+//! QUIC itself, TLS, and the operating system's files and sockets are not simulated.
 
 mod absence;
 mod ambush;

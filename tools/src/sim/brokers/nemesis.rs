@@ -1,4 +1,4 @@
-//! Makes things go wrong, and well again after a while.
+//! Injects faults and heals them after a while.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ use super::ledger::Ledger;
 use super::machine::{End, Machine};
 use super::rot::Rot;
 
-/// What wall clocks show when a world begins, about.
+/// The approximate wall-clock time at which a world starts.
 const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
 
-/// Operations that a failing disk may refuse.
+/// The operations that can fail on a failing disk.
 const OPERATIONS: [Operation; 5] = [
     Operation::Write,
     Operation::Write,
@@ -29,7 +29,7 @@ const OPERATIONS: [Operation; 5] = [
     Operation::Open,
 ];
 
-/// What goes wrong around every load.
+/// The faults used with every workload.
 const ALL: [Fault; 12] = [
     Fault::Kill,
     Fault::PowerLoss,
@@ -45,7 +45,7 @@ const ALL: [Fault; 12] = [
     Fault::FullDisk,
 ];
 
-/// What does so in a cluster that people change meanwhile.
+/// The additional faults in histories with an operator.
 const IN_CLUSTER: [Fault; 9] = [
     Fault::Restart,
     Fault::CrowdedDisk,
@@ -58,22 +58,22 @@ const IN_CLUSTER: [Fault; 9] = [
     Fault::AddedBroker,
 ];
 
-/// By how much a wall clock is set wrong at most.
+/// The maximum error of a wall clock after a jump.
 const CLOCK_STEP: Duration = Duration::from_secs(60);
 
-/// A broker with too much to do.
+/// The task delays of an overloaded broker.
 const OVERLOAD: Overload = Overload {
     one_in: 6,
     longest: Duration::from_millis(60),
 };
 
-/// What happens to a broker at a moment that a client has chosen.
+/// The faults that hit a broker at a moment chosen by a client.
 const SUDDEN: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
 
-/// What ends a fault.
+/// An action that heals a fault.
 type Mend = Box<dyn FnOnce(&World)>;
 
-/// See the module's documentation.
+/// The fault injector, with its schedule of pending repairs.
 pub(super) struct Nemesis {
     machines: Vec<Rc<Machine>>,
     random: fastrand::Rng,
@@ -82,16 +82,16 @@ pub(super) struct Nemesis {
     faults: Rc<RefCell<Faults>>,
     count: u32,
     choices: Vec<Fault>,
-    /// The id of the topic whose logs rot.
+    /// The id of the topic whose logs are subject to bit rot.
     rotting: Option<String>,
-    /// What is known of that topic.
+    /// That topic's ledger.
     ledger: Rc<Ledger>,
     rot: Vec<Rot>,
-    /// By so much every disk is slower while things go wrong.
+    /// The extra write latency of every disk during the fault phase.
     slow_disks: Duration,
-    /// Who is overloaded and has a crowded disk while things go wrong.
+    /// The broker that is overloaded and has a crowded disk during the fault phase.
     burdened: Option<ProcessId>,
-    /// The process of the last client.
+    /// The process id of the most recent client.
     clients: Rc<Cell<u32>>,
 }
 
@@ -119,25 +119,26 @@ impl Nemesis {
         }
     }
 
-    /// From now on also that goes wrong which a cluster bears that people change, and some things never do. Logs of this topic rot.
+    /// Adds the faults of histories with an operator, then keeps a random subset of all faults. Bit
+    /// rot affects the topic `rotting`.
     pub(super) fn widen(&mut self, rotting: TopicId, ledger: &Rc<Ledger>) {
         self.ledger = Rc::clone(ledger);
         self.choices.extend(IN_CLUSTER);
         self.random.shuffle(&mut self.choices);
         let all = self.choices.len();
         self.choices.truncate(self.random.usize(all / 3..=all));
-        // Most that people ask for needs a fourth broker.
+        // Most operator actions need a fourth broker.
         self.choices.push(Fault::AddedBroker);
         self.rotting = Some(rotting.to_string());
     }
 
-    /// Until the end a write may take so much longer on every disk.
+    /// Increases the maximum write latency of every disk until the fault phase ends.
     pub(super) fn slow_down_disks(&mut self, by: Duration) {
         self.slow_disks = by;
         self.machines.iter().for_each(|it| it.pace.slow_down(by));
     }
 
-    /// Until the end the broker that is reached there is overloaded, and its disk crowded.
+    /// Overloads the broker at this address and crowds its disk until the fault phase ends.
     pub(super) fn burden(&mut self, world: &World, broker: SocketAddr) {
         let machine = self.machine_at(broker);
         world.overload(machine.process, Some(OVERLOAD));
@@ -161,7 +162,7 @@ impl Nemesis {
         self.mends.insert((at, self.count), Box::new(mend));
     }
 
-    /// Ends what has lasted for long enough.
+    /// Heals the faults that are due.
     pub(super) fn mend_due(&mut self, world: &World) {
         while let Some(first) = self.mends.first_entry() {
             if first.key().0 > world.age() {
@@ -171,7 +172,7 @@ impl Nemesis {
         }
         let (random, now) = (&mut self.random, world.age());
         self.stopping.retain(|(start_at, machine)| {
-            // It starts again at once, or later.
+            // The broker restarts once it has stopped and its start time has come.
             let waits = !machine.has_stopped(world, random) || now < *start_at;
             if !waits {
                 machine.start(world);
@@ -180,27 +181,27 @@ impl Nemesis {
         });
     }
 
-    /// Makes something go wrong.
+    /// Injects a random fault.
     pub(super) fn strike(&mut self, world: &World) {
         let fault = self.choices[self.random.usize(..self.choices.len())];
         self.strike_with(world, fault);
     }
 
-    /// Makes this go wrong, with any broker.
+    /// Injects `fault` into a random broker.
     pub(super) fn strike_with(&mut self, world: &World, fault: Fault) {
-        // Those that belong come first.
+        // The machines that belong to the cluster come first.
         let count = self.machines.iter().filter(|it| it.belongs()).count();
         let machine = Rc::clone(&self.machines[self.random.usize(..count)]);
         self.inflict(world, fault, machine);
     }
 
-    /// Makes something go wrong with the broker that is reached there.
+    /// Injects a sudden fault into the broker at this address.
     pub(super) fn strike_at(&mut self, world: &World, broker: SocketAddr) {
         let fault = SUDDEN[self.random.usize(..SUDDEN.len())];
         self.inflict(world, fault, self.machine_at(broker));
     }
 
-    /// Makes this go wrong with this broker, if it can.
+    /// Injects `fault` into this broker, if possible.
     pub(super) fn inflict(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
         if fault == Fault::AddedBroker {
             return self.add_broker(world);
@@ -237,7 +238,7 @@ impl Nemesis {
                 machine.end(world, End::Kill, &mut self.random);
                 let (place, after) = match &self.rotting {
                     Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
-                    // Behind those of the metadata, without which no broker starts.
+                    // Skip the opens of the metadata files, which the broker needs to start.
                     None => (String::new(), 12 + self.random.u64(..12)),
                 };
                 self.later(world, 500, move |world| {
@@ -312,7 +313,7 @@ impl Nemesis {
                 let operation = OPERATIONS[self.random.usize(..OPERATIONS.len())];
                 machine.fail(operation, self.random.u64(..6));
                 let mut random = self.random.fork();
-                // What cannot be written to any more asks for this.
+                // A log that became read-only needs a restart.
                 self.later(world, 2_500, move |world| {
                     machine.end(world, End::Kill, &mut random);
                     machine.start(world);
@@ -348,12 +349,13 @@ impl Nemesis {
         self.faults.borrow_mut().add(fault);
     }
 
-    /// One replica of a topic may be damaged at a time, or all of what is committed might be gone.
+    /// Whether bit rot may hit this machine. Only one replica may be damaged at a time, or all
+    /// copies of committed data could be lost.
     fn may_rot(&self, machine: &Machine) -> bool {
         self.rot.iter().all(|rot| rot.machine.id == machine.id)
     }
 
-    /// A machine that was never used joins, if there is one left.
+    /// Starts a broker on an unused machine, if one is left.
     fn add_broker(&mut self, world: &World) {
         let mut machines = self.machines.iter();
         if let Some(spare) = machines.find(|machine| !machine.has_lived()) {
@@ -362,7 +364,7 @@ impl Nemesis {
         }
     }
 
-    /// Makes all well.
+    /// Heals all faults.
     pub(super) fn end(&mut self, world: &World) {
         for mend in std::mem::take(&mut self.mends).into_values() {
             mend(world);
@@ -386,7 +388,7 @@ impl Nemesis {
         }
     }
 
-    /// Does what a broker says that it needs.
+    /// Restarts a broker that reports that it needs a restart.
     pub(super) fn restart(&mut self, world: &World, machine: &Machine) {
         machine.end(world, End::Kill, &mut self.random);
         machine.start(world);

@@ -1,5 +1,6 @@
-//! What people ask of a cluster while all else goes wrong, as `millctl` asks it: other replicas, other leaders, other voters, brokers that
-//! are emptied and brokers that are struck off. Records are deleted as Kafka's tools do it.
+//! A simulated operator that changes the cluster during faults, using the same requests as
+//! `millctl`: reassignments, leader elections, voter changes, decommissioning and unregistration.
+//! It deletes records as Kafka's tools do.
 
 use std::time::Duration;
 
@@ -26,18 +27,19 @@ const REPLICAS: usize = 3;
 
 const DELETE_RECORDS: i16 = 2;
 
-/// What a change of the cluster may take.
+/// The timeout for a cluster change.
 const CHANGE: Duration = Duration::from_secs(5);
 
-/// See the module's documentation.
+/// A client that performs random administrative actions.
 pub(super) struct Operator {
     pub(super) setting: Setting,
-    /// Who is being decommissioned: one at a time, so that others have room for what it holds.
+    /// The broker being decommissioned. There is one at a time, so that the others have room for
+    /// its replicas.
     pub(super) leaving: Option<BrokerId>,
 }
 
 impl Client {
-    /// Asks any broker something about the cluster.
+    /// Sends a cluster request to a random broker.
     pub(super) async fn ask_cluster(&self, ask: ClusterAsk) -> Option<ClusterTold> {
         match self.ask_native(&Request::Cluster(ask)).await? {
             Response::Cluster(told) => Some(*told),
@@ -45,7 +47,7 @@ impl Client {
         }
     }
 
-    /// The cluster, as any broker has it.
+    /// Fetches the cluster description from a random broker.
     pub(super) async fn describe(&self) -> Option<ClusterDescription> {
         match self.ask_cluster(ClusterAsk::Describe).await? {
             ClusterTold::Described(described) => {
@@ -56,7 +58,7 @@ impl Client {
         }
     }
 
-    /// Has all copies of the metadata compared that a broker knows of.
+    /// Asks a broker to compare all copies of the metadata that it knows of.
     pub(super) async fn compare(&self) -> Option<()> {
         match self.ask_cluster(ClusterAsk::Compare).await? {
             ClusterTold::Compared(copies) => self.told.compared(&copies),
@@ -67,10 +69,10 @@ impl Client {
 }
 
 impl Operator {
-    /// Goes on until it is quiet.
+    /// Acts until the quiet phase.
     pub(super) async fn run(mut self) {
         while !self.setting.is_quiet.get() {
-            // What is refused is no matter.
+            // Rejected requests are expected.
             let _ = self.act().await;
             sleep(Duration::from_millis(random() % PAUSE_MS)).await;
         }
@@ -98,7 +100,7 @@ impl Operator {
         Some(())
     }
 
-    /// Its own topic, or that of the groups' coordinators.
+    /// Picks the workload's topic or the offsets topic.
     async fn topic(&self) -> Option<Topic> {
         let name = match random() % 4 {
             0 => OFFSETS,
@@ -116,7 +118,7 @@ impl Operator {
             let count = brokers.len() as u64;
             target.push(brokers.swap_remove(usize::try_from(random() % count).unwrap_or(0)));
         }
-        // Now and then a move is called back.
+        // Occasionally cancel a reassignment instead.
         let is_whole = target.len() == REPLICAS && !random().is_multiple_of(6);
         let replicas = is_whole.then_some(target);
         let ask = ClusterAsk::Reassign { log, replicas };
@@ -168,10 +170,10 @@ impl Operator {
         }
     }
 
-    /// Begins to empty a broker, or takes that back.
+    /// Starts or cancels the decommissioning of a broker.
     async fn decommission(&mut self, cluster: &ClusterDescription) -> Option<()> {
         if let Some(broker) = self.leaving {
-            // Its successor may vote already, and both stay.
+            // Its replacement may already be a voter, in which case both remain voters.
             if cluster
                 .quorum
                 .iter()
@@ -189,7 +191,7 @@ impl Operator {
         }
         let brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
         let broker = *some_of(&brokers)?;
-        // It may be done although nobody says so.
+        // The request may take effect even without a response.
         self.leaving = Some(broker);
         let ask = ClusterAsk::Cordon {
             broker,
@@ -198,7 +200,7 @@ impl Operator {
         self.ask(ask, Fault::Decommission).await
     }
 
-    /// Strikes off whoever holds nothing and does not run.
+    /// Unregisters a stopped broker that has no replicas.
     async fn strike_off(&self, cluster: &ClusterDescription) -> Option<()> {
         let mut brokers = cluster.brokers.iter();
         let is_gone = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
@@ -242,10 +244,11 @@ impl Operator {
     }
 }
 
-/// Has the second of these replicas lead a partition, and then the first again, which leads now: what was under way in its first leadership
-/// meets the second.
+/// Moves a partition's leadership to the second of these replicas and back to the first, the
+/// current leader, so that operations from its previous leader epoch complete in the new one.
 pub(super) async fn toss(setting: &Setting, log: LogId, mut replicas: Vec<BrokerId>) -> Option<()> {
-    // Of a partition that moves, those that go would stay, and a broker that is to leave would find nobody to take over.
+    // Skip a partition that is being reassigned. Its outgoing replicas would stay, and a departing
+    // broker would have no replacement.
     if replicas.len() > REPLICAS {
         return None;
     }

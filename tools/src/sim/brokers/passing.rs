@@ -1,4 +1,5 @@
-//! Topics that come and go while somebody writes to them: who waits is told, and their files go.
+//! Creates and deletes topics while clients write to them. Waiting clients must get a response, and
+//! the topics' files must be removed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,19 +25,19 @@ pub(super) const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;
 const DELETE_TOPICS: i16 = 6;
 
-/// What a change of the cluster may take.
+/// The timeout for a cluster change.
 const CHANGE: Duration = Duration::from_secs(5);
 
-/// What an answer never takes on a connection that stays whole.
+/// An upper bound on the response time on an intact connection.
 pub(super) const UNANSWERED: Duration = Duration::from_secs(20);
 
-/// Batches under way to a topic that is about to go.
+/// The number of batches in flight to a topic that is about to be deleted.
 const UNDER_WAY: usize = 4;
 
-/// Who is not answered, for a person.
+/// The client's name in violation messages.
 const WRITER: &str = "who writes to a topic that is deleted";
 
-/// Creates a topic, unless it is there. Whether it is there now.
+/// Creates a topic unless it exists. Returns whether it exists now.
 pub(super) async fn create(
     client: &Client,
     name: &str,
@@ -71,7 +72,7 @@ pub(super) async fn create(
     }
 }
 
-/// One record of so many bytes, which nobody will read.
+/// Builds one record of `len` bytes that is never read.
 fn record(len: usize) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let none: [Header<'_>; 0] = [];
@@ -81,7 +82,7 @@ fn record(len: usize) -> BatchBuilder {
     builder
 }
 
-/// Sends such a record to a partition.
+/// Builds a Produce request with one such record.
 pub(super) fn batch((topic, partition): (&str, i32), acks: i16, len: usize) -> Request {
     let records = record(len).build(&BatchSpec::default());
     let records = records.expect("there is a record");
@@ -101,7 +102,8 @@ pub(super) fn batch((topic, partition): (&str, i32), acks: i16, len: usize) -> R
     request.into()
 }
 
-/// Creates a topic, writes to it by either protocol, and deletes it meanwhile, again and again until it is quiet.
+/// Repeatedly creates a topic and deletes it while writing to it over either protocol, until the
+/// quiet phase.
 pub(super) async fn come_and_go(setting: Setting) {
     let client = &setting.client;
     for number in 0.. {
@@ -112,7 +114,7 @@ pub(super) async fn come_and_go(setting: Setting) {
             }
             pause().await;
         }
-        // Until its leader has begun.
+        // Give the topic's leader time to start.
         pause().await;
         let writing = async {
             match random().is_multiple_of(2) {
@@ -134,7 +136,7 @@ pub(super) async fn come_and_go(setting: Setting) {
     }
 }
 
-/// Deletes a topic, if it is there. Whether it is gone, as far as one broker knows.
+/// Deletes a topic if it exists. Returns whether one broker reports it as gone.
 pub(super) async fn delete(client: &Client, name: &str) -> bool {
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
@@ -156,10 +158,11 @@ pub(super) async fn delete(client: &Client, name: &str) -> bool {
     }
 }
 
-/// Batches that a topic gets at most: a broker that did not know it yet may have said that it is gone.
+/// The maximum number of batches per topic. The topic may survive, because a broker that did not
+/// know it yet may have reported it as deleted.
 const MOST_BATCHES: usize = 200;
 
-/// Keeps several batches under way, until one is refused.
+/// Keeps several batches in flight until one is rejected.
 async fn write(setting: &Setting, name: &str) -> Option<()> {
     let (mut link, _) = setting.client.leader(name, 0).await?;
     let request = batch((name, 0), -1, 1);
@@ -178,7 +181,7 @@ async fn write(setting: &Setting, name: &str) -> Option<()> {
     Some(())
 }
 
-/// The same on a stream, where no timeout answers in the place of the partition.
+/// Like `write`, on a native stream, where no request timeout can mask a missing response.
 async fn write_natively(setting: &Setting, name: &str) -> Option<()> {
     let Leader { link, log, .. } = setting.client.native_leader(name, 0).await?;
     let acks = Acks::All;
@@ -192,7 +195,7 @@ async fn write_natively(setting: &Setting, name: &str) -> Option<()> {
     built.expect("there is a record");
     let (mut acks, mut under_way, mut sent) = (AckReader::new(rest), 0, 0);
     loop {
-        // A broker that reads no more has still to answer what it has read, or to end the stream.
+        // A broker that stops reading must still respond to what it has read, or end the stream.
         while under_way < UNDER_WAY && sent < MOST_BATCHES && send.write(&frame).await.is_ok() {
             (under_way, sent) = (under_way + 1, sent + 1);
         }
@@ -212,7 +215,7 @@ async fn write_natively(setting: &Setting, name: &str) -> Option<()> {
     }
 }
 
-/// Whether a machine has logs of these topics only, by their ids.
+/// Checks that a machine has logs only for these topic ids.
 pub(super) fn check_files(machine: &Machine, topics: &BTreeSet<String>) -> Result<(), Violation> {
     for (path, _) in machine.disk().files(Path::new("/data/logs")) {
         let log = path.parent().and_then(Path::file_name).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A producer of one partition, as those of Kafka's clients are: several batches under way, sent again in their order when something goes
-//! wrong.
+//! A Kafka producer for one partition. Like Kafka's clients, it keeps several batches in flight and
+//! resends them in order after an error.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,16 +23,16 @@ use crate::sim::trace::Violation;
 const PRODUCE: i16 = 9;
 const INIT_PRODUCER_ID: i16 = 4;
 
-/// Batches under way at most.
+/// The maximum number of batches in flight.
 const UNDER_WAY: usize = 5;
 
-/// Records of a batch at most.
+/// The maximum number of records in a batch.
 const RECORDS: u64 = 3;
 
-/// What the broker may take for a batch.
+/// The timeout in a Produce request.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What it never takes on a connection that stays whole, whatever goes wrong meanwhile.
+/// An upper bound on the response time on an intact connection, under any fault.
 const UNANSWERED: Duration = Duration::from_secs(20);
 
 struct Batch {
@@ -40,7 +40,7 @@ struct Batch {
     count: u64,
 }
 
-/// See the module's documentation.
+/// A producer for one partition that reports its acknowledgements to the ledger.
 pub(super) struct Producer {
     pub(super) setting: Setting,
     pub(super) number: u32,
@@ -48,7 +48,7 @@ pub(super) struct Producer {
     pub(super) is_idempotent: bool,
 }
 
-/// What a producer has to do next.
+/// A producer's next step.
 enum Next {
     Go,
     /// Find the leader again.
@@ -56,7 +56,7 @@ enum Next {
 }
 
 impl Producer {
-    /// Produces until it is quiet, and all of it is acknowledged.
+    /// Produces until the quiet phase has begun and all records are acknowledged.
     pub(super) async fn run(self) {
         let stamp = match self.is_idempotent {
             true => Some(self.introduce().await),
@@ -76,7 +76,7 @@ impl Producer {
             );
             let Setting { client, topic, .. } = &self.setting;
             match client.leader(topic, self.partition).await {
-                // As Kafka's clients do, it never goes back to who has led before.
+                // Like Kafka's clients, never return to a leader of an earlier epoch.
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
                     newest = epoch;
@@ -88,7 +88,8 @@ impl Producer {
         }
     }
 
-    /// Faults may have kept every batch from a partition, and its readers wait for one.
+    /// Whether the producer may stop. Faults may have blocked every batch, and the partition's
+    /// consumers wait for at least one.
     fn may_end(&self) -> bool {
         self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
     }
@@ -123,7 +124,7 @@ impl Producer {
         }
     }
 
-    /// Sends to one leader until something goes wrong.
+    /// Sends to one leader until an error occurs.
     async fn produce(
         &self,
         mut link: Link,
@@ -185,7 +186,8 @@ impl Producer {
         }
     }
 
-    /// Without a producer id what may have been stored is not sent again.
+    /// Drops a batch with an unknown outcome if the producer is not idempotent, so that it is not
+    /// duplicated.
     fn forget_if_unsure(&self, waiting: &mut VecDeque<Batch>) {
         if !self.is_idempotent {
             waiting.pop_front();
@@ -248,7 +250,8 @@ impl Producer {
         }
     }
 
-    /// Whether a batch is refused because the log has later ones of this producer, and retention has taken all it knew of this one.
+    /// Whether a batch was rejected because the log has later batches of this producer and
+    /// retention has deleted its state for this one.
     fn is_forgotten(&self, code: ErrorCode, outcome: &PartitionProduceResponse) -> bool {
         // "sequence 12 of producer 5000 does not follow 17"
         let words = outcome.error_message.iter().flat_map(|it| it.split(' '));
@@ -272,7 +275,7 @@ impl Producer {
     }
 }
 
-/// A batch that says who has sent its records.
+/// Builds a batch whose record values identify their producer and number.
 pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
@@ -285,7 +288,7 @@ pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -
     builder
 }
 
-/// Sends records to a partition; in a transaction where its id is given.
+/// Builds a Produce request for a partition. It is transactional if a transactional id is given.
 pub(super) fn request(
     setting: &Setting,
     partition: i32,

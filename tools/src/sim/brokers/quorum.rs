@@ -1,4 +1,5 @@
-//! Who votes on the metadata, and whether a cluster that is left alone has the members that it should have.
+//! Tracks the requested metadata voters, and checks that an undisturbed cluster converges to the
+//! expected membership.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,28 +7,28 @@ use std::collections::BTreeSet;
 use millrace_model::BrokerId;
 use millrace_wire::{BrokerMode, BrokerStanding, ClusterDescription};
 
-/// Voters that a cluster gives itself.
+/// The number of voters that a cluster maintains by default.
 const TARGET: usize = 3;
 
-/// What people have asked for.
+/// The operator's requests about the quorum.
 #[derive(Default)]
 pub(super) struct Wishes(RefCell<State>);
 
 #[derive(Default)]
 struct State {
-    /// Who was told not to vote, and may be kept from it.
+    /// The brokers that an operator asked to remove as voters, which may therefore stay non-voters.
     told_off: BTreeSet<BrokerId>,
-    /// Voters that there may be because somebody wanted them.
+    /// The number of voters that the operator's requests allow.
     wanted: usize,
 }
 
 impl Wishes {
-    /// The quorum begins with so many voters.
+    /// Records the initial number of voters.
     pub(super) fn begins(&self, voters: usize) {
         self.0.borrow_mut().wanted = voters.max(TARGET);
     }
 
-    /// Somebody asks that a broker votes, or votes no more.
+    /// Records a request to add or remove a voter.
     pub(super) fn asked(&self, broker: BrokerId, votes: bool) {
         let mut state = self.0.borrow_mut();
         match votes {
@@ -36,7 +37,7 @@ impl Wishes {
         }
     }
 
-    /// What is not yet as it must be in a cluster that is left alone.
+    /// Describes how the cluster differs from the state that it must converge to.
     pub(super) fn missing(&self, cluster: &ClusterDescription) -> Option<String> {
         let ClusterDescription {
             quorum,
@@ -61,7 +62,8 @@ impl Wishes {
         if let Some(leaver) = voters.iter().find(|id| !stays(**id)) {
             return Some(format!("broker {leaver} votes, and is to leave"));
         }
-        // Each topic that must have them has three replicas.
+        // Replicated topics have three replicas, so a broker can be drained only if three others
+        // remain.
         let staying = brokers.iter().filter(serves).filter(|it| !it.cordoned);
         if staying.clone().count() >= TARGET
             && let Some(full) = brokers.iter().find(|it| it.cordoned && it.replicas > 0)
@@ -75,12 +77,12 @@ impl Wishes {
         let could = staying
             .map(|it| it.info.id)
             .filter(|id| voters.contains(id) || !state.told_off.contains(id));
-        // Two are no better than one.
+        // Two voters tolerate no more failures than one.
         let least = match could.count().min(TARGET) {
             2 => 1,
             count => count,
         };
-        // One that was lost may come back while another takes its place.
+        // A lost voter may return while another replaces it.
         let is_well = (least..=state.wanted + 1).contains(&voters.len());
         (!is_well).then(|| format!("{voters:?} vote"))
     }

@@ -1,4 +1,5 @@
-//! Readers of committed records that begin anywhere, at any replica: all are handed the same.
+//! Reads committed records from any offset of any replica, and checks that all replicas return the
+//! same data.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::fetched::{FETCH, Fetched, Question, View, partition_of};
 use super::setting::Setting;
 use crate::sim::trace::Violation;
 
-/// Reads from any replica at any offset, for ever.
+/// Reads from random replicas at random offsets, forever.
 pub(super) async fn sample(setting: Setting, partitions: i32) {
     loop {
         let partition = i32::try_from(random() % 1_000).unwrap_or(0) % partitions;
@@ -40,7 +41,7 @@ pub(super) async fn compare(setting: Setting, partitions: i32) {
     }
 }
 
-/// Reads from every replica whatever nobody has asked to delete, and holds it against what others were handed.
+/// Reads all undeleted records from every replica and checks them against the ledger.
 pub(super) async fn read_kept(setting: Setting) {
     for partition in 0..setting.partitions {
         for broker in replicas_of(&setting, partition).await {
@@ -85,7 +86,7 @@ async fn read_replica(setting: &Setting, broker: SocketAddr, partition: i32) {
             (data.error_code == 0).then_some(data)
         };
         let Some(data) = asked.await else {
-            // The cluster balances itself meanwhile.
+            // The cluster may have rebalanced in the meantime.
             if !replicas_of(setting, partition).await.contains(&broker) {
                 return;
             }
@@ -127,7 +128,7 @@ async fn read_all(setting: &Setting, broker: SocketAddr, partition: i32) {
     }
 }
 
-/// Reads once, and says where to go on.
+/// Fetches once and returns the next offset.
 async fn look(setting: &Setting, link: &mut Link, partition: i32, from: u64) -> Option<u64> {
     let question = Question {
         topic: setting.topic,

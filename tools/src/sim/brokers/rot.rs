@@ -1,4 +1,5 @@
-//! A bit that turns in a log while its machine is down, and is turned back in the end: a replica must notice it, or not need it.
+//! Flips a bit in a log while its machine is down, and restores it at the end. The replica must
+//! detect the corruption or not need the data.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -9,19 +10,20 @@ use millrace_storage::disk::memory::MemoryDisk;
 use super::ledger::Ledger;
 use super::machine::Machine;
 
-/// See the module's documentation.
+/// A flipped bit in a segment file.
 pub(super) struct Rot {
     pub(super) machine: Rc<Machine>,
     path: PathBuf,
     byte: u64,
     bit: u8,
-    /// The byte's value since then.
+    /// The byte's value after the flip.
     value: Option<u8>,
 }
 
 impl Rot {
-    /// Turns a bit of something that became durable long ago, in a log of the topic with this id. `None`: there is no such thing,
-    /// or it may be the only copy of records that are not committed, which are then lost by design.
+    /// Flips a bit of long-durable data in a log of the topic with this id. Returns `None` if there
+    /// is no such data, or if it may be the only copy of uncommitted records, which would be lost
+    /// by design.
     pub(super) fn turn(
         machine: &Rc<Machine>,
         (topic, ledger): (&str, &Ledger),
@@ -37,7 +39,7 @@ impl Rot {
         };
         let mut files = disk.files(Path::new("/data"));
         files.retain(|(path, len)| *len > 0 && is_of_log(path));
-        // The last segment of a log holds its last write, damage of which looks like a torn one.
+        // Skip each log's last segment, because damage to the last write looks like a torn write.
         let is_last = |at: usize| {
             let log = |at: usize| files.get(at).and_then(|(path, _)| path.parent());
             log(at) != log(at + 1)
@@ -61,17 +63,17 @@ impl Rot {
         })
     }
 
-    /// Turns it back, while the machine is down. What was written anew since then is whole.
+    /// Restores the bit while the machine is down, unless the byte has been rewritten since.
     pub(super) fn turn_back(self) {
         let disk = self.machine.disk();
         if byte_at(&disk, &self.path, self.byte) == self.value {
-            // A log that was taken from the broker meanwhile has no such file any more.
+            // The file is gone if the log was moved off this broker in the meantime.
             let _ = disk.flip(&self.path, self.byte, self.bit);
         }
     }
 }
 
-/// Whether the batch is committed to which this byte of a segment belongs, or else the last one before it.
+/// Whether the batch that contains this byte, or else the last batch before it, is committed.
 fn is_committed(disk: &MemoryDisk, path: &Path, byte: u64, ledger: &Ledger) -> Option<bool> {
     let directory = path.parent()?.file_name()?.to_str()?;
     let (topic, partition) = directory.rsplit_once('-')?;

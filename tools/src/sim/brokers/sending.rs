@@ -1,4 +1,5 @@
-//! Batches of a transaction on their way to the leaders of several partitions at once, sent again in their order when something goes wrong.
+//! Sends a transaction's batches to the leaders of several partitions concurrently, resending them
+//! in order after an error.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,25 +13,25 @@ use super::producer::request;
 use super::setting::{Setting, TOPIC};
 use super::transactions::Name;
 
-/// What a broker never takes on a connection that stays whole.
+/// An upper bound on the response time on an intact connection.
 const UNANSWERED: Duration = Duration::from_secs(20);
 
-/// Records with the sequence of the first.
+/// A batch's records and base sequence.
 pub(super) struct Batch {
     pub(super) sequence: i32,
     pub(super) records: Vec<Sent>,
 }
 
-/// In whose transaction, and how, batches are sent.
+/// The transaction and protocol version with which batches are sent.
 pub(super) struct Terms<'a> {
     pub(super) transactional_id: &'a str,
-    /// That of a producer's first batch.
+    /// The stamp of the producer's first batch.
     pub(super) stamp: ProducerStamp,
     /// The version of Produce.
     pub(super) version: i16,
 }
 
-/// What is left to send to one partition.
+/// The unacknowledged batches for one partition.
 pub(super) struct Sending {
     pub(super) partition: i32,
     pub(super) batches: VecDeque<Batch>,
@@ -48,7 +49,7 @@ impl Sending {
         }
     }
 
-    /// Sends all that is left, unless that is done.
+    /// Sends all remaining batches, unless they are already in flight.
     pub(super) async fn send(&mut self, setting: &Setting, terms: &Terms<'_>) {
         if self.link.is_some() || self.batches.is_empty() {
             return;
@@ -73,10 +74,10 @@ impl Sending {
         self.link = Some(link);
     }
 
-    /// Hears what became of all that was sent. What is left is to be sent again.
+    /// Receives the responses for all sent batches. Any batches that remain must be resent.
     ///
     /// # Errors
-    /// The code of a refusal for good.
+    /// The code of a non-retriable error.
     pub(super) async fn hear(
         &mut self,
         setting: &Setting,

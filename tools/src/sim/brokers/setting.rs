@@ -1,4 +1,4 @@
-//! What all clients of a history share.
+//! The state shared by all clients of a history.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -16,33 +16,34 @@ use crate::sim::trace::Violation;
 /// The topic that clients use.
 pub(super) const TOPIC: &str = "orders";
 
-/// One that has no replicas but its leader, and one partition.
+/// A topic with one partition and a single replica.
 pub(super) const ALONE: &str = "alone";
 
-/// See the module's documentation.
+/// The clients' shared configuration and checkers.
 #[derive(Clone)]
 pub(super) struct Setting {
     pub(super) client: Client,
-    /// Where those write and read who know one topic only.
+    /// The topic for clients that use only one.
     pub(super) topic: &'static str,
-    /// What is known of this topic.
+    /// This topic's ledger.
     pub(super) ledger: Rc<Ledger>,
     pub(super) transactions: Rc<Transactions>,
     pub(super) groups: Rc<Groups>,
-    /// What people have asked of the quorum.
+    /// The operator's requests about the quorum.
     pub(super) wishes: Rc<Wishes>,
     pub(super) faults: Rc<RefCell<Faults>>,
-    /// How long the world has gone on, for comparing what different clients have seen.
+    /// The elapsed virtual time, for ordering the observations of different clients.
     pub(super) age: Rc<Cell<Duration>>,
-    /// Partitions of the topic that all write to.
+    /// The partition count of the main topic.
     pub(super) partitions: i32,
-    /// Nothing new is begun any more.
+    /// Whether the quiet phase has begun, in which clients start no new work.
     pub(super) is_quiet: Rc<Cell<bool>>,
-    /// A broker to which something is to happen at once: the moment lies between two steps that only a client can tell apart.
+    /// A broker that a fault must hit immediately, between two steps that only a client can
+    /// distinguish.
     pub(super) struck: Rc<Cell<Option<SocketAddr>>>,
-    /// Whether members of groups choose such moments.
+    /// Whether group members request such faults.
     pub(super) strikes_coordinators: bool,
-    /// Bytes by which a long record is longer than it need be.
+    /// The padding of a long record in bytes.
     pub(super) padding: usize,
     /// How many of the next records are long.
     pub(super) long_records: Rc<Cell<u64>>,
@@ -51,7 +52,7 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// The same around another topic.
+    /// Returns the same setting for another topic, with new checkers.
     pub(super) fn around(&self, topic: &'static str) -> Self {
         Self {
             topic,
@@ -61,7 +62,7 @@ impl Setting {
         }
     }
 
-    /// Bytes by which the next record is longer than it need be.
+    /// Returns the padding for the next record in bytes.
     pub(super) fn next_padding(&self) -> usize {
         let left = self.long_records.get();
         self.long_records.set(left.saturating_sub(1));
@@ -72,7 +73,8 @@ impl Setting {
         self.ledger.note(result);
     }
 
-    /// A client has no answer, after a time in which there must be one unless the connection is lost.
+    /// Handles a missing response after a timeout. This is a violation unless the connection was
+    /// lost.
     pub(super) fn unanswered(&self, why: NoAnswer, who: &str) {
         if why == NoAnswer::Silence {
             let violation = format!("{who} is not answered, and its connection is whole");

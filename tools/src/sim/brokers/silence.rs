@@ -1,5 +1,5 @@
-//! Brokers that nobody uses have next to nothing to do: an alarm that rings for nothing, or a task that asks again and again, is found by
-//! the number of its steps.
+//! Checks that unused brokers are nearly idle. Counting task polls exposes spurious timers and busy
+//! loops.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use millrace_runtime::simulated::ProcessId;
 use super::history::{CLIENTS, History};
 use crate::sim::trace::{Violation, ensure};
 
-/// What is under way when the last client goes comes to its end within this.
+/// The time for work in progress to finish after the last client stops.
 const SETTLES: Duration = Duration::from_secs(2);
 
-/// How long brokers are listened to.
+/// The duration of the measurement.
 const LISTENS: Duration = Duration::from_secs(2);
 
-/// Steps of one broker in a second, at most.
+/// The maximum task polls per broker per second.
 const MOST_STEPS: u64 = 2_000;
 
 impl History {
-    /// Ends all clients, and looks whether brokers are silent.
+    /// Stops all clients and checks that the brokers are idle.
     pub(super) fn check_silence(&self) -> Result<(), Violation> {
         for client in CLIENTS..=self.last_client() {
             self.world.end(ProcessId(client));

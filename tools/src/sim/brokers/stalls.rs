@@ -23,7 +23,7 @@ use super::setting::Setting;
 use super::steady_transactions;
 use crate::sim::trace::{Violation, ensure};
 
-/// Before the fault, and after the cluster has recovered.
+/// The fault-free time before the fault and after the cluster has recovered.
 const HEALTHY: Duration = Duration::from_secs(2);
 
 /// How long a fault lasts.
@@ -50,10 +50,11 @@ const RECORD_LEN: usize = 8 << 10;
 /// Enough for several coordinators.
 const TRANSACTORS: u32 = 6;
 
-/// A whole transaction may wait this much longer than a record: a marker whose fate is unknown is sent again after a pause.
+/// A whole transaction may wait this much longer than a record, because a marker with an unknown
+/// outcome is resent after a backoff.
 const TRANSACTION_EXTRA: Duration = Duration::from_secs(2);
 
-/// What a history tries.
+/// The scenario of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trial {
     QuietPeriod,
@@ -79,7 +80,7 @@ impl Trial {
         Self::LongAbsence,
     ];
 
-    /// These take turns after [`Self::ALL`], with transactions that span all brokers.
+    /// Trials that take turns after [`Self::ALL`], with transactions that span all brokers.
     const IN_TRANSACTIONS: [Self; 4] =
         [Self::CutLink, Self::HungDisk, Self::FullDisk, Self::CutOff];
 
@@ -92,7 +93,7 @@ impl Trial {
         }
     }
 
-    /// The longest wait of a producer.
+    /// Returns the longest allowed wait of a producer.
     fn bound(self) -> Duration {
         Duration::from_secs(match self {
             Self::HungDisk => 5,
@@ -101,16 +102,17 @@ impl Trial {
         })
     }
 
-    /// Whether a broker is worse off than the others. If none is, no in-sync set may shrink and no record be sent twice.
+    /// Whether the fault singles out one broker. If not, no ISR may shrink and no record may be
+    /// sent twice.
     fn has_victim(self) -> bool {
         !matches!(self, Self::QuietPeriod | Self::AllDisksSlow)
     }
 }
 
-/// What the producers have seen.
+/// The producers' observations.
 #[derive(Default)]
 struct Producers {
-    /// Of each record: the age of the world when it was first sent, and how long it waited.
+    /// For each record: the virtual time when it was first sent, and how long it waited.
     waits: RefCell<Vec<(Duration, Option<Duration>)>>,
     /// Records that were sent again, which stores them twice if the first attempt was appended.
     retries: Cell<u64>,
@@ -230,7 +232,8 @@ impl History {
         let fault = match trial {
             Trial::QuietPeriod => {
                 producers.are_paused.set(true);
-                // So that a leader often has the next record some time before its followers.
+                // Slow the disks, so that a leader often has the next record some time before its
+                // followers.
                 slow_down_all(Duration::from_millis(15));
                 Fault::QuietPeriod
             }
@@ -273,7 +276,7 @@ impl History {
         }
     }
 
-    /// Lets time pass, and counts how often each in-sync set shrinks.
+    /// Advances time and counts how often each ISR shrinks.
     fn watch(&self, time: Duration, sets: &mut InSyncSets) -> Result<(), Violation> {
         let end = self.world.age() + time;
         while self.world.age() < end {
@@ -294,14 +297,15 @@ impl History {
 }
 
 impl Producers {
-    /// Counts a wait from now, at this age of the world, until the result is called.
+    /// Starts timing a wait at virtual time `age`. Calling the returned closure ends it.
     fn begin(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
         let (sent, place, all) = (now(), self.waits.borrow().len(), Rc::clone(self));
         self.waits.borrow_mut().push((age, None));
         move || all.waits.borrow_mut()[place].1 = Some(elapsed(sent))
     }
 
-    /// The waits of the records that were first sent in this span, the shortest first. One that still waits counts until `now`.
+    /// Returns the waits of the records first sent in this span, shortest first. An unfinished wait
+    /// counts until `now`.
     fn waits_in(&self, span: std::ops::Range<Duration>, now: Duration) -> Vec<Duration> {
         let all = self.waits.borrow();
         let sent = all.iter().filter(|(at, _)| span.contains(at));
@@ -328,7 +332,7 @@ async fn produce(setting: Setting, partition: i32, producers: Rc<Producers>) {
     }
 }
 
-/// One attempt. The connection is kept for as long as its broker names itself as the leader.
+/// Makes one attempt. The connection is kept as long as its broker reports itself as the leader.
 async fn send(setting: &Setting, partition: i32, kept: &mut Option<Link>) -> Option<()> {
     let mut link = match kept.take() {
         Some(link) => link,

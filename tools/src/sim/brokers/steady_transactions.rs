@@ -19,7 +19,8 @@ const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
 const END: i16 = 5;
 
-/// Calls `begins` before each transaction, and what that returns after the commit.
+/// Runs transactions forever. Calls `begins` before each one, and the closure that it returns after
+/// the commit.
 pub(super) async fn run<Done: FnOnce()>(
     setting: Setting,
     producer: u32,

@@ -1,5 +1,5 @@
-//! What brokers tell of the cluster, and whether they agree: one leader in an epoch, one controller in a term, one metadata for each of its
-//! records, no producer id twice.
+//! Checks that brokers agree about the cluster: one leader per epoch, one controller per term,
+//! identical metadata at each metadata log position, and no duplicate producer ids.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +11,10 @@ use millrace_wire::{ClusterDescription, MetadataCopy};
 
 use crate::sim::trace::{Violation, ensure};
 
-/// See the module's documentation.
+/// The checker for what brokers report about the cluster.
 #[derive(Default)]
 pub(super) struct Told {
-    /// How long the world has gone on.
+    /// The elapsed virtual time.
     age: Rc<Cell<Duration>>,
     state: RefCell<State>,
     violation: RefCell<Option<Violation>>,
@@ -22,11 +22,11 @@ pub(super) struct Told {
 
 #[derive(Default)]
 struct State {
-    /// Who leads a partition, by its topic, number and leader epoch, and when that was heard first.
+    /// The leader and the time it was first reported, by topic, partition and leader epoch.
     leaders: BTreeMap<(String, i32, i32), (i32, Duration)>,
-    /// Who leads the quorum of the metadata, by term.
+    /// The metadata quorum's leader, by term.
     controllers: BTreeMap<u64, u32>,
-    /// Stands for the metadata as of a record.
+    /// The metadata's fingerprint after each metadata record.
     fingerprints: BTreeMap<u64, u64>,
     producer_ids: BTreeSet<i64>,
 }
@@ -39,7 +39,8 @@ impl Told {
         }
     }
 
-    /// Whether somebody had heard by then that a partition of a topic is led in a later epoch.
+    /// Whether a client had learned, by the time `by`, of a later leader epoch for a partition of
+    /// the topic.
     pub(super) fn is_led_later(&self, topic: &str, epoch: i32, by: Duration) -> bool {
         let state = self.state.borrow();
         let mut leaders = state.leaders.iter();
@@ -56,7 +57,7 @@ impl Told {
         }
     }
 
-    /// A broker says who leads what.
+    /// Checks the leaders in a Metadata response.
     pub(super) fn metadata(&self, told: &MetadataResponse) {
         for topic in &told.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -67,7 +68,7 @@ impl Told {
         }
     }
 
-    /// A broker leads a partition in an epoch.
+    /// Checks a report that `leader` leads a partition in an epoch.
     pub(super) fn leads(&self, topic: &str, (partition, epoch): (i32, i32), leader: i32) {
         let key = (topic.to_owned(), partition, epoch);
         let heard = (leader, self.age.get());
@@ -80,7 +81,7 @@ impl Told {
         });
     }
 
-    /// A broker describes the cluster.
+    /// Checks the controller in a cluster description.
     pub(super) fn described(&self, told: &ClusterDescription) {
         let Some(controller) = told.controller else {
             return;
@@ -96,7 +97,7 @@ impl Told {
         });
     }
 
-    /// A broker compares the copies of the metadata.
+    /// Checks the fingerprints of the metadata copies.
     pub(super) fn compared(&self, copies: &[MetadataCopy]) {
         let mut state = self.state.borrow_mut();
         for copy in copies {
@@ -115,7 +116,7 @@ impl Told {
         }
     }
 
-    /// Somebody was given a new producer id.
+    /// Checks that a newly assigned producer id is unique.
     pub(super) fn producer_id(&self, id: i64) {
         let is_new = self.state.borrow_mut().producer_ids.insert(id);
         self.note(new_id(id, is_new));

@@ -1,4 +1,4 @@
-//! What many histories come to.
+//! Runs many histories and sums their results.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -7,12 +7,12 @@ use super::history::{Load, Summary, run_history};
 use crate::sim::Failure;
 use crate::sim::runner::each_seed;
 
-/// What many histories have to say together.
+/// The combined results of many histories.
 #[derive(Clone, Debug, Default)]
 pub struct Total {
-    /// How many.
+    /// The number of histories.
     pub histories: u64,
-    /// All together.
+    /// The sum of their summaries.
     pub sum: Summary,
 }
 
@@ -48,11 +48,11 @@ impl Total {
     }
 }
 
-/// Runs the histories of `histories` seeds from `first` on, on `jobs` threads, and calls `done` after each. Stops at
-/// the first failure.
+/// Runs `histories` consecutive seeds from `first` on `jobs` threads, calling `done` after each.
+/// Stops at the first failure.
 ///
 /// # Errors
-/// The failure with the lowest seed of those that were seen.
+/// The failure with the lowest seed among those observed.
 pub fn run_many(
     load: Load,
     first: u64,

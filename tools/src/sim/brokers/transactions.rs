@@ -1,10 +1,13 @@
-//! What is known of transactions by what their producers did and were told, and whether what readers are handed fits.
+//! Checks what consumers receive against the transactions that producers ran and the responses they
+//! got.
 //!
-//! - Readers of committed records are handed all of a committed transaction, once, and nothing of any other.
-//! - They are not handed anything before its marker is committed.
-//! - Whoever reads, wherever it begins, and from whichever replica, is handed the same.
-//! - A group's offset stands where the last committed transaction has put it: records and offsets stand or fall together.
-//! - Nobody is given the producer id and epoch of another one, and no epoch goes back.
+//! - A `read_committed` consumer receives every record of a committed transaction once, and none of
+//!   any other transaction.
+//! - It receives no record before the transaction's marker is committed.
+//! - Every consumer receives the same records, from any start offset and any replica.
+//! - A group's offset is that of the last committed transaction: records and offsets commit or
+//!   abort together.
+//! - No producer id and epoch is assigned twice, and no epoch decreases.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +16,14 @@ use super::fetched::{Fetched, Taken, View};
 use super::ledger::{Ledger, Sent};
 use crate::sim::trace::{Violation, ensure};
 
-/// Producers with transactions have numbers from here on.
+/// The first producer number for transactional producers.
 pub(super) const FIRST_PRODUCER: u32 = 100;
 
-/// Records of one transaction at most: the number of a record names its transaction.
+/// The maximum number of records per transaction, so that a record's number identifies its
+/// transaction.
 const RECORDS: u64 = 1_000;
 
-/// A transaction: its producer, and its number among those of that.
+/// A transaction's identity: its producer and its number in that producer's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) producer: u32,
@@ -27,7 +31,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    /// That of a record; none of what is in no transaction.
+    /// Returns a record's transaction, or `None` if the record is not transactional.
     fn of(sent: Sent) -> Option<Self> {
         (sent.producer >= FIRST_PRODUCER).then_some(Self {
             producer: sent.producer,
@@ -35,7 +39,7 @@ impl Name {
         })
     }
 
-    /// One of its records.
+    /// Returns the transaction's record with index `at`.
     pub(super) fn record(self, at: u64) -> Sent {
         assert!(at < RECORDS, "transactions are short");
         Sent {
@@ -45,12 +49,12 @@ impl Name {
     }
 }
 
-/// What its producer knows of the end of a transaction.
+/// A transaction's outcome as known to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Nobody has asked for it to be committed.
+    /// No commit has been requested.
     Open,
-    /// That was asked for, and the answer is not known.
+    /// A commit was requested, and the result is unknown.
     Asked,
     Committed,
     Aborted,
@@ -63,18 +67,19 @@ struct Transaction {
     has_offset: bool,
 }
 
-/// What readers of one partition were handed.
+/// The records that consumers received from one partition.
 #[derive(Default)]
 struct Partition {
-    /// To a reader of committed records, and the high watermark that it was told with each.
+    /// The records that the `read_committed` consumer received, each with the high watermark of its
+    /// response.
     committed: BTreeMap<u64, (Taken, u64)>,
-    /// So far it has come.
+    /// That consumer's position.
     end: u64,
-    /// The ends of transactions, as who reads all records finds them, and the producer's id.
+    /// The producer id of the marker at each offset, as seen by the `read_uncommitted` consumer.
     markers: BTreeMap<u64, i64>,
 }
 
-/// See the module's documentation.
+/// The checker for transactions.
 #[derive(Default)]
 pub(super) struct Transactions {
     known: RefCell<BTreeMap<Name, Transaction>>,
@@ -92,22 +97,22 @@ impl Transactions {
         }))
     }
 
-    /// A record is acknowledged.
+    /// Records that a record was acknowledged.
     pub(super) fn stored(&self, name: Name, partition: i32, sent: Sent) {
         self.of(name, |known| known.records.insert((partition, sent)));
     }
 
-    /// The number of the transaction is to become its group's offset.
+    /// Records that the transaction commits its number as its group's offset.
     pub(super) fn has_offset(&self, name: Name) {
         self.of(name, |known| known.has_offset = true);
     }
 
-    /// From now on it may be committed.
+    /// Records a commit request. From now on the transaction may be committed.
     pub(super) fn asks_to_commit(&self, name: Name) {
         self.of(name, |known| known.fate = Fate::Asked);
     }
 
-    /// Its producer was told that it is committed, or that it will not be.
+    /// Records the outcome that was reported to the producer.
     pub(super) fn ended(&self, name: Name, is_committed: bool) {
         self.of(name, |known| {
             known.fate = match is_committed {
@@ -117,7 +122,7 @@ impl Transactions {
         });
     }
 
-    /// A producer was given this id and epoch.
+    /// Checks a newly assigned producer id and epoch.
     pub(super) fn given(&self, id: i64, epoch: i16) -> Result<(), Violation> {
         let mut identities = self.identities.borrow_mut();
         let last = identities.range((id, i16::MIN)..=(id, i16::MAX)).last();
@@ -131,7 +136,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// A producer's group was told its offset while no transaction of the producer was open.
+    /// Checks the offset fetched for a producer's group while the producer had no open transaction.
     pub(super) fn found_offset(&self, producer: u32, offset: i64) -> Result<(), Violation> {
         let all = |number| Name { producer, number };
         let mut known = self.known.borrow_mut();
@@ -156,7 +161,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// A consumer takes what it was handed.
+    /// Checks and records the contents of a consumer's Fetch response.
     pub(super) fn take(
         &self,
         partition: i32,
@@ -185,13 +190,13 @@ impl Transactions {
         Ok(())
     }
 
-    /// So far the reader of committed records has come.
+    /// Returns the position of the `read_committed` consumer.
     pub(super) fn end(&self, partition: i32) -> u64 {
         let partitions = self.partitions.borrow();
         partitions.get(&partition).map_or(0, |known| known.end)
     }
 
-    /// Another one has begun `from` this offset on.
+    /// Compares another consumer's fetch at `from` with what the first one received.
     pub(super) fn compare(
         &self,
         partition: i32,
@@ -229,14 +234,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// How many with records are committed, as their producers know.
+    /// Returns the number of non-empty transactions that their producers know to be committed.
     pub(super) fn committed(&self) -> u64 {
         let known = self.known.borrow();
         let committed = known.values().filter(|it| it.fate == Fate::Committed);
         committed.filter(|it| !it.records.is_empty()).count() as u64
     }
 
-    /// Looks at all of them after everything was read.
+    /// Audits all transactions after everything has been read.
     pub(super) fn audit(&self, ledger: &Ledger) -> Result<(), Violation> {
         let partitions = self.partitions.borrow();
         let mut seen: BTreeMap<Name, BTreeSet<(i32, Sent)>> = BTreeMap::new();
@@ -283,7 +288,8 @@ impl Transactions {
 }
 
 impl Partition {
-    /// Whoever was handed records of a transaction was told a high watermark above its marker.
+    /// Checks that transactional records were returned only with a high watermark above their
+    /// marker.
     fn check_markers(&self, partition: i32) -> Result<(), Violation> {
         for (offset, (taken, high_watermark)) in &self.committed {
             if Name::of(taken.sent).is_none() {

@@ -1,6 +1,7 @@
-//! A producer with a transactional id, as those of Kafka's clients are, in either flow. It writes to several partitions and moves the offset
-//! of a group, commits, aborts, takes too long, dies in the middle, and comes back under the same id. Now and then it has the broker that
-//! has just answered it fail at once: what was promised by then has to hold.
+//! A transactional producer that behaves like Kafka's clients, with either protocol version. It
+//! writes to several partitions and commits a group's offset. It commits, aborts, times out,
+//! crashes mid-transaction, and returns under the same transactional id. Occasionally it triggers a
+//! fault in the broker that has just responded, whose guarantees must still hold.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,22 +30,22 @@ const ADD_OFFSETS: i16 = 3;
 const OFFSET_COMMIT: i16 = 7;
 const OFFSET_FETCH: i16 = 7;
 
-/// What a transaction may take, and up to so much more.
+/// The minimum transaction timeout, and the maximum random addition to it.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 const LONGER_MS: u64 = 2_000;
 
-/// The longest pause within a transaction that is to be committed in time.
+/// The longest pause within a transaction that is meant to commit in time.
 const PAUSE_MS: u64 = 1_000;
 
-/// Wall clocks differ by so much at most, and a coordinator's successor goes by its own.
+/// The maximum skew between wall clocks. A new coordinator measures timeouts with its own clock.
 const CLOCKS: Duration = Duration::from_millis(1_500);
 
-/// What partitions and groups join, and what a transaction's end does to the epoch.
+/// The transaction protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// The producer adds them, and keeps its epoch.
+    /// The producer adds partitions and groups explicitly, and keeps its epoch.
     Tv1,
-    /// They join by themselves, and each transaction has an epoch.
+    /// Partitions and groups are added implicitly, and each transaction has its own epoch.
     Tv2,
 }
 
@@ -71,16 +72,16 @@ impl Flow {
     }
 }
 
-/// What a producer has in mind with a transaction.
+/// How the producer intends to end a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     Commit,
     Abort,
-    /// To commit it too late.
+    /// Commit too late.
     Linger,
-    /// To die while batches are on their way.
+    /// Crash while batches are in flight.
     Die,
-    /// To die as soon as it has asked for the commit.
+    /// Crash right after requesting the commit.
     CommitAndDie,
 }
 
@@ -96,11 +97,11 @@ impl Plan {
     }
 }
 
-/// What a producer does after a transaction.
+/// The producer's next step after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum After {
     GoesOn,
-    /// It takes the id over from itself.
+    /// The producer reinitializes its transactional id, fencing its previous instance.
     BeginsAnew,
 }
 
@@ -111,7 +112,7 @@ struct Identity {
     epoch: i16,
 }
 
-/// See the module's documentation.
+/// A transactional producer that reports its transactions to the checker.
 pub(super) struct Transactor {
     setting: Setting,
     partitions: i32,
@@ -126,7 +127,7 @@ pub(super) struct Transactor {
     sequences: BTreeMap<i32, i32>,
     /// The number of the next transaction.
     next: u64,
-    /// Who had the id before and does not know that it has it no more, and the sequence that it goes on with.
+    /// The fenced previous instance of this producer, and its next sequence.
     ghost: Option<(Identity, i32)>,
 }
 
@@ -150,7 +151,7 @@ impl Transactor {
         }
     }
 
-    /// Goes from one transaction to the next until it is quiet. What it has left open by then is aborted for it.
+    /// Runs transactions until the quiet phase. The coordinator aborts any that is left open.
     pub(super) async fn run(mut self) {
         while !self.setting.is_quiet.get() {
             let sequence = self.sequences.get(&0).copied().unwrap_or(0);
@@ -177,7 +178,7 @@ impl Transactor {
         self.setting.note(Err(Violation(what)));
     }
 
-    /// Takes the id over from whoever has it, or goes on as who has.
+    /// Initializes the transactional id, either as a new instance or as the producer `before`.
     async fn begin(&mut self, before: Identity) {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
@@ -233,7 +234,7 @@ impl Transactor {
         self.end(name, plan != Plan::Abort, begun).await
     }
 
-    /// Waits in the middle of a transaction: until its time is over, if that is the plan.
+    /// Pauses in the middle of a transaction, until after its timeout if that is the plan.
     async fn linger(&self, plan: Plan) {
         if plan == Plan::Linger && random().is_multiple_of(2) {
             sleep(self.timeout + Duration::from_millis(random() % LONGER_MS)).await;
@@ -242,7 +243,8 @@ impl Transactor {
         }
     }
 
-    /// Sometimes the broker that has just done something fails before anybody else may know of it.
+    /// Occasionally requests an immediate fault in the broker that has just acted, before other
+    /// brokers may know of the action.
     async fn strike(&self, broker: Option<SocketAddr>) {
         if random().is_multiple_of(16) {
             sleep(Duration::from_micros(random() % 3_000)).await;
@@ -259,7 +261,8 @@ impl Transactor {
         }
     }
 
-    /// Nobody else has the id, so what is refused for good was aborted for its time.
+    /// Checks that a fatal error is explained by the transaction's timeout, because no other
+    /// producer uses the id.
     fn excuse(&self, code: ErrorCode, age: Duration) {
         if age + CLOCKS < self.timeout {
             let timeout = self.timeout;
@@ -269,7 +272,8 @@ impl Transactor {
         }
     }
 
-    /// Aborts what cannot be committed. Where batches may have arrived or not, only a new epoch has sequences that are known.
+    /// Aborts a transaction that cannot be committed. If batches may or may not have arrived, only
+    /// a new epoch restores known sequences.
     async fn recover(&mut self, name: Name, begun: Instant) -> After {
         let after = self.end(name, false, begun).await;
         if after == After::GoesOn && self.flow == Flow::Tv1 {
@@ -292,7 +296,7 @@ impl Transactor {
         let is_done = code == ErrorCode::None;
         self.setting.transactions.ended(name, is_done && commits);
         if !is_done {
-            // Its time may have passed while nobody answered.
+            // The transaction may have timed out while the coordinator was unreachable.
             self.excuse(code, elapsed(begun));
             return After::BeginsAnew;
         }
@@ -314,7 +318,8 @@ impl Transactor {
         }
     }
 
-    /// Writes in one or two rounds, and moves the group's offset before one of them, behind them, or not at all.
+    /// Writes in one or two rounds, and commits the group's offset before one of them, after them,
+    /// or not at all.
     async fn write(&mut self, name: Name, plan: Plan) -> Result<(), ErrorCode> {
         let (rounds, offset_at) = (1 + random() % 2, random() % 4);
         let mut record = 0;
@@ -389,7 +394,7 @@ impl Transactor {
         done(self.coordinator.ask(ADD_PARTITIONS, request).await)
     }
 
-    /// The group's offset is the number of the last transaction that was committed with one.
+    /// Commits the transaction's number as the group's offset, within the transaction.
     async fn commit_offset(&mut self, name: Name) -> Result<(), ErrorCode> {
         let Identity { id, epoch } = self.identity;
         if self.flow == Flow::Tv1 {
@@ -425,8 +430,8 @@ impl Transactor {
         Ok(())
     }
 
-    /// Moves the group's offset outside of the transaction, which overtakes what is pending in it. This has a number as well, and is
-    /// committed.
+    /// Commits a group offset outside the transaction, superseding the pending one. The checker
+    /// treats it as a committed transaction with its own number.
     async fn commit_beside(&mut self) {
         let name = self.next_name();
         let request = OffsetCommitRequest {
@@ -449,7 +454,7 @@ impl Transactor {
         }
     }
 
-    /// Where the group stands once nothing is pending.
+    /// Fetches and checks the group's stable offset.
     async fn look_at_offset(&mut self) {
         let request = OffsetFetchRequest {
             group_id: self.id.clone(),
@@ -471,7 +476,7 @@ impl Transactor {
         }
     }
 
-    /// Who had the id before goes on as if nothing had been, and is refused.
+    /// Acts as the fenced previous instance, and checks that its requests are rejected.
     async fn haunt(&mut self) {
         let Some((before, sequence)) = self.ghost.take() else {
             return;

@@ -1,4 +1,4 @@
-//! Asks leaders where a partition ends.
+//! Queries partition leaders for their end offsets.
 
 use std::time::Duration;
 
@@ -14,27 +14,28 @@ use super::setting::Setting;
 const LIST_OFFSETS: i16 = 6;
 const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
 
-/// How often a leader is asked before somebody else is asked who leads.
+/// The number of queries to a leader before the metadata is refreshed.
 const QUESTIONS: u32 = 8;
 
-/// Stands for the end.
+/// The ListOffsets timestamp for the end offset.
 const LATEST: i64 = -1;
 
-/// Stands for the start.
+/// The ListOffsets timestamp for the log start offset.
 pub(super) const EARLIEST: i64 = -2;
 
-/// See the module's documentation.
+/// A client that polls one partition's end offset and reports it to the ledger.
 pub(super) struct Watcher {
     pub(super) setting: Setting,
     pub(super) partition: i32,
 }
 
 impl Watcher {
-    /// Asks for ever.
+    /// Polls forever.
     pub(super) async fn run(self) {
         loop {
             match self.meet().await {
-                // Who refuses has a successor, whose first moments matter most.
+                // An error indicates a new leader, whose first moments matter most, so look for it
+                // immediately.
                 Some((link, epoch)) => drop(self.watch(link, epoch).await),
                 None => self.rest().await,
             }
@@ -46,7 +47,8 @@ impl Watcher {
         sleep(Duration::from_millis(random() % longest)).await;
     }
 
-    /// Finds the leader, and asks in one breath where its epoch begins and where the partition ends.
+    /// Finds the leader and pipelines two requests: for the start of its epoch and for the
+    /// partition's end offset.
     async fn meet(&self) -> Option<(Link, i32)> {
         let Self { setting, partition } = self;
         let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
@@ -91,7 +93,7 @@ impl Watcher {
         self.setting.ledger.commits_to(self.partition, epoch, end);
     }
 
-    /// An epoch begins where those before it end.
+    /// Builds a request for the end of the previous epoch, which is the start of `epoch`.
     fn start_of(&self, epoch: i32) -> OffsetForLeaderEpochRequest {
         OffsetForLeaderEpochRequest {
             replica_id: -1,
@@ -107,7 +109,7 @@ impl Watcher {
     }
 }
 
-/// Asks who leads a partition in an epoch where it starts or ends.
+/// Queries a partition's start or end offset from the leader of an epoch.
 pub(super) async fn offset_at(
     link: &mut Link,
     topic: &str,

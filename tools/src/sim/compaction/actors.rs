@@ -1,4 +1,4 @@
-//! Who works on the log: producers, readers, an administrator, and the compaction.
+//! The actors of a compaction history: producers, readers, an administrator and the compactor.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -20,10 +20,10 @@ use crate::sim::frames::batch_of;
 use crate::sim::trace::{Violation, ensure};
 use crate::sim::world::{Allowed, World, trace};
 
-/// Different keys.
+/// The number of distinct keys.
 const KEYS: u64 = 12;
 
-/// Appends that are tried before a log without faults is said not to heal.
+/// The number of appends to attempt before concluding that a fault-free log does not recover.
 const HEALING_ATTEMPTS: u32 = 60;
 
 /// The open log with its model.
@@ -36,12 +36,12 @@ pub(super) struct Subject {
     pub(super) settings: Rc<TopicSettings>,
     pub(super) epoch: LeaderEpoch,
     pub(super) tasks: LocalTasks,
-    /// A truncation is under way.
+    /// Whether a truncation is in progress.
     pub(super) closed: Rc<Cell<bool>>,
 }
 
 impl Subject {
-    /// Appends `batches` batches of a few records, at times as an idempotent producer.
+    /// Appends `batches` batches of a few records, some of them as an idempotent producer.
     pub(super) async fn produce(self, batches: u64) -> Result<(), Violation> {
         for _ in 0..batches {
             self.world.pause().await;
@@ -52,7 +52,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Appends one batch. Whether the log took it.
+    /// Appends one batch. Returns whether the log accepted it.
     fn append(&self) -> Result<bool, Violation> {
         self.observe()?;
         let last = self
@@ -143,7 +143,7 @@ impl Subject {
         frame.freeze()
     }
 
-    /// Reads `times` times from random places on.
+    /// Reads from `times` random offsets.
     pub(super) async fn read(self, times: u64) -> Result<(), Violation> {
         for _ in 0..times {
             self.world.pause().await;
@@ -158,7 +158,8 @@ impl Subject {
         Ok(())
     }
 
-    /// One read and its checks. Where to go on, unless that is the end, or the log was changed meanwhile.
+    /// Performs and checks one read. Returns the next offset, or `None` at the end or if the log
+    /// changed in the meantime.
     async fn piece(&self, from: u64) -> Result<Option<u64>, Violation> {
         self.observe()?;
         let (end, cuts) = (self.log.readable_end(), self.ledger.borrow().cuts());
@@ -209,7 +210,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Compacts `times` times, each time up to a random place, with some memory.
+    /// Runs `times` compaction passes, each with a random upper bound and memory limit.
     pub(super) async fn compact(self, times: u64) -> Result<(), Violation> {
         for _ in 0..times {
             for _ in 0..self.world.below(10) {
@@ -263,7 +264,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Takes away what compaction was not allowed to know, or a part of it.
+    /// Truncates some or all of the records that compaction was not allowed to use.
     async fn truncate(&self) -> Result<(), Violation> {
         self.observe()?;
         if self.closed.replace(true) {
@@ -283,12 +284,14 @@ impl Subject {
             let end = self.log.accepted_end().0;
             ensure!(end == to, "truncated to {to}, ends at {end}");
         }
-        // A truncation that failed may have happened; then the log is latched, and nobody goes on.
+        // A failed truncation may still have taken effect. The log is then latched, and all actors
+        // stop.
         self.closed.set(truncated.is_err());
         self.changed(truncated)
     }
 
-    /// Finds out which of the batches that may have survived have. False if the disk does not let it.
+    /// Determines which of the uncertain batches survived. Returns `false` if a disk error prevents
+    /// it.
     pub(super) async fn check_reopened(&self) -> Result<bool, Violation> {
         let end = self.log.accepted_end();
         let mut at = self.ledger.borrow_mut().reopened(end.0)?;
@@ -308,7 +311,8 @@ impl Subject {
         Ok(true)
     }
 
-    /// The end of a calm life: all can be read; and in the last one appended and compacted, too.
+    /// Ends a life without a crash by checking that everything is readable and compactable. In the
+    /// last life, an append must also succeed.
     pub(super) async fn settle(&self, is_last: bool) -> Result<(), Violation> {
         if is_last {
             let mut attempts = 0..HEALING_ATTEMPTS;
@@ -326,7 +330,7 @@ impl Subject {
         self.read_all().await
     }
 
-    /// Holds what the log shows against the ledger.
+    /// Checks the log's positions against the ledger.
     fn observe(&self) -> Result<(), Violation> {
         if self.closed.get() {
             return Ok(());

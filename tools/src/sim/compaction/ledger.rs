@@ -1,5 +1,6 @@
-//! What a compacted log must hold. The checker is told every batch that the log accepted and every pass of compaction that was
-//! begun, and says of all that a reader gets whether it may look so, and whether what is missing may be missing.
+//! The checker's model of a compacted log. It records every accepted batch and every compaction
+//! pass that was started, and checks that all data read is valid and that every missing record was
+//! allowed to be removed.
 
 use std::collections::BTreeMap;
 
@@ -19,29 +20,29 @@ pub(super) struct Batch {
     pub(super) sequence: Option<i32>,
 }
 
-/// A pass that was begun.
+/// A compaction pass that was started.
 #[derive(Clone, Copy, Debug)]
 struct Pass {
-    /// It may touch what lies below.
+    /// The pass may change offsets below this one.
     below: u64,
-    /// Marks of deletions that it was the first to know may go from this time on.
+    /// The time from which tombstones first seen by this pass may be removed.
     deletions_from: i64,
 }
 
-/// See the module's documentation.
+/// The expected contents of a compacted log.
 #[derive(Debug)]
 pub(super) struct Ledger {
     id: LogId,
     /// By base offset, without gaps.
     batches: BTreeMap<u64, Batch>,
-    /// What was given up, or cut by a crash: it may be back after the next one.
+    /// Batches that were rolled back or lost in a crash, and may reappear after the next one.
     ghosts: Vec<(u64, Batch)>,
     passes: Vec<Pass>,
     /// Everything below must survive.
     kept: u64,
-    /// A truncation to here did not confirm.
+    /// The target of an unconfirmed truncation.
     truncating: Option<u64>,
-    /// Times that the end went back.
+    /// The number of times that the end offset has decreased.
     cuts: u64,
 }
 
@@ -72,12 +73,12 @@ impl Ledger {
         self.cuts
     }
 
-    /// Compaction was allowed below here: nothing there may be truncated.
+    /// Returns the offset below which compaction was allowed. Nothing below it may be truncated.
     pub(super) fn committed(&self) -> u64 {
         self.passes.iter().map(|pass| pass.below).max().unwrap_or(0)
     }
 
-    /// The places at or above `from` where a batch begins, and the end.
+    /// Returns the batch boundaries at or above `from`, including the end.
     pub(super) fn boundaries(&self, from: u64) -> Vec<u64> {
         let bases = self.batches.range(from..).map(|(base, _)| *base);
         bases.chain([self.end()]).collect()
@@ -90,7 +91,7 @@ impl Ledger {
         last.map(|(base, batch)| (*base, batch))
     }
 
-    /// The log accepted a batch at `base`.
+    /// Records that the log accepted a batch at `base`.
     pub(super) fn accepted(&mut self, base: u64, batch: Batch) -> Result<(), Violation> {
         ensure!(
             base == self.end(),
@@ -101,7 +102,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// The log's ends, as it shows them. `may_drop` if a fault may have made it give up what was not durable.
+    /// Checks the log's reported ends. `may_drop` is whether a fault may have rolled back
+    /// non-durable batches.
     pub(super) fn seen(
         &mut self,
         durable: u64,
@@ -151,22 +153,22 @@ impl Ledger {
         self.cuts += 1;
     }
 
-    /// The log was opened again and ends at `end`. Returns where it may hold any of several things; what stands there is
-    /// to be given to [`Ledger::adopt`].
+    /// Checks a reopened log that ends at `end`. Returns the offset from which its content is
+    /// uncertain; pass those frames to [`Ledger::adopt`].
     pub(super) fn reopened(&mut self, end: u64) -> Result<u64, Violation> {
         let least = self.truncating.take().unwrap_or(u64::MAX).min(self.kept);
         ensure!(
             end >= least,
             "lost what was kept: ends at {end}, must reach {least}"
         );
-        // The life before may have ended while this was being found out.
+        // The previous life may have ended before it finished adopting.
         let open = least.min(self.end());
         self.ghosts.extend(self.batches.split_off(&open));
         self.kept = end;
         Ok(open)
     }
 
-    /// Takes a frame for what the log holds from now on, if it is one that it may hold.
+    /// Accepts a frame as the log's content if it matches one of the uncertain batches.
     pub(super) fn adopt(&mut self, bytes: &[u8]) -> Result<u64, Violation> {
         let frame = RawFrame::read(bytes, self.id)?;
         let found = records::read(frame.batch, frame.base)?;
@@ -184,7 +186,7 @@ impl Ledger {
         Ok(frame.next)
     }
 
-    /// All that may be there was adopted.
+    /// Checks that all surviving batches were adopted.
     pub(super) fn adopted(&mut self) -> Result<(), Violation> {
         self.ghosts.clear();
         ensure!(
@@ -196,7 +198,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks the frames that a reader got who asked for `from`, at the time `now`. Returns where they end.
+    /// Checks the frames returned for a read at `from` at time `now`. Returns their end offset.
     pub(super) fn check(&self, mut bytes: &[u8], from: u64, now: i64) -> Result<u64, Violation> {
         let mut at = from;
         while !bytes.is_empty() {
@@ -262,8 +264,8 @@ impl Ledger {
         }
     }
 
-    /// A record may be missing if a pass could know a newer one of its key, or if it marks a deletion and was kept for long
-    /// enough after the first pass that could know it.
+    /// Checks that a record may be missing: a pass could have seen a newer record for its key, or
+    /// it is a tombstone whose retention has elapsed since the first pass that could see it.
     fn may_miss(&self, record: &Record, now: i64) -> Result<(), Violation> {
         let known = self.batches.range(..self.committed());
         let mut known = known.flat_map(|(_, batch)| &batch.records);

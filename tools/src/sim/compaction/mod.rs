@@ -1,14 +1,14 @@
-//! Histories of a log that is compacted by key: while producers, readers and an administrator work on it, it
-//! is compacted at random moments, with more or less memory, until the power goes or the disk fails.
+//! Histories of a compacted log. While producers, readers and an administrator use the log, it is
+//! compacted at random moments with random memory limits, until the power or the disk fails.
 //!
-//! The checker ([`ledger`]) knows what was accepted, and holds that
-//! - the newest record of each key is there, with its offset, timestamp, value and headers;
-//! - a record is missing only if a newer one of its key stands where compaction could know it, and the mark of a
-//!   deletion only after its time;
-//! - nothing is there that was not written, and frames follow each other without a gap;
-//! - what was durable survives, and an idempotent producer goes on where it was.
+//! The checker ([`ledger`]) knows which batches were accepted, and checks that:
+//! - The latest record for each key is present, with its offset, timestamp, value and headers.
+//! - A record is missing only if compaction could see a newer one for its key, and a tombstone only
+//!   after its retention time.
+//! - Every record present was written, and the frames have no gaps.
+//! - Durable data survives, and an idempotent producer can continue its sequence.
 //!
-//! Not here: compressed batches, and bits that turn.
+//! Compressed batches and bit rot are not covered.
 
 mod actors;
 mod ledger;
@@ -36,10 +36,10 @@ const ID: LogId = LogId {
     partition: PartitionId(1),
 };
 
-/// Runs the history of `seed`.
+/// Runs the history for `seed`.
 ///
 /// # Errors
-/// The first thing that happened and must not.
+/// The first violation.
 pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut disk = MemoryDisk::new(rng.u64(..));

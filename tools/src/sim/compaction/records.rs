@@ -1,23 +1,23 @@
-//! The checker's own reading of records: Kafka's record batch version 2, not compressed.
+//! The checker's independent parser for uncompressed Kafka v2 record batches.
 
 use crate::sim::trace::{Violation, ensure};
 
-/// Bytes of a batch before its records.
+/// The size of a batch header in bytes.
 const BATCH_HEADER: usize = 61;
 
-/// A record, with its place. What compaction must not change.
+/// The fields of a record that compaction must preserve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) offset: u64,
     pub(super) timestamp: i64,
     pub(super) key: Vec<u8>,
-    /// `None` marks the deletion of the key.
+    /// `None` for a tombstone.
     pub(super) value: Option<Vec<u8>>,
     /// Names and values.
     pub(super) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// All records of a batch whose first offset is `base`.
+/// Parses all records of a batch whose first offset is `base`.
 pub(super) fn read(batch: &[u8], base: u64) -> Result<Vec<Record>, Violation> {
     let int = |at: usize| i32::from_be_bytes(batch[at..at + 4].try_into().expect("4 bytes"));
     let first = i64::from_be_bytes(batch[27..35].try_into().expect("8 bytes"));
@@ -61,7 +61,7 @@ impl Bytes<'_> {
         Some(taken.to_vec())
     }
 
-    /// A zigzag varint.
+    /// Reads a zigzag varint.
     fn number(&mut self) -> Option<i64> {
         let (mut value, mut shift) = (0_u64, 0);
         loop {
@@ -74,7 +74,7 @@ impl Bytes<'_> {
         }
     }
 
-    /// Bytes with their length before them; `Some(None)` for a length of -1.
+    /// Reads length-prefixed bytes. Returns `Some(None)` for a length of -1.
     fn nullable(&mut self) -> Option<Option<Vec<u8>>> {
         match self.number()? {
             -1 => Some(None),

@@ -1,4 +1,5 @@
-//! A member of a classic group, one of which shares out the partitions. When others come or go it gives up what it has, and joins again.
+//! A member of a classic consumer group, in which the group leader assigns the partitions. On a
+//! rebalance, each member gives up its partitions and rejoins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,13 +19,13 @@ const JOIN_GROUP: i16 = 7;
 const SYNC_GROUP: i16 = 5;
 const HEARTBEAT: i16 = 4;
 
-/// What members call the way in which they share out partitions.
+/// The name of the assignor.
 const ASSIGNOR: &str = "range";
 
-/// See the module's documentation.
+/// A group member that uses the classic protocol.
 pub(super) struct Classic {
     member: Member,
-    /// Given by the coordinator.
+    /// The member id, assigned by the coordinator.
     id: String,
     generation: i32,
 }
@@ -38,7 +39,7 @@ impl Classic {
         }
     }
 
-    /// Lives until it goes without a word.
+    /// Runs until the member disappears without leaving the group.
     pub(super) async fn run(mut self) {
         loop {
             let client = self.member.setting.client.clone();
@@ -47,7 +48,7 @@ impl Classic {
                 pause().await;
                 continue;
             };
-            // Before anybody commits again.
+            // Check the committed offsets before any member commits again.
             let _ = self.member.look(&mut link).await;
             if self.generation < 0 && self.join(&mut link, coordinator).await.is_none() {
                 pause().await;
@@ -92,7 +93,7 @@ impl Classic {
         }
     }
 
-    /// Hears that it is not answered as it wants.
+    /// Handles an error response.
     fn hear(&mut self, code: ErrorCode) -> Beat {
         tracing::debug!(number = self.member.number, ?code, "a member is refused");
         match code {
@@ -105,7 +106,7 @@ impl Classic {
         Beat::Fenced
     }
 
-    /// Joins the group, and is told what to read.
+    /// Joins the group and receives an assignment.
     async fn join(&mut self, link: &mut Link, coordinator: i32) -> Option<()> {
         let time = Duration::from_millis(u64::from(REBALANCE_MS.unsigned_abs()));
         let joined = loop {
@@ -167,7 +168,7 @@ impl Classic {
         }
     }
 
-    /// What everybody is to read, if this member is the one to say it.
+    /// Computes the assignments of all members, if this member is the group leader.
     fn share_out(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let Self { member, id, .. } = self;
         if joined.leader != *id {
@@ -188,7 +189,7 @@ impl Classic {
     }
 }
 
-/// That a member wants to read a topic, as Kafka's consumers say it to each other.
+/// Encodes a subscription to a topic in Kafka's consumer protocol.
 fn subscription(topic: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -198,7 +199,7 @@ fn subscription(topic: &str) -> Bytes {
     bytes.freeze()
 }
 
-/// Which partitions a member reads, in the same language.
+/// Encodes an assignment in Kafka's consumer protocol.
 fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -215,7 +216,7 @@ fn put_text(bytes: &mut BytesMut, text: &str) {
     bytes.put_slice(text.as_bytes());
 }
 
-/// The partitions of an assignment. A member that came too late has none.
+/// Decodes the partitions of an assignment. A member that joined too late has none.
 fn partitions_of(mut assignment: Bytes) -> BTreeSet<i32> {
     if assignment.is_empty() {
         return BTreeSet::new();

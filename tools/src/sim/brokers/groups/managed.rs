@@ -1,4 +1,4 @@
-//! A member of a group whose coordinator shares out the partitions (KIP-848).
+//! A member of a group whose coordinator assigns the partitions (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::sim::brokers::client::{Link, pause};
 
 const HEARTBEAT: i16 = 1;
 
-/// See the module's documentation.
+/// A group member that uses the KIP-848 protocol.
 pub(super) struct Managed {
     member: Member,
     epoch: i32,
@@ -29,7 +29,7 @@ impl Managed {
         }
     }
 
-    /// Lives until it goes without a word.
+    /// Runs until the member disappears without leaving the group.
     pub(super) async fn run(mut self) {
         loop {
             let setting = self.member.setting.clone();
@@ -38,7 +38,7 @@ impl Managed {
                 pause().await;
                 continue;
             };
-            // Before anybody commits again.
+            // Check the committed offsets before any member commits again.
             let _ = self.member.look(&mut link).await;
             while self.beat(&mut link, coordinator).await == Beat::Answered {
                 let id = self.member.id();
@@ -57,7 +57,7 @@ impl Managed {
         }
     }
 
-    /// A heartbeat, with all that the member is and has.
+    /// Sends a heartbeat with the member's full state.
     async fn beat(&mut self, link: &mut Link, coordinator: i32) -> Beat {
         let setting = self.member.setting.clone();
         let asked = setting.age.get();

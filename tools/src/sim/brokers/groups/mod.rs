@@ -1,5 +1,6 @@
-//! Consumer groups of both protocols: their members share out the partitions of the topic, commit how far they have come, and go without a
-//! word. No two members may read the same partition, and what was committed stays until a later commit.
+//! Consumer groups of both protocols. Members are assigned the topic's partitions, commit offsets,
+//! and disappear without leaving. No two members may own the same partition, and a committed offset
+//! must persist until a later commit.
 
 mod classic;
 mod managed;
@@ -20,31 +21,31 @@ use classic::Classic;
 use managed::Managed;
 use offsets::Offsets;
 
-/// Who was not heard of for so long is no member any more.
+/// The session timeout.
 pub(super) const SESSION_MS: u32 = 3_000;
 
-/// Between two heartbeats of a member.
+/// The maximum interval between a member's heartbeats.
 pub(super) const HEARTBEAT_MS: u32 = 300;
 
-/// So long after a heartbeat that was answered a member is sure of its partitions. Clocks run differently, and what was sent later may
-/// have been heard earlier.
+/// How long after a successful heartbeat a member is sure of its partitions. This is shorter than
+/// the session timeout because clocks drift and messages can be reordered.
 const LEASE: Duration = Duration::from_millis(SESSION_MS as u64 * 7 / 10);
 
-/// How long a member may take to give up what it is told to. A member that is in touch must not be taken for dead by it while it still
-/// claims.
+/// The rebalance timeout. It is long enough that a connected member is not evicted while it still
+/// claims its partitions.
 const REBALANCE_MS: i32 = 10_000;
 
 const _: () = assert!(REBALANCE_MS as i64 * 7 / 10 > SESSION_MS as i64 * 17 / 10);
 
-/// Members of a group.
+/// The number of members in each group.
 const MEMBERS: u32 = 3;
 
-/// How a group's partitions are shared out.
+/// The group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Protocol {
-    /// By one of its members.
+    /// The group leader assigns the partitions.
     Classic,
-    /// By its coordinator.
+    /// The coordinator assigns the partitions.
     Managed,
 }
 
@@ -57,7 +58,7 @@ impl Protocol {
     }
 }
 
-/// What a member reads as far as it knows.
+/// The partitions that a member believes it owns.
 #[derive(Clone, Debug, Default)]
 struct Claim {
     partitions: BTreeSet<i32>,
@@ -66,46 +67,47 @@ struct Claim {
     heard: Duration,
 }
 
-/// What members were told.
+/// Checks the assignments and committed offsets that members received.
 #[derive(Default)]
 pub(super) struct Groups {
     claims: RefCell<BTreeMap<Protocol, BTreeMap<u32, Claim>>>,
     offsets: RefCell<BTreeMap<Protocol, Offsets>>,
     members: RefCell<u32>,
-    /// Partitions that two members read, by what they were told in the same epoch of their coordinator.
+    /// Partitions that two members owned under the same coordinator epoch.
     doubles: RefCell<Vec<Double>>,
 }
 
-/// Two members that read the same partition.
+/// A case of two members owning the same partition.
 struct Double {
     epoch: i32,
     at: Duration,
     what: String,
 }
 
-/// Within this of a change clients hear of it, and members of what a new coordinator decides.
+/// The time within which clients learn of a leader change, and members of a new coordinator's
+/// decisions.
 const NEWS: Duration = Duration::from_secs(5);
 
-/// A member that lives.
+/// A live group member.
 struct Member {
     setting: Setting,
     protocol: Protocol,
     number: u32,
-    /// Its partitions, as far as it knows.
+    /// The partitions that it believes it owns.
     owned: BTreeSet<i32>,
 }
 
-/// What becomes of a heartbeat.
+/// The outcome of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beat {
     Answered,
-    /// It has to join again.
+    /// The member must rejoin.
     Fenced,
-    /// Nobody has answered, or not the coordinator.
+    /// There was no response, or the broker is not the coordinator.
     Unheard,
 }
 
-/// Lives through one member after the other, for ever.
+/// Runs one member after another, forever.
 pub(super) async fn live(setting: Setting, protocol: Protocol) {
     loop {
         let number = {
@@ -123,7 +125,7 @@ pub(super) async fn live(setting: Setting, protocol: Protocol) {
             Protocol::Classic => Classic::new(member).run().await,
             Protocol::Managed => Managed::new(member).run().await,
         }
-        // It has gone without a word.
+        // The member has disappeared without leaving the group.
         setting.faults.borrow_mut().add(Fault::LostMember);
         pause().await;
     }
@@ -134,7 +136,7 @@ impl Member {
         format!("member-{}", self.number)
     }
 
-    /// Whether it goes without a word. Once all is well nobody does.
+    /// Decides whether the member disappears now. None does in the quiet phase.
     fn goes(&self) -> bool {
         !self.setting.is_quiet.get() && random().is_multiple_of(32)
     }
@@ -144,7 +146,8 @@ impl Member {
         sleep(Duration::from_millis(most / 2 + random() % (most / 2))).await;
     }
 
-    /// It has heard from the coordinator of this epoch, whom it had asked at `asked`.
+    /// Records the member's partitions, as confirmed by the coordinator of this epoch for a request
+    /// sent at `asked`.
     fn claim(&self, coordinator: i32, asked: Duration) {
         let claim = Claim {
             partitions: self.owned.clone(),
@@ -156,7 +159,7 @@ impl Member {
         groups.claim((self.protocol, self.number), claim, self.setting.age.get());
     }
 
-    /// It reads nothing any more.
+    /// Gives up all partitions.
     fn gives_up(&mut self) {
         self.owned.clear();
         self.claim(0, self.setting.age.get());
@@ -187,8 +190,9 @@ impl Groups {
         claims.insert(member, claim);
     }
 
-    /// Whether no two members read the same partition. A coordinator that was replaced and does not know it may go on telling what it
-    /// knew, and members may not know who has replaced it: what was said around a change binds nobody.
+    /// Checks that no two members owned the same partition. Overlaps around a coordinator change
+    /// are ignored, because a replaced coordinator may keep responding with stale state, and
+    /// members may not know its successor yet.
     pub(super) fn check(&self, told: &Told) -> Result<(), Violation> {
         let doubles = self.doubles.borrow();
         let mut doubles = doubles.iter();
@@ -196,7 +200,8 @@ impl Groups {
         bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
     }
 
-    /// What of the groups is not as it must be when all is well: each partition is read by one member.
+    /// Describes how the groups differ from the healthy state, in which each partition has exactly
+    /// one owner.
     pub(super) fn missing(&self, partitions: i32, now: Duration) -> Option<String> {
         let all = self.claims.borrow();
         for protocol in [Protocol::Classic, Protocol::Managed] {
@@ -215,14 +220,14 @@ impl Groups {
         None
     }
 
-    /// Offsets that members committed.
+    /// Returns the number of acknowledged commits.
     pub(super) fn commits(&self) -> u64 {
         let offsets = self.offsets.borrow();
         offsets.values().map(Offsets::acknowledged).sum()
     }
 }
 
-/// Starts the members of both groups.
+/// Returns the protocol of each member to start, for both groups.
 pub(super) fn members() -> impl Iterator<Item = Protocol> {
     (0..MEMBERS).flat_map(|_| [Protocol::Classic, Protocol::Managed])
 }

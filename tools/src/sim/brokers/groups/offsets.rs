@@ -1,4 +1,5 @@
-//! What members of a group commit, and what they are told of it. A commit's offset is its number.
+//! Checks the offsets that group members commit and fetch. Each commit uses its sequence number as
+//! the offset.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use crate::sim::trace::{Violation, ensure};
 const OFFSET_COMMIT: i16 = 9;
 const OFFSET_FETCH: i16 = 7;
 
-/// Behind one in so many commits something happens to the coordinator, where it does at all.
+/// If coordinator faults are enabled, one follows one in this many commits.
 const STRIKE_ONE_IN: u64 = 12;
 
-/// A commit of an offset, and when it happened.
+/// The times at which a commit was sent and acknowledged.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
     sent: Duration,
@@ -59,7 +60,8 @@ impl Offsets {
         }
     }
 
-    /// Somebody who asked at `asked` was told this commit, or below zero that there is none.
+    /// Checks the offset returned for a request sent at `asked`. A negative offset means that none
+    /// is committed.
     fn found(&mut self, partition: i32, found: i64, asked: Duration) -> Result<(), Violation> {
         let commits = self.commits.entry(partition).or_default();
         let commit = commits.get(&found);
@@ -67,7 +69,8 @@ impl Offsets {
             commit.is_some() || found < 0,
             "a group finds the offset {found} of partition {partition}, which nobody has committed"
         );
-        // One that was acknowledged before it asked, and sent when the one that was found was done with.
+        // Look for a commit that was sent after the found one was acknowledged, and was itself
+        // acknowledged before the request.
         let later = commits.iter().find(|(_, later)| {
             let is_later = match commit {
                 Some(found) => found.acknowledged.is_some_and(|at| at < later.sent),
@@ -84,7 +87,7 @@ impl Offsets {
 }
 
 impl Member {
-    /// Commits how far it has come in one of its partitions.
+    /// Commits an offset for one of the member's partitions.
     pub(super) async fn commit(&self, link: &mut Link, member: &str, epoch: i32) -> Option<()> {
         let at = usize::try_from(random()).unwrap_or(0) % self.owned.len().max(1);
         let partition = *self.owned.iter().nth(at)?;
@@ -118,7 +121,7 @@ impl Member {
         Some(())
     }
 
-    /// Looks at what the group has committed.
+    /// Fetches and checks the group's committed offsets.
     pub(super) async fn look(&self, link: &mut Link) -> Option<()> {
         let setting = &self.setting;
         let asked = setting.age.get();

@@ -1,4 +1,5 @@
-//! A consumer of the native protocol: one partition from its start on, by a stream on which the leader pushes frames.
+//! A native-protocol consumer that reads one partition from its start, over a stream on which the
+//! leader pushes frames.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,19 +15,20 @@ use crate::sim::brokers::ledger::Sent;
 use crate::sim::brokers::setting::Setting;
 use crate::sim::trace::{Violation, ensure};
 
-/// Bytes of unpacked records.
+/// The decompression limit in bytes.
 const MAX_UNPACKED: usize = 16 << 20;
 
-/// See the module's documentation.
+/// A native consumer that reports its records to the ledger.
 pub(in crate::sim::brokers) struct NativeConsumer {
     pub(in crate::sim::brokers) setting: Setting,
     pub(in crate::sim::brokers) partition: i32,
-    /// How far it has come. Of the high watermark it is told when a stream opens, and by what comes.
+    /// The consumer's progress. It learns the high watermark when a stream opens and from the
+    /// frames that arrive.
     pub(in crate::sim::brokers) position: Rc<Cell<Position>>,
 }
 
 impl NativeConsumer {
-    /// Reads for ever.
+    /// Reads forever.
     pub(in crate::sim::brokers) async fn run(self) {
         let mut newest = 0;
         loop {
@@ -50,7 +52,8 @@ impl NativeConsumer {
         let next = self.position.get().next;
         let from = OffsetSpec::At(Offset(next));
         let opened = match self.open(&link, log, from).await? {
-            // What comes next was deleted, or the log ends before it, which must not be.
+            // Either the next records were deleted, or the log ends before them, which is a
+            // violation.
             Err(ErrorCode::OffsetOutOfRange) => {
                 let opened = self.open(&link, log, OffsetSpec::Earliest).await?.ok()?;
                 let ConsumeOpened {
@@ -133,7 +136,7 @@ impl NativeConsumer {
             }
         }
         position.next = end;
-        // What is pushed is committed.
+        // The leader pushes only committed records.
         position.high_watermark = end.max(position.high_watermark);
         self.position.set(position);
         Ok(())

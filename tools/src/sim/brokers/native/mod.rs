@@ -1,5 +1,5 @@
-//! Clients of the native protocol, down to its bytes. Its sessions stand on streams, and here these are the simulation's own, with what QUIC
-//! promises: many of them on a connection, and an end after a silence.
+//! Minimal clients for the native protocol. They use simulated streams with QUIC's guarantees: many
+//! streams per connection, and an idle timeout.
 
 mod consumer;
 mod producer;
@@ -23,13 +23,13 @@ pub(super) use producer::NativeProducer;
 use super::client::{Client, within};
 use super::machine::QUIC;
 
-/// How long a client waits for an answer.
+/// The timeout for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long it waits for a connection: who does not run says nothing.
+/// The timeout for connecting. A stopped broker does not reply at all.
 const CONNECTING: Duration = Duration::from_millis(500);
 
-/// After so long a silence either end gives a connection up.
+/// The idle timeout after which either end closes a connection.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Bytes read at a time.
@@ -38,16 +38,16 @@ pub(super) const READ_LEN: usize = 64 << 10;
 /// A connection to a broker.
 pub(super) struct NativeLink(Connection);
 
-/// A stream that the broker has opened as well.
+/// A stream that the broker has accepted.
 pub(super) struct Opened<A> {
     pub(super) send: Outgoing,
     pub(super) recv: Incoming,
-    /// What has come behind the answer.
+    /// The bytes received after the response.
     pub(super) rest: ChunkQueue,
     pub(super) answer: A,
 }
 
-/// Who leads a partition.
+/// A connection to a partition's leader.
 pub(super) struct Leader {
     pub(super) link: NativeLink,
     pub(super) log: LogId,
@@ -55,7 +55,7 @@ pub(super) struct Leader {
 }
 
 impl NativeLink {
-    /// Connects to whichever shard of a broker, unless that takes too long.
+    /// Connects to any shard of a broker, or returns `None` on failure or timeout.
     pub(super) async fn to(broker: BrokerId) -> Option<Self> {
         let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC);
         let call = Call {
@@ -69,7 +69,8 @@ impl NativeLink {
         within(CONNECTING, connecting).await.map(Self)
     }
 
-    /// Asks, and waits for the answer. `None`: there is none, and whether something was done is not known.
+    /// Sends a request and waits for the response. `None` means that there was none, and the
+    /// outcome is unknown.
     pub(super) async fn ask(&self, request: &Request) -> Option<Result<Response, ErrorCode>> {
         let asking = async {
             let (send, recv) = self.0.open().ok()?;
@@ -89,7 +90,7 @@ impl NativeLink {
         within(PATIENCE, asking).await
     }
 
-    /// Opens a stream of records.
+    /// Opens a produce or consume stream.
     pub(super) async fn open<A: Message>(
         &self,
         kind: StreamKind,
@@ -111,7 +112,7 @@ impl NativeLink {
     }
 }
 
-/// The message with which a broker answers on a stream, or its refusal.
+/// Reads the broker's response or error from a stream.
 async fn hear<A: Message>(
     recv: &Incoming,
     kind: StreamKind,
@@ -145,17 +146,17 @@ async fn hear<A: Message>(
 }
 
 impl Client {
-    /// A native connection to any broker.
+    /// Opens a native connection to a random broker.
     pub(super) async fn any_native(&self) -> Option<NativeLink> {
         NativeLink::to(self.some_broker()).await
     }
 
-    /// Asks any broker, and takes its refusal for no answer.
+    /// Sends a request to a random broker. An error response is returned as `None`.
     pub(super) async fn ask_native(&self, request: &Request) -> Option<Response> {
         self.any_native().await?.ask(request).await?.ok()
     }
 
-    /// What any broker says of the cluster and of a topic.
+    /// Fetches the cluster's and a topic's metadata from a random broker.
     pub(super) async fn native_metadata(&self, topic: &str) -> Option<Metadata> {
         let topics = Some(vec![topic.to_owned()]);
         match self.ask_native(&Request::Metadata { topics }).await? {
@@ -164,7 +165,7 @@ impl Client {
         }
     }
 
-    /// A native connection to who leads a partition, as far as any broker knows.
+    /// Opens a native connection to a partition's leader, according to a random broker's metadata.
     pub(super) async fn native_leader(&self, topic: &str, partition: i32) -> Option<Leader> {
         let metadata = self.native_metadata(topic).await?;
         let known = metadata.topics.first()?;

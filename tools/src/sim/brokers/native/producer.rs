@@ -1,4 +1,5 @@
-//! A producer of the native protocol: frames on one stream, several under way, sent again in their order when the stream ends.
+//! A native-protocol producer. It keeps several frames in flight on one stream, and resends them in
+//! order when the stream ends.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,24 +19,24 @@ use crate::sim::brokers::producer::batch_of;
 use crate::sim::brokers::setting::Setting;
 use crate::sim::trace::Violation;
 
-/// Frames under way at most.
+/// The maximum number of frames in flight.
 const UNDER_WAY: usize = 5;
 
-/// Records of a batch at most.
+/// The maximum number of records in a batch.
 const RECORDS: u64 = 3;
 
-/// What a broker never takes on a connection that stays whole, whatever goes wrong meanwhile. On a stream no timeout answers
-/// in the place of a follower that stands still.
+/// An upper bound on the response time on an intact connection, under any fault. A stream has no
+/// request timeout, so a stalled follower delays the response.
 const UNANSWERED: Duration = Duration::from_millis(LONGEST_LAG_MS as u64 + 20_000);
 
-/// Its first record, and how many there are.
+/// A batch, as its first record number and its record count.
 #[derive(Clone, Copy)]
 struct Batch {
     first: u64,
     count: u64,
 }
 
-/// See the module's documentation. It has a producer id.
+/// An idempotent native producer for one partition.
 pub(in crate::sim::brokers) struct NativeProducer {
     pub(in crate::sim::brokers) setting: Setting,
     pub(in crate::sim::brokers) number: u32,
@@ -43,7 +44,7 @@ pub(in crate::sim::brokers) struct NativeProducer {
 }
 
 impl NativeProducer {
-    /// Produces until it is quiet, and all of it is acknowledged.
+    /// Produces until the quiet phase has begun and all records are acknowledged.
     pub(in crate::sim::brokers) async fn run(self) {
         let stamp = self.introduce().await;
         let (mut waiting, mut next, mut newest) = (VecDeque::new(), 0, 0);
@@ -80,7 +81,7 @@ impl NativeProducer {
         }
     }
 
-    /// Sends to one leader until something goes wrong. `None`: the stream has ended.
+    /// Sends to one leader until an error occurs. Returns `None` when the stream has ended.
     async fn produce(
         &self,
         (link, log): (NativeLink, LogId),
@@ -137,7 +138,7 @@ impl NativeProducer {
         }
     }
 
-    /// Hears what became of the first batch. `None`: it is to be sent again.
+    /// Handles the acknowledgement of the oldest batch. Returns `None` if it must be resent.
     fn judge(&self, code: ErrorCode, base: u64, waiting: &mut VecDeque<Batch>) -> Option<()> {
         let Self {
             setting,
