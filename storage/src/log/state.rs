@@ -107,7 +107,7 @@ pub(crate) struct State<D: Disk> {
     pub(crate) writes_in_bulk: bool,
     /// The end of the frames in log or journal writes that cannot run out of space.
     pub(crate) sure_end: Offset,
-    /// The size of the unsynced writes and, below, the caller's time of the oldest.
+    /// The size of the unsynced writes. `unsynced_since` is the caller's time of the oldest one.
     pub(crate) unsynced_bytes: u64,
     pub(crate) unsynced_since: Option<Timestamp>,
     pub(crate) space: Space,

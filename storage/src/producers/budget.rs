@@ -13,8 +13,8 @@ use std::rc::Rc;
 const PRODUCER_BYTES: usize = 288;
 const _: () = assert!(size_of::<Producer>() + 88 <= PRODUCER_BYTES);
 
-/// Producers of one log, however large the budget is: a snapshot takes up to 192 bytes for each, and the log-start file must hold
-/// two copies of it.
+/// The maximum number of producers in one log, whatever the budget. A snapshot takes up to 192
+/// bytes for each, and the log-start file must hold two copies of it.
 const MAX_PRODUCERS_OF_LOG: usize = 500_000;
 const _: () =
     assert!((2 * 192 * MAX_PRODUCERS_OF_LOG as u64) < crate::start_file::MAX_START_FILE_LEN);
