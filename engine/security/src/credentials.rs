@@ -1,8 +1,8 @@
-//! What is stored of a password, and which changes of passwords are possible.
+//! SCRAM credentials: how they are derived from passwords, and how changes are validated.
 //!
-//! Of a password the cluster keeps a salt and two keys for each mechanism (RFC 5802, section 3), never itself. The password is
-//! hashed as the bytes that it is, without SASLprep, as Kafka's clients do it: a library that follows the RFC here would
-//! lock out users with umlauts.
+//! The cluster stores a salt and two keys per mechanism (RFC 5802, section 3), never the password.
+//! Passwords are hashed as raw bytes without SASLprep, as Kafka's clients do. Following the RFC
+//! here would lock out users with non-ASCII passwords.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -16,19 +16,20 @@ use ring::{digest, hmac, pbkdf2};
 
 use crate::Secret;
 
-/// Rounds that a password may be hashed for, as in Kafka: clients compute them at each login.
+/// The allowed PBKDF2 iteration counts, as in Kafka. Clients compute them on every login.
 pub const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 
-/// Rounds where nobody has chosen: some 3 ms of a client for each login.
+/// The default iteration count, which costs a client about 3 ms per login.
 pub const DEFAULT_ITERATIONS: u32 = 8_192;
 
-/// Bytes of a salt.
+/// Length of a salt in bytes.
 pub const SALT_LEN: usize = 24;
 
-/// The file in a broker's data directory by which a user gets another password at the next start, and the right to everything.
+/// A file in the broker's data directory that, on the next start, resets a user's password and
+/// grants it all permissions.
 pub const RESET_FILE: &str = "reset.user";
 
-/// The functions of a mechanism.
+/// The hash functions of a SCRAM mechanism.
 pub(crate) struct Functions {
     hmac: hmac::Algorithm,
     digest: &'static digest::Algorithm,
@@ -73,7 +74,8 @@ impl Functions {
     }
 }
 
-/// What is stored of a password. It takes as long as the rounds ask for: beside a shard, not on it.
+/// Derives a credential from a password. This runs PBKDF2, so it must not be called on a shard's
+/// thread.
 #[must_use]
 pub fn from_password(
     mechanism: ScramMechanism,
@@ -85,7 +87,8 @@ pub fn from_password(
     from_salted_password(mechanism, &salted, salt, iterations.get())
 }
 
-/// What is stored of a password that a tool has salted. That is as good as the password, so it is never stored or logged.
+/// Derives a credential from a salted password. That value is equivalent to the password and must
+/// never be stored or logged.
 #[must_use]
 pub fn from_salted_password(
     mechanism: ScramMechanism,
@@ -103,8 +106,8 @@ pub fn from_salted_password(
     }
 }
 
-/// Gives a user a password for every mechanism, so that no client meets a refusal that nobody understands. The salts are drawn at
-/// random.
+/// Derives a credential for every mechanism, so that a client can log in with any of them. `salts`
+/// must be random.
 #[must_use]
 pub fn for_every_mechanism(
     password: &Secret,
@@ -119,12 +122,13 @@ pub fn for_every_mechanism(
     salted.map(change).collect()
 }
 
-/// What a request to alter passwords asks for, by user: the changes, or why there are none. Whether there is anything to delete is
-/// judged where the change is made.
+/// Validates an AlterUserScramCredentials request and returns each user's changes or error. Whether
+/// a deleted credential exists is checked when the change is applied.
 ///
 /// # Errors
-/// Of each user, by Kafka's codes: 93 for a name, number of rounds or hash that cannot be, 33 for an unknown mechanism, 92 for one
-/// that stands there twice.
+/// Per user: `UNACCEPTABLE_CREDENTIAL` for an invalid name, iteration count or hash,
+/// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism, and `DUPLICATE_RESOURCE` for a repeated
+/// one.
 #[must_use]
 pub fn judge(
     request: &AlterUserScramCredentialsRequest,

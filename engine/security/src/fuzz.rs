@@ -1,5 +1,5 @@
-//! Fuzz bodies: any input may give an error, none may panic, and nobody gets in. A fuzz target calls these; a short run of each is a
-//! test.
+//! Fuzz bodies. Any input may be rejected, but none may panic or authenticate. The fuzz targets
+//! call these functions, and a short run of each is a test.
 
 use millrace_replication::cluster::Cluster;
 
@@ -11,16 +11,16 @@ use crate::sasl::{
 use crate::token::{KeySet, TokenRules, TokenVerifier};
 use crate::{Now, Principal, Secret};
 
-/// Stands between the messages of one login.
+/// The separator between the messages of one login.
 const BETWEEN_MESSAGES: u8 = 0xfe;
 
-/// A key whose private half nobody has kept.
+/// A public key for which the fuzzer has no private key.
 const KEYS: &[u8] = br#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"a","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
-/// Any messages of a login: the first byte chooses the mechanism, and `0xfe` stands between them.
+/// Runs a login. The first byte selects the mechanism, and `0xfe` separates the messages.
 ///
 /// # Panics
-/// If somebody gets into a cluster without users.
+/// If a login succeeds on a cluster without users.
 pub fn login(data: &[u8]) {
     let Some((choice, messages)) = data.split_first() else {
         return;
@@ -44,7 +44,7 @@ pub fn login(data: &[u8]) {
     session.handshake(1, mechanism.name(), &Mechanism::ALL);
     for message in messages.split(|byte| *byte == BETWEEN_MESSAGES) {
         let progress = session.authenticate(now, message, [0; NONCE_LEN], &by);
-        // What PBKDF2 would say of a password is tested elsewhere: it takes too long for here.
+        // PBKDF2 is too slow for fuzzing and is tested elsewhere.
         if let Progress::Check(_) = progress {
             return;
         }
@@ -52,10 +52,10 @@ pub fn login(data: &[u8]) {
     }
 }
 
-/// Any bytes as a token, and as the keys of an issuer.
+/// Treats the bytes as a token and as an issuer's key set.
 ///
 /// # Panics
-/// If a token is good that the issuer has not signed.
+/// If a token that the issuer did not sign is accepted.
 pub fn token(data: &[u8]) {
     let token = Secret::new(data.to_vec());
     let verified = verifier(KEYS).map(|verifier| verifier.verify(&token, 0));
@@ -65,10 +65,10 @@ pub fn token(data: &[u8]) {
     }
 }
 
-/// Any bytes as a certificate, and as a name in DER.
+/// Treats the bytes as a certificate and as a DER-encoded name.
 ///
 /// # Panics
-/// If a name is empty, or has more than one line.
+/// If a formatted name has no attribute or contains a NUL.
 pub fn certificate(data: &[u8]) {
     for name in [subject(data), distinguished_name(data)]
         .into_iter()
@@ -78,10 +78,10 @@ pub fn certificate(data: &[u8]) {
     }
 }
 
-/// Any text as what an administrator writes: hosts, principals and rules for names.
+/// Treats the text as configuration: a host, principals and mapping rules.
 ///
 /// # Panics
-/// If a principal is written otherwise than it was read.
+/// If a parsed principal is formatted differently from its input.
 pub fn configuration(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

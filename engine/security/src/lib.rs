@@ -1,25 +1,28 @@
-//! Who clients are, what they may do, and how much of it.
+//! Authentication, authorization and quotas.
 //!
-//! All of this is logic: it opens nothing, awaits nothing and reads no clock. Random bytes, the time, files and the keys of an
-//! issuer are arguments. Users, access rules and quotas come out of the cluster's metadata
-//! ([`millrace_replication::cluster`]), where they are plain data; here they become what answers fast.
+//! This crate is pure logic: it does no I/O and reads no clock. Random bytes, the time, files and
+//! issuer keys are arguments. Users, access rules and quotas are plain data in the cluster metadata
+//! ([`millrace_replication::cluster`]); this crate indexes them for fast lookups.
 //!
-//! | module | what it decides |
+//! | module | decides |
 //! | --- | --- |
-//! | [`sasl`] | which requests a connection may send, and whether a login is good |
-//! | [`credentials`] | what is stored of a password, and which changes of passwords are possible |
-//! | [`native`] | users and rules as the native protocol writes them |
-//! | [`token`] | whether a token of an OpenID provider is good |
-//! | [`certificate`] | which user a client certificate stands for |
-//! | [`rules`] | what a user may do, and which access rule says so |
-//! | [`requirements`] | which right each request needs, and how a refusal is told: a table |
-//! | [`quota`] | how long a client has to wait |
+//! | [`sasl`] | which requests a connection may send, and whether a login succeeds |
+//! | [`credentials`] | what is stored for a password, and which changes are valid |
+//! | [`native`] | how users and rules are represented in the native protocol |
+//! | [`token`] | whether a token from an OpenID provider is valid |
+//! | [`certificate`] | which user a client certificate maps to |
+//! | [`rules`] | what a user may do, and by which access rule |
+//! | [`requirements`] | which permission each request needs, and how a denial is reported |
+//! | [`quota`] | how long a client is throttled |
 //!
-//! **Invariant:** what proves who somebody is has no text: [`Secret`] prints as `[hidden]`, and is cleared when it is dropped.
-//! **Invariant:** nothing that a stranger sends makes this crate panic; [`fuzz`] holds it to that.
-//! **Invariant:** what cannot be read never opens a door: a rule that forbids counts then, one that allows does not.
+//! **Invariant:** credentials are never printed. [`Secret`] formats as `[hidden]` and is cleared on
+//! drop.
+//! **Invariant:** no untrusted input makes this crate panic, which [`fuzz`] checks.
+//! **Invariant:** an unreadable rule never grants access: it applies if it denies, and is ignored
+//! if it allows.
 //!
-//! Absent here: sockets, TLS, files, and the choice whether a cluster is open or asks for credentials.
+//! This crate does not handle sockets, TLS or files, or decide whether a cluster requires
+//! authentication.
 
 pub mod certificate;
 pub mod credentials;
@@ -35,11 +38,11 @@ pub mod token;
 pub use millrace_model::Secret;
 pub use principal::{Principal, PrincipalError};
 
-/// What time it is. A connection's lifetime follows the clock that never jumps, a token the one on the wall.
+/// The current time. Session lifetimes use the monotonic clock, and tokens use the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds since some moment before, on a clock that only goes forward.
+    /// Monotonic milliseconds since an arbitrary start.
     pub steady_ms: u64,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub unix_ms: i64,
 }

@@ -1,4 +1,4 @@
-//! Users and rules as the native protocol writes them.
+//! Converts users and rules to and from their native-protocol form.
 
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
@@ -10,7 +10,7 @@ use millrace_wire::{AccessRule, DecidedBy, Explained, RuleFilter, StoredPassword
 use crate::credentials::ITERATIONS;
 use crate::rules::{Explanation, Reason, Remedy, created_acl, filter};
 
-/// What is to be stored of a password, as it travels.
+/// Converts credentials to their wire form, skipping deletions.
 #[must_use]
 pub fn told_passwords(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
     let stored = changes.into_iter().filter_map(|change| {
@@ -26,10 +26,11 @@ pub fn told_passwords(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
     stored.collect()
 }
 
-/// The change that a client asks for who gives a user a password.
+/// Validates the credentials that a client sets for a user.
 ///
 /// # Errors
-/// By Kafka's codes: 33 for an unknown mechanism, 93 for none at all and for a number of rounds that clients would not compute.
+/// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism. `UNACCEPTABLE_CREDENTIAL` for an empty
+/// list or an iteration count out of range.
 pub fn asked_passwords(stored: Vec<StoredPassword>) -> Result<Vec<CredentialChange>, Refusal> {
     if stored.is_empty() {
         let message = "a user has a password by one mechanism at least";
@@ -60,7 +61,7 @@ fn asked_password(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
     })
 }
 
-/// A rule, as it travels.
+/// Converts a rule to its wire form.
 #[must_use]
 pub fn told_rule(acl: &Acl) -> AccessRule {
     AccessRule {
@@ -74,10 +75,10 @@ pub fn told_rule(acl: &Acl) -> AccessRule {
     }
 }
 
-/// The rule that a client means.
+/// Validates a rule from a client.
 ///
 /// # Errors
-/// `INVALID_REQUEST` for one that could not be.
+/// `INVALID_REQUEST` if the rule is invalid.
 pub fn asked_rule(rule: &AccessRule) -> Result<Acl, Refusal> {
     created_acl(&millrace_kafka::AclCreation {
         resource_type: rule.resource,
@@ -90,10 +91,10 @@ pub fn asked_rule(rule: &AccessRule) -> Result<Acl, Refusal> {
     })
 }
 
-/// The rules that a client looks for.
+/// Validates a rule filter from a client.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: a number stands for nothing.
+/// `INVALID_REQUEST` if a numeric code is unknown.
 pub fn asked_filter(asked: &RuleFilter) -> Result<AclFilter, Refusal> {
     let numbers = [
         asked.resource,
@@ -104,10 +105,10 @@ pub fn asked_filter(asked: &RuleFilter) -> Result<AclFilter, Refusal> {
     filter(numbers, [&asked.name, &asked.principal, &asked.host])
 }
 
-/// An operation and the kind of what it is done with.
+/// Decodes an operation and a resource type.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: a number stands for nothing.
+/// `INVALID_REQUEST` if a numeric code is unknown.
 pub fn asked_right(operation: i8, resource: i8) -> Result<(Operation, ResourceType), Refusal> {
     let right = Operation::from_number(operation).zip(ResourceType::from_number(resource));
     right.ok_or_else(|| {
@@ -116,7 +117,7 @@ pub fn asked_right(operation: i8, resource: i8) -> Result<(Operation, ResourceTy
     })
 }
 
-/// Why somebody may do something, as it travels. `rules_hold` where clients have to log in.
+/// Converts an explanation to its wire form. `rules_hold` is true if clients must log in.
 #[must_use]
 pub fn told_explanation(explanation: Explanation, rules_hold: bool) -> Explained {
     let (mut in_the_way, mut missing) = (Vec::new(), Vec::new());

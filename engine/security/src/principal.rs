@@ -1,47 +1,48 @@
-//! The name under which somebody has rights.
+//! Principals: the identities that permissions are granted to.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The kind of every principal that a client can have.
+/// The principal type of all clients.
 const USER: &str = "User";
 
-/// Who somebody is, as rules name it: a kind and a name, written `User:alice`. Case matters.
+/// An identity as it appears in rules: a type and a name, such as `User:alice`. It is
+/// case-sensitive.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal(Arc<str>);
 
-/// Why a text is no principal.
+/// The text is not a valid principal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no principal: it is written `User:name`")]
 pub struct PrincipalError(String);
 
 impl Principal {
-    /// The user of this name.
+    /// Returns the principal of the user with this name.
     #[must_use]
     pub fn user(name: &str) -> Self {
         Self(format!("{USER}:{name}").into())
     }
 
-    /// Whoever has not said who he is. Rules can name him like others.
+    /// Returns the principal of unauthenticated clients. Rules can name it like any other.
     #[must_use]
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    /// The kind and the name.
+    /// Returns the type and the name.
     #[must_use]
     pub fn parts(&self) -> (&str, &str) {
         self.0.split_once(':').expect("a principal has a colon")
     }
 
-    /// The name without the kind, as quotas know it.
+    /// Returns the name without the type, as used by quotas.
     #[must_use]
     pub fn name(&self) -> &str {
         self.parts().1
     }
 
-    /// As it is written in rules.
+    /// Returns the principal as it is written in rules.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -51,7 +52,8 @@ impl Principal {
 impl FromStr for Principal {
     type Err = PrincipalError;
 
-    /// As Kafka's tools write it. The first colon ends the kind; the name may have more of them.
+    /// Parses the form that Kafka's tools use. The first colon ends the type; the name may contain
+    /// more.
     fn from_str(text: &str) -> Result<Self, PrincipalError> {
         match text.split_once(':') {
             Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(Self(text.into())),

@@ -1,12 +1,13 @@
-//! A reader of DER (X.690) for what names are made of: lengths are definite, tags have one byte.
+//! A minimal DER (X.690) reader for distinguished names. It supports only definite lengths and
+//! single-byte tags.
 
-/// A value with its tag.
+/// A tag-length-value element.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tlv<'a> {
     pub(super) tag: u8,
-    /// The value.
+    /// The content bytes.
     pub(super) value: &'a [u8],
-    /// The value with its tag and length.
+    /// The whole encoding, including tag and length.
     pub(super) whole: &'a [u8],
 }
 
@@ -14,11 +15,11 @@ pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
 pub(super) const OBJECT_ID: u8 = 0x06;
 
-/// Takes the first value off.
+/// Consumes the first element.
 pub(super) fn next<'a>(bytes: &mut &'a [u8]) -> Option<Tlv<'a>> {
     let all = *bytes;
     let (&[tag, first], mut rest) = all.split_first_chunk()?;
-    // A tag of several bytes stands for none of what is looked for here.
+    // None of the elements read here has a multi-byte tag.
     (tag & 0x1f != 0x1f).then_some(())?;
     let len = match first {
         0..=0x7f => usize::from(first),
@@ -40,7 +41,7 @@ pub(super) fn next<'a>(bytes: &mut &'a [u8]) -> Option<Tlv<'a>> {
     })
 }
 
-/// Takes the first value off, if it has this tag.
+/// Consumes the first element and returns its content if it has this tag.
 pub(super) fn expect<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     next(bytes)
         .filter(|found| found.tag == tag)

@@ -1,25 +1,26 @@
-//! `ssl.principal.mapping.rules`: shorter names for the subjects of certificates.
+//! `ssl.principal.mapping.rules`: maps certificate subjects to shorter user names.
 //!
-//! `RULE:pattern/replacement/[LU]` or `DEFAULT`, with commas between. The first rule counts whose pattern matches the whole name.
-//! Patterns are regular expressions in linear time: without the backward references and look-around that Java has.
+//! Rules are `RULE:pattern/replacement/[LU]` or `DEFAULT`, separated by commas. The first rule
+//! whose pattern matches the whole name applies. Patterns are matched in linear time, so Java's
+//! backreferences and look-around are not supported.
 
 use regex::{Captures, Regex, RegexBuilder};
 
 use crate::Principal;
 
-/// Rules that a broker can have.
+/// Maximum number of rules.
 pub const MAX_RULES: usize = 100;
 
-/// Memory of a pattern, compiled.
+/// Maximum bytes of a compiled pattern.
 const MAX_PATTERN_SIZE: usize = 1 << 20;
 
-/// Makes principals of the subjects of certificates.
+/// Maps certificate subjects to principals.
 #[derive(Clone, Debug)]
 pub struct PrincipalMapping(Vec<Rule>);
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// The name as it is.
+    /// Keeps the name unchanged.
     Default,
     Replace {
         pattern: Regex,
@@ -35,32 +36,32 @@ enum Case {
     Upper,
 }
 
-/// Why a text is no list of rules.
+/// An error in the mapping rules.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MappingError {
-    /// It is not written like one.
+    /// A rule has invalid syntax.
     #[error(
         "`{0}` is no rule: it is DEFAULT or RULE:pattern/replacement/, with L or U behind for the case"
     )]
     Malformed(String),
-    /// A pattern is no regular expression, or one that could take for ever.
+    /// A pattern is invalid, unsupported or too large.
     #[error("the pattern `{pattern}` cannot be used: {why}")]
     Pattern {
         /// The pattern.
         pattern: String,
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// There are more than anybody needs.
+    /// There are too many rules.
     #[error("there are up to {MAX_RULES} rules")]
     TooMany,
 }
 
 impl PrincipalMapping {
-    /// Reads rules as Kafka's configuration has them. No text stands for `DEFAULT`.
+    /// Parses rules in Kafka's configuration syntax. Empty text means `DEFAULT`.
     ///
     /// # Errors
-    /// It says what is wrong with the first bad rule.
+    /// The error of the first invalid rule.
     pub fn parse(text: &str) -> Result<Self, MappingError> {
         let mut rules = Vec::new();
         let is_between = |c: char| c == ',' || c.is_whitespace();
@@ -83,7 +84,8 @@ impl PrincipalMapping {
         Ok(Self(rules))
     }
 
-    /// The principal of a certificate with this subject. `None` if no rule is for it: then nobody is let in by it.
+    /// Returns the principal for a certificate subject. `None` means that no rule yields a name, so
+    /// the certificate does not authenticate the client.
     #[must_use]
     pub fn principal(&self, subject: &str) -> Option<Principal> {
         let name = self.0.iter().find_map(|rule| rule.apply(subject))?;
@@ -92,7 +94,7 @@ impl PrincipalMapping {
 }
 
 impl Rule {
-    /// The first rule of a text, and what is behind it.
+    /// Parses the first rule and returns it with the remaining text.
     fn take(text: &str) -> Result<(Self, &str), MappingError> {
         if let Some(after) = text.strip_prefix("DEFAULT") {
             return Ok((Self::Default, after));
@@ -142,7 +144,7 @@ impl Rule {
     }
 }
 
-/// A part of a rule, which ends at a slash without a backslash before it.
+/// Splits the text at its first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (at, c) in text.char_indices() {
@@ -154,7 +156,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// A replacement in Java's form: `$1` is a group, if there is one, and a backslash takes the next character as it is.
+/// Expands a replacement in Java's syntax: `$1` is a capture group if it exists, and a backslash
+/// escapes the next character.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     let mut expanded = String::new();
     let mut rest = replacement.chars().peekable();
@@ -170,7 +173,7 @@ fn expand(replacement: &str, groups: &Captures<'_>) -> String {
             continue;
         };
         rest.next();
-        // As many digits as there are groups for.
+        // Consume further digits while they still name an existing group.
         while let Some(digit) = rest.peek().and_then(|next| next.to_digit(10)) {
             let longer = group * 10 + digit as usize;
             if longer >= groups.len() {
@@ -194,7 +197,7 @@ mod tests {
         Some(principal.name().to_owned())
     }
 
-    /// Those of Kafka's documentation (KIP-371).
+    /// The examples from Kafka's documentation (KIP-371).
     #[test]
     fn the_first_rule_that_matches_the_whole_name_counts() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\n\
@@ -212,7 +215,7 @@ mod tests {
         assert_eq!(mapped("", "CN=a").as_deref(), Some("CN=a"));
         assert_eq!(mapped("RULE:^CN=b$/b/", "CN=a"), None);
         assert_eq!(mapped("RULE:^CN=(.*)$//", "CN=a"), None);
-        // A part of the name is not enough.
+        // A partial match is not enough.
         assert_eq!(mapped("RULE:CN=a/admin/", "CN=alice"), None);
         assert_eq!(mapped("RULE:a|CN=b/admin/", "xCN=b"), None);
     }

@@ -1,9 +1,11 @@
-//! Which user a client certificate stands for (KIP-371).
+//! Maps a client certificate to a user (KIP-371).
 //!
-//! The name of a certificate is its subject as RFC 2253 writes it, in the form that Java gives it, since rules and access lists are
-//! written for that: `CN=alice,OU=x,O=y`. `ssl.principal.mapping.rules` make shorter names of it.
+//! A certificate's name is its subject in RFC 2253 form, such as `CN=alice,OU=x,O=y`. It is
+//! formatted as in Java because existing rules and ACLs are written for that form.
+//! `ssl.principal.mapping.rules` can shorten it.
 //!
-//! Absent here: whether the certificate is good. That is judged before, by who holds the authority's.
+//! This module does not validate certificates. The TLS layer has already checked them against the
+//! CA.
 
 mod der;
 mod mapping;

@@ -1,40 +1,41 @@
-//! A quota that connections on several shards share.
+//! A quota shared by connections on several shards.
 //!
-//! The broker keeps one [`Account`] for it. Each shard with such connections has an [`Allowance`], spends from it without asking anybody,
-//! and settles with the account when it is spent or 100 ms old. What was spent beyond it is a debt, which the account counts; so over time
-//! the shards together use the quota and no more, however the connections are spread.
+//! The broker keeps one [`Account`] per quota. Each shard with such connections spends from a local
+//! [`Allowance`] without synchronization, and settles with the account when the allowance is used
+//! up or 100 ms old. Overspending becomes a debt of the account. Over time the shards therefore
+//! stay within the quota, however the connections are distributed.
 //!
-//! What happens seldom, as a new topic or a connection, is spent from the account itself.
+//! Rare events, such as a new topic or connection, are charged to the account directly.
 
 use super::Quota;
 
-/// How long an allowance is good.
+/// How long an allowance is valid.
 pub const ALLOWANCE_MS: u64 = 100;
 
 /// Older debt beyond this much of the quota is dropped when more is spent. The first request of a connection is always served, so
 /// a client that reconnects instead of waiting would otherwise build up a debt that outlasts it by hours.
 const MAX_CARRIED_DEBT_MS: u64 = 300_000;
 
-/// What a shard got.
+/// An allowance granted to a shard.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Grant {
-    /// How much it may spend.
+    /// The amount that the shard may spend.
     pub amount: f64,
-    /// How long it waits before it asks again, if that is nothing.
+    /// If the amount is zero, how long the shard must wait before it asks again.
     pub wait_ms: u64,
 }
 
-/// What all shards of a broker may use together.
+/// A token bucket shared by all shards of a broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Account {
     amount: f64,
-    /// What it saves up while nobody spends, in milliseconds of the quota.
+    /// The burst capacity, in milliseconds of the quota.
     savings_ms: u64,
     balance: f64,
     at_ms: u64,
 }
 
-/// What one shard may use for the moment.
+/// The part of a quota that one shard may currently spend.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowance {
     left: f64,
@@ -42,17 +43,17 @@ pub struct Allowance {
     ends_ms: u64,
 }
 
-/// How a shard settles: what it gives back, and what it wants.
+/// A shard's request to renew its allowance.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Renewal {
-    /// What is left of the last allowance; below zero, what was spent beyond it.
+    /// The unused part of the last allowance, or the overspent amount if negative.
     pub back: f64,
-    /// What it will need, as far as it knows.
+    /// The shard's estimate of what it will need.
     pub wanted: f64,
 }
 
 impl Account {
-    /// One for so much a second, with all that it can save up.
+    /// Creates a full account that earns `amount` per second.
     #[must_use]
     pub fn new(now_ms: u64, quota: Quota, amount: f64) -> Self {
         let savings_ms = quota.savings_ms();
@@ -64,14 +65,15 @@ impl Account {
         }
     }
 
-    /// Follows a quota that has changed.
+    /// Changes the quota's rate.
     pub fn change(&mut self, now_ms: u64, amount: f64) {
         self.earn(now_ms);
         self.amount = amount;
         self.balance = self.balance.min(self.savings());
     }
 
-    /// Takes back what a shard has left, and gives it a new allowance: at most what 100 ms earn, so that one shard does not take what others need.
+    /// Settles a shard's last allowance and grants a new one. A grant is at most 100 ms of the
+    /// quota, so that one shard cannot starve the others.
     pub fn grant(&mut self, now_ms: u64, renewal: Renewal) -> Grant {
         self.earn(now_ms);
         if renewal.back < 0.0 {
@@ -93,19 +95,20 @@ impl Account {
         }
     }
 
-    /// How long it takes until the quota has paid for what was spent beyond it.
+    /// Returns the time until the debt is repaid.
     pub fn owed_ms(&mut self, now_ms: u64) -> u64 {
         self.earn(now_ms);
         self.debt_ms()
     }
 
-    /// Spends, also what is not there: a change is made as a whole, and the next one waits for it.
+    /// Charges `amount`, even beyond the balance. The operation completes as a whole, and the next
+    /// one waits for the debt.
     pub fn spend(&mut self, now_ms: u64, amount: f64) {
         self.earn(now_ms);
         self.balance -= amount;
     }
 
-    /// Whether a new account would be the same.
+    /// Returns whether the account is full, and so equivalent to a new one.
     pub fn is_full(&mut self, now_ms: u64) -> bool {
         self.earn(now_ms);
         self.balance >= self.savings()
@@ -127,7 +130,7 @@ impl Account {
 }
 
 impl Allowance {
-    /// Takes what the account gave.
+    /// Replaces the allowance with a new grant.
     pub fn renew(&mut self, now_ms: u64, grant: Grant) {
         *self = Self {
             left: grant.amount,
@@ -136,19 +139,21 @@ impl Allowance {
         };
     }
 
-    /// Spends, also what is not there: what was produced is stored, and what was read is sent. Afterwards the shard may have to settle.
+    /// Charges `amount`, even beyond the allowance, because the records are already stored or sent.
+    /// A renewal may be due afterwards.
     pub fn spend(&mut self, amount: f64) {
         self.left -= amount;
         self.spent += amount;
     }
 
-    /// How to settle before more is spent, if that is due. A shard that spends nothing has nothing to settle but what it gives back.
+    /// Returns a renewal request if the allowance is used up or has expired.
     #[must_use]
     pub fn due(&self, now_ms: u64) -> Option<Renewal> {
         let is_due = self.left <= 0.0 || now_ms >= self.ends_ms;
         is_due.then_some(Renewal {
             back: self.left,
-            // As much again and half as much more, so that a shard that grows is not held up; at least something.
+            // Request 50 % more than was spent, so that a growing load is not throttled, and at
+            // least 1.
             wanted: (self.spent * 1.5).max(1.0),
         })
     }
@@ -159,7 +164,7 @@ fn seconds(ms: u64) -> f64 {
     ms as f64 / 1_000.0
 }
 
-/// Milliseconds, rounded up: who comes a moment too early would wait again.
+/// Rounds milliseconds up, because a client that returns slightly early would have to wait again.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -173,7 +178,8 @@ fn whole_ms(ms: f64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Shards with clients of different appetites share 1 MiB/s for a minute.
+    /// Simulates shards with different batch sizes that share 1 MiB/s for a minute. Returns the
+    /// fraction of the quota used.
     fn used(appetites: &[f64]) -> f64 {
         const QUOTA: f64 = 1_048_576.0;
         let mut account = Account::new(0, Quota::ProducerBytes, QUOTA);
@@ -246,7 +252,7 @@ mod tests {
             }
             account.spend(now, 1.0);
         }
-        // The account had 11, and one topic may take what is not there yet.
+        // The account started with 11, and one more topic may overdraw it.
         assert_eq!((now, refused), (38_000, 38));
     }
 

@@ -1,4 +1,4 @@
-//! Quotas in Kafka's requests: for whom they are, and what they can be.
+//! Validates the quota entities and values in Kafka requests.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -10,18 +10,19 @@ use millrace_replication::cluster::{EntityName, QuotaAmount, QuotaChange, QuotaE
 
 use super::Quota;
 
-/// How far a number may be from a whole one that is counted as that, as in Kafka.
+/// Tolerance within which a value counts as a whole number, as in Kafka.
 const WHOLE: f64 = 1e-6;
 
-/// Kafka's names of what can have quotas.
+/// Kafka's names for the entity types.
 pub(super) const USER: &str = "user";
 pub(super) const CLIENT: &str = "client-id";
 pub(super) const IP: &str = "ip";
 
-/// For whom a quota is that a request is about.
+/// Parses the quota entity of a request.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: nobody, somebody twice, an empty name, an address beside others, or what is no address.
+/// `INVALID_REQUEST` for an empty entity, an unknown or repeated type, an empty name, an invalid
+/// address, or an address combined with other types.
 pub fn quota_entity(asked: &[Asked]) -> Result<QuotaEntity, Refusal> {
     let (mut user, mut client, mut ip) = (None, None, None);
     for Asked {
@@ -54,7 +55,7 @@ pub fn quota_entity(asked: &[Asked]) -> Result<QuotaEntity, Refusal> {
         (None, Some(client), None) => Ok(QuotaEntity::Client(client)),
         (None, None, Some(EntityName::Default)) => Ok(QuotaEntity::Ip(EntityName::Default)),
         (None, None, Some(EntityName::Named(text))) => match text.parse::<IpAddr>() {
-            // One form of each, so that it is found.
+            // Store the canonical form, so that lookups match.
             Ok(address) => {
                 let text = address.to_canonical().to_string();
                 Ok(QuotaEntity::Ip(EntityName::Named(text)))
@@ -66,7 +67,7 @@ pub fn quota_entity(asked: &[Asked]) -> Result<QuotaEntity, Refusal> {
     }
 }
 
-/// The types and names that an entity consists of.
+/// Returns the types and names of an entity's components.
 pub(super) fn parts(entity: &QuotaEntity) -> Vec<(&'static str, &EntityName)> {
     match entity {
         QuotaEntity::User(user) => vec![(USER, user)],
@@ -76,7 +77,7 @@ pub(super) fn parts(entity: &QuotaEntity) -> Vec<(&'static str, &EntityName)> {
     }
 }
 
-/// For whom a quota is, as a response says it.
+/// Converts an entity to its form in a response.
 #[must_use]
 pub fn told_entity(entity: &QuotaEntity) -> Vec<Asked> {
     let part = |(entity_type, name): (&str, &EntityName)| Asked {
@@ -89,10 +90,11 @@ pub fn told_entity(entity: &QuotaEntity) -> Vec<Asked> {
     parts(entity).into_iter().map(part).collect()
 }
 
-/// What an entry of a request changes, and for whom.
+/// Parses an AlterClientQuotas entry into its entity and changes.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: as [`quota_entity`]; or a key that is none here or stands there twice, or a value that is none.
+/// `INVALID_REQUEST` for an invalid entity (see [`quota_entity`]), a key that is repeated or does
+/// not apply to the entity, or an invalid value.
 pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<QuotaChange>), Refusal> {
     let entity = quota_entity(&entry.entity)?;
     let mut seen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Which quotas a client wants to see.
+//! The filter of a DescribeClientQuotas request.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,26 @@ use millrace_replication::cluster::{EntityName, QuotaEntity};
 
 use super::entity::{CLIENT, IP, USER, parts};
 
-/// How a request says which entities of a type it means.
+/// The match types of a filter component.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// Finds those who have quotas.
+/// A filter for quota entities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaFilter {
-    /// By type: this one, or any.
+    /// The required name for each entity type, or `None` for any name.
     wanted: BTreeMap<&'static str, Option<EntityName>>,
-    /// Whether an entity has no other types than these.
+    /// Whether entities with additional types are excluded.
     is_strict: bool,
 }
 
 impl QuotaFilter {
-    /// What a request asks for.
+    /// Parses the filter of a request.
     ///
     /// # Errors
-    /// `INVALID_REQUEST`: a type that has no quotas or stands there twice, an address beside others, or a name where none belongs.
+    /// `INVALID_REQUEST` for an unknown or repeated type, an address combined with other types, or
+    /// a name that does not fit the match type.
     pub fn of(request: &DescribeClientQuotasRequest) -> Result<Self, Refusal> {
         let mut wanted = BTreeMap::new();
         for component in &request.components {
@@ -57,7 +58,7 @@ impl QuotaFilter {
         }
     }
 
-    /// Whether it finds this one.
+    /// Returns whether the filter matches the entity.
     #[must_use]
     pub fn matches(&self, entity: &QuotaEntity) -> bool {
         let parts = parts(entity);

@@ -1,53 +1,53 @@
-//! Which quota counts for a connection.
+//! Determines which quota applies to a connection.
 
 use core::net::IpAddr;
 use std::collections::HashMap;
 
 use millrace_replication::cluster::{Cluster, EntityName, QuotaEntity};
 
-/// What a quota bounds.
+/// The kinds of quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Quota {
-    /// Bytes produced a second, at each broker.
+    /// Bytes produced per second, per broker.
     ProducerBytes,
-    /// Bytes fetched a second, at each broker.
+    /// Bytes fetched per second, per broker.
     ConsumerBytes,
-    /// Percent of one shard's time. A broker has 100 for each.
+    /// Percent of one shard's time. A broker has 100 per shard.
     RequestTime,
-    /// Partitions created and deleted a second.
+    /// Partitions created or deleted per second.
     ControllerMutations,
-    /// Connections a second.
+    /// New connections per second.
     ConnectionRate,
 }
 
-/// The quotas of a cluster, by whom they are for. To be made anew when these change.
+/// The cluster's quotas, by entity. Rebuild it when they change.
 #[derive(Clone, Debug, Default)]
 pub struct Quotas(HashMap<QuotaEntity, [Option<f64>; Quota::ALL.len()]>);
 
-/// A quota that counts for a connection.
+/// A quota that applies to a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
-    /// How much.
+    /// The quota's value.
     pub amount: f64,
-    /// With whom it is shared.
+    /// The connections that share it.
     pub shared_by: SharedBy,
 }
 
-/// Whose connections share a quota: what they use is measured together.
+/// The set of connections whose usage counts towards one quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SharedBy {
-    /// Those of a user.
+    /// All connections of a user.
     User(String),
-    /// Those that call themselves so.
+    /// All connections with a client id.
     Client(String),
-    /// Those of a user that call themselves so.
+    /// All connections of a user with a client id.
     UserClient(String, String),
-    /// Those from an address.
+    /// All connections from an address.
     Address(IpAddr),
 }
 
 impl Quota {
-    /// Every one.
+    /// All kinds of quota.
     pub const ALL: [Self; 5] = [
         Self::ProducerBytes,
         Self::ConsumerBytes,
@@ -56,7 +56,7 @@ impl Quota {
         Self::ConnectionRate,
     ];
 
-    /// Kafka's name.
+    /// Returns the quota's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -68,14 +68,14 @@ impl Quota {
         }
     }
 
-    /// The one of this name.
+    /// Returns the quota with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// What is saved up while nobody uses it, in milliseconds of the quota. A second bears the bursts of clients that batch; of changes of
-    /// topics, which come as scripts, it is what Kafka's windows hold.
+    /// Returns the burst capacity, in milliseconds of the quota. One second absorbs the bursts of
+    /// batching clients. Topic changes come from scripts and get as much as Kafka's windows hold.
     pub(super) const fn savings_ms(self) -> u64 {
         match self {
             Self::ControllerMutations => 11_000,
@@ -83,12 +83,12 @@ impl Quota {
         }
     }
 
-    /// Whether it counts things, and not work.
+    /// Returns whether the quota's value must be a whole number.
     pub(super) const fn is_whole(self) -> bool {
         !matches!(self, Self::RequestTime | Self::ControllerMutations)
     }
 
-    /// Whether these can have it.
+    /// Returns whether the quota applies to this type of entity.
     pub(super) const fn is_for(self, entity: &QuotaEntity) -> bool {
         let is_of_addresses = matches!(self, Self::ConnectionRate);
         is_of_addresses == matches!(entity, QuotaEntity::Ip(_))
@@ -96,7 +96,7 @@ impl Quota {
 }
 
 impl Quotas {
-    /// Those of the cluster's metadata. A key that this version does not know is passed over.
+    /// Indexes the quotas in the cluster metadata, skipping unknown keys.
     #[must_use]
     pub fn new(cluster: &Cluster) -> Self {
         let quotas = cluster.quotas().map(|(entity, values)| {
@@ -111,8 +111,8 @@ impl Quotas {
         Self(quotas.collect())
     }
 
-    /// The quota of a user's connection that calls itself `client`: of those that are set, the first of eight, from the most particular
-    /// to the most general. To be looked for once a connection, and again when quotas change.
+    /// Returns the most specific quota for a user and client id, out of eight levels of precedence.
+    /// Look it up once per connection, and again when quotas change.
     #[must_use]
     pub fn of_client(&self, quota: Quota, user: &str, client: &str) -> Option<Limit> {
         use EntityName::{Default, Named};
@@ -147,7 +147,7 @@ impl Quotas {
         })
     }
 
-    /// How many connections a second may come from an address.
+    /// Returns the connection rate quota of an address.
     #[must_use]
     pub fn of_address(&self, address: IpAddr) -> Option<Limit> {
         let address = address.to_canonical();
@@ -195,7 +195,7 @@ mod tests {
         cluster
     }
 
-    /// From the last to the first, each takes over from those after it.
+    /// Sets the levels from the least to the most specific; each overrides the previous ones.
     #[test]
     fn the_first_of_eight_that_exists_counts() {
         let named = |name: &str| EntityName::Named(name.to_owned());
@@ -222,7 +222,7 @@ mod tests {
             let quotas = Quotas::new(&cluster);
             let limit = Some(Limit { amount, shared_by });
             assert_eq!(quotas.of_client(quota, "alice", "app"), limit);
-            // Each kind of quota is looked for on its own.
+            // Each kind of quota is resolved independently.
             assert_eq!(quotas.of_client(Quota::ConsumerBytes, "alice", "app"), None);
         }
         let quotas = Quotas::new(&cluster);

@@ -1,12 +1,13 @@
-//! How much clients may use, and how long they wait who use more (KIP-13, KIP-124, KIP-219, KIP-546, KIP-599, KIP-612).
+//! Client quotas and throttling (KIP-13, KIP-124, KIP-219, KIP-546, KIP-599, KIP-612).
 //!
-//! A quota is for a user, a client id, both, or an address ([`Quotas`] finds which counts). What is used is paid from an [`Account`]
-//! that earns as much a second; whoever has spent more waits until it is paid.
+//! A quota applies to a user, a client id, both, or an address; [`Quotas`] resolves which one.
+//! Usage is charged to an [`Account`] that refills at the quota's rate. A client that overspends is
+//! throttled until the debt is repaid.
 //!
-//! The connections of one user are on several shards. No shard looks at a shared counter on the way of a batch: each spends an
-//! [`Allowance`] of 100 ms, which it gets from the account.
+//! One user's connections can be on several shards. To avoid a shared counter on the data path,
+//! each shard spends a 100 ms [`Allowance`] granted by the account.
 //!
-//! All of it is arithmetic; the time is an argument, in milliseconds of a clock that only goes forward.
+//! The module is pure arithmetic. The time is an argument, in monotonic milliseconds.
 
 mod account;
 mod entity;

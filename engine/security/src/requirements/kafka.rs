@@ -1,4 +1,4 @@
-//! The table for the APIs of the Kafka protocol.
+//! The required permissions of each Kafka API.
 
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
@@ -21,7 +21,7 @@ const ALTERS_CONFIGS: &[Need] = &[
     when(When::OfBrokers, &[ALTER_CLUSTER_CONFIGS], EACH_CLUSTER),
 ];
 
-/// What a request of an API needs.
+/// Returns the permissions that a request of this API requires.
 #[must_use]
 pub const fn needs_of(api: ApiKey) -> Requirement {
     let needs: &'static [Need] = match api {
@@ -32,7 +32,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
         | ApiKey::PushTelemetry => {
             return Requirement::Nothing;
         }
-        // With acks=0 there is no answer, so the connection is closed.
+        // With acks=0 there is no response, so the connection is closed instead.
         ApiKey::Produce => needs![
             always(&[WRITE_TOPIC], EACH_TOPIC),
             when(When::Transactional, &[WRITE_TRANSACTION], BY_TRANSACTION),
@@ -131,7 +131,8 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
             always(&[READ_GROUP], BY_GROUP),
             always(&[READ_TOPIC], EACH_TOPIC),
         ],
-        // Brokers do not speak it among themselves: whoever sends it ends a transaction that hangs.
+        // Brokers do not use this API among themselves, so the sender is an administrator who
+        // aborts a hanging transaction.
         ApiKey::WriteTxnMarkers => ALTERS_CLUSTER,
         ApiKey::DescribeTransactions => needs![always(&[DESCRIBE_TRANSACTION], EACH_TRANSACTION)],
         ApiKey::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
@@ -140,7 +141,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
             when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
             when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
-        // A group with one topic that may not be described is told without its members.
+        // If any of a group's topics may not be described, the group is returned without members.
         ApiKey::ConsumerGroupDescribe => needs![
             always(&[DESCRIBE_GROUP], EACH_GROUP),
             always(&[DESCRIBE_TOPIC], EACH_TOPIC),
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
     use crate::rules::operations_of;
 
-    /// What the requirements say of each API, written so that a reader can hold it against Kafka's documentation.
+    /// Checks that every required permission is one that a rule can grant.
     #[test]
     fn every_api_has_rights_that_rules_can_give() {
         for api in ApiKey::ALL {
@@ -168,7 +169,7 @@ mod tests {
                 for Right { operation, on } in need.any_of {
                     let (On::Named(kind) | On::Any(kind)) = *on;
                     let is_known = operations_of(kind).contains(operation);
-                    // Kafka's documentation has it, though its tools do not list it.
+                    // Kafka documents this permission, although its tools do not list it.
                     assert!(is_known || *on == DELETE_CLUSTER.on, "{api:?} {operation}");
                 }
             }

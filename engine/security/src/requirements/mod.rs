@@ -1,12 +1,12 @@
-//! Which right each request needs, and how a refusal is told.
+//! The permissions that each request requires, and how a denial is reported.
 //!
-//! The table is data, so that the broker and the tests of each API work from the same. It is total: an API that is added does not
-//! compile without its row.
+//! The table is data, so that tests can check the broker's behaviour for each API against it. It is
+//! exhaustive: a new API does not compile without its row.
 //!
-//! **Order:** rights are looked at before it is looked whether a thing exists, always; else the difference of two codes tells
-//! which topics there are.
+//! **Order:** authorization always precedes existence checks. Otherwise the error code would reveal
+//! which topics exist.
 
-/// The needs of a request, as a constant.
+/// Builds a constant list of needs.
 macro_rules! needs {
     ($($need:expr),* $(,)?) => { const { &[$($need),*] } };
 }
@@ -20,25 +20,25 @@ use millrace_replication::cluster::{Operation, ResourceType};
 pub use kafka::needs_of;
 pub use native::{NATIVE_APIS, NativeApi, needs_of_native};
 
-/// What somebody has to be, or to be allowed, for a request.
+/// The authorization that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// Nothing: it is part of getting to know each other.
+    /// No authorization, as for version negotiation and login.
     Nothing,
-    /// All of these that apply to the request.
+    /// Every listed need that applies to the request.
     Needs(&'static [Need]),
-    /// A broker of the cluster that has proven it. No user can be allowed this.
+    /// An authenticated broker of the cluster. No user can be granted this.
     Broker,
 }
 
-/// A right that a request needs.
+/// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// For which requests, or for which part of one.
+    /// The requests, or parts of a request, that it applies to.
     pub when: When,
-    /// Any of these is enough.
+    /// The permissions, any one of which is sufficient.
     pub any_of: &'static [Right],
-    /// What is told to who has none.
+    /// How a denial is reported.
     pub refusal: RefusedBy,
 }
 
@@ -47,70 +47,70 @@ pub struct Need {
 pub struct Right {
     /// The operation.
     pub operation: Operation,
-    /// On what.
+    /// The resource.
     pub on: On,
 }
 
-/// The resource that a right is about.
+/// The resource that a permission applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum On {
-    /// That which the request names, of this kind.
+    /// The resource of this type that the request names.
     Named(ResourceType),
-    /// Any of this kind: it is enough that there could be one.
+    /// Any resource of this type, even one that does not exist.
     Any(ResourceType),
 }
 
-/// For which requests a need is, or for which part of one.
+/// The requests, or parts of a request, that a need applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// For all.
+    /// All requests.
     Always,
-    /// Those that name topics.
+    /// Requests that name topics.
     NamesTopics,
-    /// Those that ask for all topics, or for those that match a pattern.
+    /// Requests for all topics, or for those that match a pattern.
     FindsTopics,
-    /// Those that would create a topic that is missing.
+    /// Requests that would auto-create a topic.
     CreatesTopics,
-    /// Those that name topics whose settings are meant.
+    /// Requests for the configuration of topics.
     OfTopics,
-    /// Those that name groups.
+    /// Requests that name groups.
     OfGroups,
-    /// Those that name brokers or their loggers.
+    /// Requests that name brokers or their loggers.
     OfBrokers,
-    /// Those with a transactional id, or with batches of a transaction.
+    /// Requests with a transactional id or transactional batches.
     Transactional,
-    /// Those without one.
+    /// Requests without a transactional id.
     NotTransactional,
-    /// For the settings in the answer.
+    /// The configuration in the response.
     TellsSettings,
-    /// For the operations in the answer (`authorized_operations`).
+    /// The `authorized_operations` in the response.
     TellsOperations,
-    /// Where the number of partitions changes.
+    /// Requests that change the number of partitions.
     ChangesPartitions,
-    /// Where settings change.
+    /// Requests that change the configuration.
     ChangesSettings,
 }
 
-/// How a refusal is told.
+/// How a denial is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusedBy {
-    /// This code stands beside each item that is refused; the others are served.
+    /// Each denied item gets this code, and the others are served.
     Each(ErrorCode),
-    /// This code is the answer's own, or stands beside each item where it has none.
+    /// The response gets this code, or every item does if there is no top-level code.
     Whole(ErrorCode),
-    /// This code stands beside the part that is not told; the rest is done and told.
+    /// The withheld part gets this code, and the rest of the request is served.
     Part(ErrorCode),
-    /// What is refused is left out, without a word.
+    /// Denied items are silently omitted.
     LeftOut,
 }
 
-/// An operation on what the request names.
+/// Returns the permission for an operation on the resource that the request names.
 const fn right(operation: Operation, kind: ResourceType) -> Right {
     let on = On::Named(kind);
     Right { operation, on }
 }
 
-/// A need of every request.
+/// Returns a need that applies to all requests.
 const fn always(any_of: &'static [Right], refusal: RefusedBy) -> Need {
     when(When::Always, any_of, refusal)
 }
@@ -123,7 +123,7 @@ const fn when(when: When, any_of: &'static [Right], refusal: RefusedBy) -> Need 
     }
 }
 
-/// The rights that requests need, by what they are called in the tables.
+/// The permissions used in the tables.
 mod rights {
     use millrace_replication::cluster::Operation as O;
     use millrace_replication::cluster::ResourceType::{Cluster, Group, Topic, TransactionalId};
@@ -159,7 +159,7 @@ mod rights {
     pub(super) const IDEMPOTENT_WRITE: Right = right(O::IdempotentWrite, Cluster);
 }
 
-/// How refusals are told, by the resource that they are about.
+/// The kinds of denial used in the tables, by resource type.
 mod refusals {
     use millrace_model::ErrorCode as Code;
 

@@ -1,4 +1,4 @@
-//! The table for the native protocol: as the Kafka API that does the same.
+//! The required permissions of native requests, which match those of the equivalent Kafka APIs.
 
 use millrace_wire::{AccessAsk, ClusterAsk, GroupRequest, Request, StreamKind, TransactionRequest};
 
@@ -7,18 +7,19 @@ use super::refusals::*;
 use super::rights::*;
 use super::{Need, Requirement, When, always, when};
 
-/// What clients can ask for on a stream of the native protocol.
+/// The operations of the native protocol, for authorization.
 #[allow(
     missing_docs,
     reason = "the names are those of the protocol's requests"
 )]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NativeApi {
-    /// A stream of frames to a partition. Asked for again when the rules change.
+    /// A produce stream to a partition. It is reauthorized when the rules change.
     Produce,
-    /// The same of a producer's transactions.
+    /// A transactional produce stream.
     ProduceInTransaction,
-    /// A stream of frames of a partition, from its leader or another replica. Asked for again when the rules change.
+    /// A consume stream from a partition's leader or another replica. It is reauthorized when the
+    /// rules change.
     Consume,
     Metadata,
     CreateTopic,
@@ -41,21 +42,21 @@ pub enum NativeApi {
     WriteTransaction,
     DescribeTransaction,
     ListTransactions,
-    /// What names topics and senders: metrics, histograms, slow batches.
+    /// Reports that name topics and clients: metrics, histograms and slow batches.
     Observe,
     DescribeCluster,
     AlterCluster,
-    /// Who has a password, which rules there are, and why something is allowed.
+    /// Lists users or rules, or explains an authorization decision.
     DescribeAccess,
-    /// Users and rules change.
+    /// Changes users or rules.
     AlterAccess,
-    /// A client says who it is.
+    /// A client authenticates or introduces itself.
     Login,
-    /// What brokers say to each other.
+    /// Inter-broker requests.
     BetweenBrokers,
 }
 
-/// All of them, for tests over the table.
+/// All operations, for tests that cover the table.
 pub const NATIVE_APIS: &[NativeApi] = &[
     NativeApi::Produce,
     NativeApi::ProduceInTransaction,
@@ -90,7 +91,7 @@ pub const NATIVE_APIS: &[NativeApi] = &[
 ];
 
 impl NativeApi {
-    /// What a stream of this kind is, unless its request says it.
+    /// Returns the operation of a stream kind, or `None` if it depends on the request.
     #[must_use]
     pub const fn of_stream(kind: StreamKind) -> Option<Self> {
         match kind {
@@ -105,7 +106,7 @@ impl NativeApi {
         }
     }
 
-    /// What a request on a control stream asks for.
+    /// Returns the operation of a request on a control stream.
     #[must_use]
     pub fn of(request: &Request) -> Self {
         match request {
@@ -177,7 +178,7 @@ impl NativeApi {
     }
 }
 
-/// What a request of the native protocol needs.
+/// Returns the permissions that a native request requires.
 #[must_use]
 pub const fn needs_of_native(api: NativeApi) -> Requirement {
     let needs: &'static [Need] = match api {
@@ -189,7 +190,7 @@ pub const fn needs_of_native(api: NativeApi) -> Requirement {
             always(&[WRITE_TOPIC], BY_TOPIC),
         ],
         NativeApi::Consume => needs![always(&[READ_TOPIC], BY_TOPIC)],
-        // A topic that does not exist is missing in the answer as well.
+        // Topics that do not exist are omitted from the response too.
         NativeApi::Metadata => needs![
             when(When::NamesTopics, &[DESCRIBE_TOPIC], LeftOut),
             when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
@@ -242,7 +243,7 @@ pub const fn needs_of_native(api: NativeApi) -> Requirement {
             needs![always(&[DESCRIBE_TRANSACTION], BY_TRANSACTION)]
         }
         NativeApi::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
-        // What is wrong with one topic is for who may use it.
+        // The problems of a single topic are visible to users who may describe it.
         NativeApi::Observe => needs![
             when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
             when(When::FindsTopics, &[DESCRIBE_CLUSTER], BY_CLUSTER),

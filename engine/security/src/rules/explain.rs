@@ -1,4 +1,4 @@
-//! Which rule decides, and what would change it.
+//! Explains which rule decides an authorization, and which changes would allow it.
 
 use std::fmt;
 
@@ -7,25 +7,25 @@ use millrace_replication::cluster::{Acl, Operation, PatternType, Permission};
 use super::operations::is_about;
 use super::{Resource, Rules, Subject, Verdict};
 
-/// Why somebody may do something, or not.
+/// The explanation of an authorization decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// Whether it is allowed.
+    /// Whether the operation is allowed.
     pub is_allowed: bool,
-    /// What decides.
+    /// The reason for the decision.
     pub reason: Reason,
-    /// What would allow it: all of this together. Nothing where it is allowed.
+    /// The changes that together would allow the operation. Empty if it is already allowed.
     pub remedies: Vec<Remedy>,
 }
 
-/// What decides.
+/// The reason for an authorization decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The caller is in `super.users`.
     SuperUser,
-    /// This rule.
+    /// This rule decided.
     Rule(Acl),
-    /// There are rules for the resource, and none allows this.
+    /// The resource has rules, but none allows the operation.
     NotAllowed,
     /// There is no rule for the resource: `allow.everyone.if.no.acl.found` decides.
     NoRules,
@@ -34,14 +34,14 @@ pub enum Reason {
 /// A change of the rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// This rule is missing.
+    /// Add this rule.
     Add(Acl),
-    /// This one is in the way.
+    /// Remove this rule.
     Remove(Acl),
 }
 
 impl Rules {
-    /// Explains a verdict.
+    /// Decides an authorization and explains the result.
     #[must_use]
     pub fn explain(
         &self,
@@ -100,7 +100,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// As the flags of a command, behind its name: those of `kafka-acls.sh`.
+/// Formats the remedy as `kafka-acls.sh` flags.
 impl fmt::Display for Remedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -110,7 +110,7 @@ impl fmt::Display for Remedy {
     }
 }
 
-/// A rule as the flags that make it.
+/// Formats a rule as the flags that create it.
 struct Flags<'a>(&'a Acl);
 
 impl fmt::Display for Flags<'_> {
@@ -125,7 +125,7 @@ impl fmt::Display for Flags<'_> {
             write!(f, " --{permission}-host {}", Quoted(&acl.host))?;
         }
         write!(f, " --operation {} --{}", acl.operation, acl.resource)?;
-        // The cluster has one name, which the flag stands for.
+        // The cluster flag takes no name.
         if acl.name != Acl::CLUSTER {
             write!(f, " {}", Quoted(&acl.name))?;
         }
@@ -136,7 +136,7 @@ impl fmt::Display for Flags<'_> {
     }
 }
 
-/// A word that a shell takes as it is. What would change a terminal is escaped.
+/// Quotes a word for the shell and escapes control characters.
 struct Quoted<'a>(&'a str);
 
 impl fmt::Display for Quoted<'_> {

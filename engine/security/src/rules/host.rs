@@ -1,22 +1,22 @@
-//! From where a rule counts.
+//! The client addresses that a rule applies to.
 
 use core::net::IpAddr;
 
 /// The hosts of a rule: all, one address, or a range of them (KIP-1276).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// Every one.
+    /// All addresses.
     Any,
-    /// Those whose addresses begin with so many bits of this one. A single address has all of them.
+    /// A CIDR range. A single address uses all bits.
     Range {
-        /// The address, whose other bits do not matter.
+        /// The base address. Bits beyond the prefix are ignored.
         address: IpAddr,
-        /// How many bits count.
+        /// The prefix length.
         bits: u8,
     },
 }
 
-/// Why a text is no host.
+/// The text is not a valid host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is no host: it is an address, a range such as 10.0.0.0/8, or `*` for all; names are not looked up"
@@ -24,10 +24,10 @@ pub enum Host {
 pub struct HostError(String);
 
 impl Host {
-    /// Reads what a rule says.
+    /// Parses the host of a rule.
     ///
     /// # Errors
-    /// It is neither an address, nor a range, nor `*`.
+    /// The text is not an address, a range or `*`.
     pub fn parse(text: &str) -> Result<Self, HostError> {
         if text == "*" {
             return Ok(Self::Any);
@@ -35,7 +35,7 @@ impl Host {
         Self::range(text).ok_or_else(|| HostError(text.to_owned()))
     }
 
-    /// Whether it has this address.
+    /// Returns whether the host includes this address.
     #[must_use]
     pub fn has(&self, asked: IpAddr) -> bool {
         let Self::Range { address, bits } = self else {
@@ -67,7 +67,7 @@ impl Host {
             Some(bits) if bits.bytes().all(|digit| digit.is_ascii_digit()) => bits.parse().ok()?,
             Some(_) => return None,
         };
-        // ::ffff:10.0.0.1 is what a dual-stack socket makes of an IPv4 address.
+        // A dual-stack socket reports IPv4 addresses in mapped form, such as ::ffff:10.0.0.1.
         let canonical = address.to_canonical();
         let mapped = if canonical == address { 0 } else { 96 };
         (mapped..=all).contains(&bits).then(|| Self::Range {

@@ -1,4 +1,4 @@
-//! The rules as they are asked.
+//! The index of access rules, and its authorization decisions.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,36 +13,37 @@ use super::patterns::{Gathered, Patterns};
 use super::{Host, Resource, Subject};
 use crate::{Principal, PrincipalError};
 
-/// For whom a rule is that is for everybody.
+/// The wildcard principal, which matches all users.
 const EVERYBODY: &str = "User:*";
 
-/// What the configuration says beside the rules.
+/// The broker settings that affect authorization.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Policy {
     /// `super.users`.
     pub super_users: BTreeSet<Principal>,
-    /// `allow.everyone.if.no.acl.found`: with it the first rule for a resource locks out all others, and the end of the last opens it.
+    /// `allow.everyone.if.no.acl.found`. If set, a resource's first rule locks out all other users,
+    /// and deleting its last rule opens it again.
     pub allow_everyone_if_no_acl_found: bool,
 }
 
-/// Names the rules together with the policy. Verdicts hold as long as it is the same.
+/// Identifies a version of the rules and the policy. Decisions stay valid while it is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RulesVersion {
     acls: u64,
     policy: u64,
 }
 
-/// The rules of a cluster under a policy, made to be asked.
+/// The cluster's rules and policy, indexed for lookups.
 #[derive(Debug)]
 pub struct Rules {
     version: RulesVersion,
     policy: Policy,
     by_principal: HashMap<Box<str>, ByKind<Vec<Rule>>>,
-    /// The patterns that anybody has a rule for.
+    /// The patterns for which any principal has a rule.
     anybodys: ByKind<()>,
 }
 
-/// Patterns for each kind of resource, in the order of [`ResourceType::ALL`].
+/// Patterns for each resource type, in the order of [`ResourceType::ALL`].
 type ByKind<T> = [Patterns<T>; KINDS];
 
 const KINDS: usize = ResourceType::ALL.len();
@@ -50,33 +51,34 @@ const KINDS: usize = ResourceType::ALL.len();
 #[derive(Debug)]
 pub(super) struct Rule {
     pub(super) acl: Arc<Acl>,
-    /// None for a text that this version cannot read.
+    /// `None` if this version cannot parse the host.
     host: Option<Host>,
 }
 
-/// What is decided, and why.
+/// An authorization decision and its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<'a> {
     /// A super user is allowed everything.
     SuperUser,
-    /// This rule allows it, and none denies it.
+    /// This rule allows the operation, and none denies it.
     Allowed(&'a Acl),
-    /// This rule denies it.
+    /// This rule denies the operation.
     Denied(&'a Acl),
-    /// There are rules for the resource, and none is for this.
+    /// The resource has rules, but none allows the operation.
     NotAllowed,
-    /// Nobody has a rule for the resource; the policy decides.
+    /// The resource has no rules, so the policy decides.
     NoRules {
-        /// How.
+        /// Whether the policy allows the operation.
         allowed: bool,
     },
 }
 
 impl Policy {
-    /// Reads `super.users`: principals with semicolons between, since names have commas.
+    /// Parses `super.users`. Principals are separated by semicolons, because names can contain
+    /// commas.
     ///
     /// # Errors
-    /// One of them is none.
+    /// A principal is invalid.
     pub fn parse_super_users(text: &str) -> Result<BTreeSet<Principal>, PrincipalError> {
         let users = text.split(';').map(str::trim);
         users
@@ -87,7 +89,7 @@ impl Policy {
 }
 
 impl Verdict<'_> {
-    /// Whether it may be done.
+    /// Returns whether the operation is allowed.
     #[must_use]
     pub const fn is_allowed(&self) -> bool {
         match self {
@@ -99,7 +101,8 @@ impl Verdict<'_> {
 }
 
 impl Rules {
-    /// The rules of the cluster's metadata. To be made anew when these change, or the policy.
+    /// Indexes the rules in the cluster metadata. Rebuild the index when the rules or the policy
+    /// change.
     #[must_use]
     pub fn new(cluster: &Cluster, policy: Policy) -> Self {
         let mut by_principal: HashMap<Box<str>, [Gathered<Vec<Rule>>; KINDS]> = HashMap::new();
@@ -131,19 +134,19 @@ impl Rules {
         }
     }
 
-    /// Names what verdicts depend on.
+    /// Returns the version of the rules and the policy.
     #[must_use]
     pub const fn version(&self) -> RulesVersion {
         self.version
     }
 
-    /// Whether somebody may do something.
+    /// Returns whether the subject may perform the operation on the resource.
     #[must_use]
     pub fn allows(&self, who: Subject<'_>, operation: Operation, with: Resource<'_>) -> bool {
         self.decide(who, operation, with).is_allowed()
     }
 
-    /// Whether somebody may do something, and why.
+    /// Decides whether the subject may perform the operation on the resource, and why.
     #[must_use]
     pub fn decide(
         &self,
@@ -173,8 +176,9 @@ impl Rules {
         }
     }
 
-    /// Whether there is any resource of a kind with which somebody may do this, as idempotent producers ask (KIP-679): some rule allows
-    /// it, and none denies it for all that the rule is about.
+    /// Returns whether the subject may perform the operation on some resource of this type, as
+    /// idempotent producers require (KIP-679). That is the case if an allow rule is not entirely
+    /// covered by a deny rule.
     #[must_use]
     pub fn allows_any(&self, who: Subject<'_>, operation: Operation, kind: ResourceType) -> bool {
         if self.policy.super_users.contains(who.principal) {
@@ -197,7 +201,7 @@ impl Rules {
         if allowed.any(|rule| is_for_all(&rule.acl) || !is_covered(&rule.acl)) {
             return true;
         }
-        // A resource that nobody has a rule for.
+        // Otherwise, the policy may allow a resource that has no rules.
         let anybodys = &self.anybodys[kind_index(kind)];
         let is_wildcard = |(pattern, name, &()): (PatternType, &str, &())| {
             pattern == PatternType::Literal && name == "*"
@@ -205,7 +209,7 @@ impl Rules {
         self.policy.allow_everyone_if_no_acl_found && !anybodys.all().any(is_wildcard)
     }
 
-    /// What somebody may do with a resource, a bit for the number of each operation: `authorized_operations` in Kafka's answers.
+    /// Returns Kafka's `authorized_operations` bit field for the subject and the resource.
     #[must_use]
     pub fn authorized_operations(&self, who: Subject<'_>, with: Resource<'_>) -> i32 {
         let all = operations_of(with.kind).iter();
@@ -213,7 +217,7 @@ impl Rules {
         allowed.fold(0, |bits, operation| bits | 1 << operation.number())
     }
 
-    /// The rules that apply to a resource and a caller, whatever they say.
+    /// Returns the rules that match the subject and the resource, for any operation.
     pub(super) fn applying<'a>(
         &'a self,
         who: Subject<'_>,
@@ -239,7 +243,8 @@ impl Rules {
 }
 
 impl Rule {
-    /// Whether it is for the caller's address. A host that cannot be read closes, and does not open.
+    /// Returns whether the rule applies to the caller's address. A rule with an unparsable host
+    /// applies only if it denies.
     fn counts_for(&self, who: Subject<'_>) -> bool {
         match self.host {
             Some(host) => host.has(who.address),
@@ -256,7 +261,7 @@ fn is_for_all(acl: &Acl) -> bool {
     acl.pattern == PatternType::Literal && acl.name == "*"
 }
 
-/// Whether all that a rule is about is denied by another: by the same name, or by how it begins.
+/// Returns whether `denial` covers every resource of `allowed`, by name or by prefix.
 fn covers(denial: &Acl, allowed: &Acl) -> bool {
     match denial.pattern {
         PatternType::Literal => {

@@ -1,26 +1,27 @@
-//! What users may do: access control lists with Kafka's meaning (KIP-11, KIP-290, KIP-679).
+//! Access control lists with Kafka's semantics (KIP-11, KIP-290, KIP-679).
 //!
-//! 1. A super user may do everything; no rule denies him.
-//! 2. A rule applies if its resource is the one that is asked for, by name, by how the name begins, or by `*`; if its principal is
-//!    the caller's or `User:*`; and if its host is `*` or has the caller's address.
-//! 3. If any rule that applies denies, it is denied. Else, if any allows, it is allowed.
-//! 4. Else it is denied, unless nobody has any rule for the resource and `allow.everyone.if.no.acl.found` says otherwise.
+//! 1. A super user may do everything, regardless of deny rules.
+//! 2. A rule applies if its pattern matches the resource by name, by prefix or by `*`; its
+//!    principal is the caller or `User:*`; and its host is `*` or includes the caller's address.
+//! 3. If any applicable rule denies, access is denied. Otherwise, if any allows, it is allowed.
+//! 4. Otherwise it is denied, unless the resource has no rules at all and
+//!    `allow.everyone.if.no.acl.found` is set.
 //!
-//! An allowed read, write, deletion or change implies that the resource may be described; a denied one implies nothing.
+//! Allowing Read, Write, Delete or Alter implies Describe. Deny rules imply nothing.
 //!
-//! [`Rules`] is the index that a shard asks. It is made anew when the metadata says that there are other rules, and never
-//! changes, so a request sees all of a change or nothing. Its time to answer depends on how many rules there are for
-//! the resource and the caller, not on how many there are.
+//! [`Rules`] is the index that shards query. It is immutable and rebuilt when the rules change, so
+//! a request sees a change entirely or not at all. Lookup time depends only on the number of rules
+//! for the resource and the caller.
 //!
-//! | file | what |
+//! | file | contents |
 //! | --- | --- |
-//! | `index` | the index, and its verdicts |
-//! | `patterns` | which patterns apply to a name |
-//! | `explain` | which rule decides, and what would change it |
-//! | `operations` | which operations there are for a resource, and what implies what |
+//! | `index` | the index and its decisions |
+//! | `patterns` | matching of patterns against a name |
+//! | `explain` | the deciding rule, and how to change the decision |
+//! | `operations` | the operations of each resource type, and their implications |
 //! | `host` | addresses and ranges |
-//! | `remembered` | verdicts that a connection keeps |
-//! | `requests` | rules and filters in Kafka's requests |
+//! | `remembered` | a connection's cache of decisions |
+//! | `requests` | rules and filters in Kafka requests |
 
 mod explain;
 mod host;
@@ -44,21 +45,21 @@ pub use remembered::Remembered;
 pub(crate) use requests::filter;
 pub use requests::{created_acl, deleted_filter, described_filter};
 
-/// Who asks, and from where.
+/// The caller of an operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// Who.
+    /// The caller's principal.
     pub principal: &'a Principal,
-    /// The client's address. One of IPv4 that comes over an IPv6 socket counts as what it is.
+    /// The client's address. An IPv4-mapped IPv6 address counts as IPv4.
     pub address: IpAddr,
 }
 
-/// What is asked for.
+/// The resource of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
-    /// Its kind.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name.
+    /// The resource name.
     pub name: &'a str,
 }
 
@@ -69,21 +70,21 @@ impl<'a> Resource<'a> {
         name: Acl::CLUSTER,
     };
 
-    /// A topic.
+    /// Returns the resource for a topic.
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
         let kind = ResourceType::Topic;
         Self { kind, name }
     }
 
-    /// A consumer group.
+    /// Returns the resource for a consumer group.
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
         let kind = ResourceType::Group;
         Self { kind, name }
     }
 
-    /// A transactional id.
+    /// Returns the resource for a transactional id.
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
         let kind = ResourceType::TransactionalId;

@@ -1,8 +1,8 @@
-//! What can be done with each kind of resource, and what implies what.
+//! The operations of each resource type, and which ones imply others.
 
 use millrace_replication::cluster::{Acl, Operation, Permission, ResourceType};
 
-/// The operations of a kind of resource, as Kafka counts them in `authorized_operations`.
+/// Returns the operations of a resource type, as Kafka reports them in `authorized_operations`.
 #[must_use]
 pub const fn operations_of(kind: ResourceType) -> &'static [Operation] {
     use Operation as O;
@@ -39,7 +39,7 @@ pub const fn operations_of(kind: ResourceType) -> &'static [Operation] {
     }
 }
 
-/// Whether a rule is about an operation. Only what is allowed implies more.
+/// Returns whether a rule covers an operation. Only allow rules imply further operations.
 pub(super) fn is_about(acl: &Acl, asked: Operation) -> bool {
     use Operation as O;
     if acl.operation == asked || acl.operation == O::All {

@@ -1,17 +1,17 @@
-//! Which patterns apply to a name, however many others there are.
+//! Finds the patterns that match a name without scanning the others.
 //!
-//! Patterns that name a whole name are in a map. Those that name a beginning are sorted, and each knows the longest other one that it
-//! begins with. All that a name begins with are then on one way: from the last that sorts before the name, up. Its length is bounded
-//! by that of the name.
+//! Literal patterns are in a hash map. Prefixes are sorted, and each links to its longest proper
+//! prefix. All prefixes of a name are then on one chain, which starts at the last prefix that sorts
+//! at or before the name. The chain is no longer than that prefix.
 
 use std::collections::{BTreeMap, HashMap};
 
 use millrace_replication::cluster::PatternType;
 
-/// The name that stands for all.
+/// The literal name that matches all resources.
 const WILDCARD: &str = "*";
 
-/// Something for each pattern.
+/// A map from patterns to values.
 #[derive(Debug)]
 pub(super) struct Patterns<T> {
     literals: HashMap<Box<str>, T>,
@@ -21,12 +21,12 @@ pub(super) struct Patterns<T> {
 #[derive(Debug)]
 struct Prefix<T> {
     text: Box<str>,
-    /// The longest other prefix that this one begins with.
+    /// The index of the longest other prefix that this one starts with.
     parent: Option<usize>,
     value: T,
 }
 
-/// Patterns that are gathered, to be looked for afterwards.
+/// A builder for `Patterns`.
 #[derive(Debug)]
 pub(super) struct Gathered<T> {
     literals: HashMap<Box<str>, T>,
@@ -43,7 +43,7 @@ impl<T> Default for Gathered<T> {
 }
 
 impl<T: Default> Gathered<T> {
-    /// What belongs to a pattern.
+    /// Returns the value of a pattern, inserting a default if needed.
     pub(super) fn of(&mut self, pattern: PatternType, name: &str) -> &mut T {
         match pattern {
             PatternType::Literal => self.literals.entry(name.into()).or_default(),
@@ -74,10 +74,10 @@ impl<T: Default> Gathered<T> {
 }
 
 impl<T> Patterns<T> {
-    /// Everything whose pattern applies to a name.
+    /// Returns the values of all patterns that match a name.
     pub(super) fn applying(&self, name: &str) -> impl Iterator<Item = &T> {
         let literal = self.literals.get(name);
-        // A resource that is called `*` has its rules once.
+        // A resource named `*` must not match the wildcard twice.
         let wildcard = self.literals.get(WILDCARD).filter(|_| name != WILDCARD);
         let before = self
             .prefixes
@@ -92,7 +92,7 @@ impl<T> Patterns<T> {
             .chain(prefixes.map(|prefix| &prefix.value))
     }
 
-    /// All, with their patterns.
+    /// Iterates over all patterns and their values.
     pub(super) fn all(&self) -> impl Iterator<Item = (PatternType, &str, &T)> {
         let literals = self.literals.iter();
         let literals = literals.map(|(name, value)| (PatternType::Literal, &**name, value));
@@ -116,7 +116,7 @@ mod tests {
         found
     }
 
-    /// Kafka has passed over prefixes of a single letter (apache/kafka#12695).
+    /// Kafka once skipped single-letter prefixes (apache/kafka#12695).
     #[test]
     fn every_prefix_counts_in_every_order() {
         let mut all = ["foobar", "fooa", "f", "foo", "fop", "g"];

@@ -1,4 +1,5 @@
-//! Verdicts that a connection keeps, so that a batch pays a comparison of versions and a look by the topic's id.
+//! A per-connection cache of authorization decisions. With it, a batch costs one version comparison
+//! and one lookup by topic id.
 
 use std::collections::HashMap;
 
@@ -7,17 +8,19 @@ use millrace_replication::cluster::Operation;
 
 use super::{Resource, Rules, RulesVersion, Subject};
 
-/// Topics of one connection whose verdicts are kept: more is a mirror's work, which may ask the rules.
+/// Maximum topics cached per connection. Clients that use more, such as mirrors, fall back to the
+/// rules.
 const MAX_TOPICS: usize = 1_000;
 
-/// What a connection may do with topics, as long as the rules are the same. It belongs to one principal at one address.
+/// A connection's cached topic permissions, valid while the rules are unchanged. It belongs to one
+/// principal and address.
 #[derive(Debug, Default)]
 pub struct Remembered {
     version: Option<RulesVersion>,
     topics: HashMap<TopicId, Known>,
 }
 
-/// Operations that were asked for, and those of them that are allowed: a bit for the number of each.
+/// Bit sets of the operations that were checked and of those that are allowed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     asked: u16,
@@ -25,7 +28,7 @@ struct Known {
 }
 
 impl Remembered {
-    /// As [`Rules::allows`], for a topic that exists.
+    /// Like [`Rules::allows`] for an existing topic, but cached.
     pub fn allows(
         &mut self,
         rules: &Rules,

@@ -1,4 +1,4 @@
-//! Rules and filters as Kafka's requests have them.
+//! Parses the rules and filters in Kafka's ACL requests.
 
 use millrace_kafka::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 use millrace_model::ErrorCode;
@@ -9,16 +9,17 @@ use millrace_replication::cluster::{
 
 use super::Host;
 
-/// The number that finds all of a kind, in filters.
+/// The filter code that matches any value.
 const ANY: i8 = 1;
 
-/// The number of a pattern that finds what applies to a name.
+/// The pattern type code that selects all rules that apply to a name.
 const MATCH: i8 = 2;
 
-/// The rule that a client wants to create.
+/// Validates a rule from a CreateAcls request.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: it names no resource, a kind or number that only filters have, no principal, or no host that could be.
+/// `INVALID_REQUEST` if the resource name, principal or host is invalid, or a code is unknown or
+/// valid only in filters.
 pub fn created_acl(asked: &AclCreation) -> Result<Acl, Refusal> {
     let acl = Acl {
         resource: known(
@@ -44,10 +45,10 @@ pub fn created_acl(asked: &AclCreation) -> Result<Acl, Refusal> {
     }
 }
 
-/// The rules that a client wants to see.
+/// Parses the filter of a DescribeAcls request.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: a number stands for nothing.
+/// `INVALID_REQUEST` if a numeric code is unknown.
 pub fn described_filter(asked: &DescribeAclsRequest) -> Result<AclFilter, Refusal> {
     filter(
         [
@@ -64,10 +65,10 @@ pub fn described_filter(asked: &DescribeAclsRequest) -> Result<AclFilter, Refusa
     )
 }
 
-/// The rules that a client wants to be gone.
+/// Parses a filter of a DeleteAcls request.
 ///
 /// # Errors
-/// `INVALID_REQUEST`: a number stands for nothing.
+/// `INVALID_REQUEST` if a numeric code is unknown.
 pub fn deleted_filter(asked: &DeleteAclsFilter) -> Result<AclFilter, Refusal> {
     filter(
         [

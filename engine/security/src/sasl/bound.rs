@@ -1,7 +1,7 @@
-//! SCRAM that is bound to its connection (RFC 5802, section 6), as native clients log in.
+//! SCRAM with channel binding (RFC 5802, section 6), as used by native clients.
 //!
-//! Both ends know a key that TLS gives to them alone, and the client's proof covers it. Who stands between them has two connections with
-//! two keys, so a login that is passed on is refused.
+//! Both ends derive a key from their TLS session, and the client's proof covers it. A man in the
+//! middle has two connections with different keys, so a relayed login fails.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -11,29 +11,30 @@ use millrace_wire::{LOGIN_HEADER, LOGIN_KEY_LEN};
 use super::scram::{AwaitsProof, NONCE_LEN};
 use super::{ClientFirst, Decoy, LoginFailure};
 
-/// The broker has told the salt and waits for the client's proof.
+/// A channel-bound login in which the broker has sent the salt and awaits the client's proof.
 #[derive(Debug)]
 pub struct BoundLogin {
     awaits: AwaitsProof,
     mechanism: ScramMechanism,
-    /// The client's proof covers this, in base64.
+    /// The base64-encoded channel binding that the proof must cover.
     binding: String,
 }
 
-/// Who has logged in.
+/// The result of a successful channel-bound login.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BoundUser {
-    /// The name.
+    /// The user name.
     pub name: String,
-    /// What proves to the client that the broker knows the user.
+    /// The server's final message, which proves that the broker knows the user's credential.
     pub answer: Vec<u8>,
 }
 
 impl BoundLogin {
-    /// Takes the first message on a connection with this key. `nonce` is drawn at random.
+    /// Handles the first message on a connection with the TLS-derived `key`. `nonce` must be
+    /// random.
     ///
     /// # Errors
-    /// The message is none of such a login.
+    /// The message is not a valid first message of a channel-bound login.
     pub fn begin(
         message: &[u8],
         key: &[u8; LOGIN_KEY_LEN],
@@ -44,7 +45,7 @@ impl BoundLogin {
         let bare = bare.ok_or(LoginFailure::Malformed("p=tls-exporter,,n=user,r=nonce"))?;
         let unbound = [b"n,,", bare].concat();
         let first = ClientFirst::parse(&unbound)?;
-        // The strongest that the user has. Who does not exist has the strongest that there is, like most.
+        // Use the user's strongest mechanism. Unknown users get SHA-512, like most real ones.
         let known = users.credentials(&first.user).iter();
         let known = known.map(|known| known.mechanism).max();
         let mechanism = known.unwrap_or(ScramMechanism::Sha512);
@@ -58,28 +59,28 @@ impl BoundLogin {
         })
     }
 
-    /// How the client has to prove that it knows the password.
+    /// Returns the mechanism that the client must use.
     #[must_use]
     pub fn mechanism(&self) -> ScramMechanism {
         self.mechanism
     }
 
-    /// What the client is told.
+    /// Returns the challenge to send to the client.
     #[must_use]
     pub fn challenge(&self) -> &[u8] {
         self.awaits.challenge()
     }
 
-    /// The name that the client has given.
+    /// Returns the user name that the client claimed.
     #[must_use]
     pub fn claimed(&self) -> &str {
         self.awaits.user()
     }
 
-    /// Takes the last message. `users` are those that there are by now.
+    /// Handles the final message. `users` is the current metadata.
     ///
     /// # Errors
-    /// The client does not know the password, or the message was made for another connection.
+    /// The proof is wrong, or the message is bound to another connection.
     pub fn finish(&self, message: &[u8], users: &Cluster) -> Result<BoundUser, LoginFailure> {
         let bound = format!("c={},", self.binding);
         if !message.starts_with(bound.as_bytes()) {
@@ -118,7 +119,7 @@ mod tests {
         };
         assert_eq!(last([2; LOGIN_KEY_LEN]), Err(LoginFailure::OtherConnection));
         assert_eq!(last([1; LOGIN_KEY_LEN]), Err(LoginFailure::UnknownUser));
-        // Without a binding it could be passed on.
+        // A login without this binding could be relayed.
         for message in ["n,,n=alice,r=abc", "p=tls-unique,,n=alice,r=abc", ""] {
             assert!(begin(message, &[1; LOGIN_KEY_LEN]).is_err(), "{message}");
         }

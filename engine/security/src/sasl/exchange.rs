@@ -1,4 +1,4 @@
-//! One login, from the client's first message to the verdict.
+//! One SASL exchange, from the client's first message to the result.
 
 use super::oauth_bearer::{REFUSAL, SEPARATOR};
 use super::password::PasswordCheck;
@@ -7,81 +7,82 @@ use super::{BearerMessage, CheckedPassword, ClientFirst, Mechanism, PlainMessage
 use crate::Now;
 use crate::token::TokenError;
 
-/// Why somebody is not let in: for the log, never for the client, whom it would tell who exists.
+/// The reason why a login failed. It is logged but never sent to the client, because it would
+/// reveal which users exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginFailure {
-    /// The message is none of the mechanism.
+    /// The message is not valid for the mechanism.
     #[error("the message is malformed: it should have {0}")]
     Malformed(&'static str),
-    /// The client wants the rights of somebody else.
+    /// The authorization id names another user.
     #[error("the client wants to act as another user")]
     OtherAuthorized,
-    /// There is no such user.
+    /// The user does not exist.
     #[error("there is no such user")]
     UnknownUser,
-    /// The password is not the user's.
+    /// The password is wrong.
     #[error("the password is wrong")]
     WrongPassword,
-    /// The last message does not belong to the first.
+    /// The nonce of the final message does not match.
     #[error("the nonce is another")]
     Nonce,
-    /// The last message was made for another connection.
+    /// The final message is bound to another connection.
     #[error(
         "the login is bound to another TLS connection: somebody may stand between the client and this broker"
     )]
     OtherConnection,
-    /// Delegation tokens are not served.
+    /// Delegation tokens are not supported.
     #[error("the client comes with a delegation token")]
     DelegationToken,
-    /// The token is refused.
+    /// The token was rejected.
     #[error("the token is refused: {0}")]
     Token(#[from] TokenError),
     /// No issuer is configured.
     #[error("no issuer of tokens is configured")]
     NoIssuer,
-    /// Who logs in again stays who he is.
+    /// Re-authentication must not change the user.
     #[error("the client logs in again as another user")]
     OtherUser,
-    /// Who logs in again does it the same way.
+    /// Re-authentication must not change the mechanism.
     #[error("the client logs in again by another mechanism")]
     OtherMechanism,
 }
 
-/// How far a login is.
+/// The state of an exchange.
 #[derive(Debug)]
 pub(super) enum Exchange {
-    /// Nothing has been said.
+    /// No message has been received yet.
     Fresh,
-    /// The client knows its salt.
+    /// The SCRAM challenge has been sent.
     Scram(Box<AwaitsProof>),
-    /// A password is being checked beside the shard.
+    /// A password is being checked on another thread.
     Password,
-    /// The client knows that its token is refused, and has to say so.
+    /// The token was rejected, and the client must acknowledge the error.
     TokenRefused(LoginFailure),
 }
 
-/// What follows from a message.
+/// The result of one message.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The client is told something, and has the next word.
+    /// The exchange continues with this challenge.
     Continue(Exchange, Vec<u8>),
-    /// A password has to be checked first.
+    /// A password must be checked first.
     Check(PasswordCheck),
-    /// The client is who it says.
+    /// The client is authenticated.
     Proven(Proven),
 }
 
-/// Who has logged in.
+/// An authenticated user.
 #[derive(Debug)]
 pub(super) struct Proven {
     pub(super) user: String,
     pub(super) answer: Vec<u8>,
-    /// How long the credential is good, if it ends.
+    /// The credential's remaining lifetime, if it expires.
     pub(super) left_ms: Option<u64>,
 }
 
 impl LoginFailure {
-    /// A proof or a password that is not the user's, if there is one.
+    /// Returns the failure for a wrong password or proof, depending on whether the user exists.
     pub(super) const fn wrong(exists: bool) -> Self {
         match exists {
             true => Self::WrongPassword,
@@ -101,7 +102,7 @@ impl Proven {
 }
 
 impl Exchange {
-    /// Takes a message of the client. `nonce` is drawn at random.
+    /// Handles a message from the client. `nonce` must be random.
     pub(super) fn hear(
         self,
         now: Now,
@@ -146,7 +147,7 @@ impl Exchange {
     }
 }
 
-/// Who has sent this password.
+/// Completes a login after its password check.
 pub(super) fn checked(
     password: CheckedPassword,
     by: &mut Verifiers<'_>,

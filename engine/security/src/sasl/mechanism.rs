@@ -1,43 +1,44 @@
-//! The ways to log in, and how long a login holds.
+//! SASL mechanisms and session lifetimes.
 
 use std::fmt;
 
 use millrace_replication::cluster::ScramMechanism;
 
-/// The shortest `connections.max.reauth.ms`: kafkajs logs in again when less than 10 s are left, and would do so before each request.
+/// Minimum `connections.max.reauth.ms`. kafkajs re-authenticates when less than 10 s remain, so a
+/// short lifetime would make it do so before every request.
 const LEAST_LIFETIME_MS: u64 = 60_000;
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mechanism {
-    /// User and password as they are (RFC 4616).
+    /// A user name and password in clear text (RFC 4616).
     Plain,
     /// A proof that the client knows the password.
     Scram(ScramMechanism),
-    /// A token of an OpenID provider (RFC 7628).
+    /// A token from an OpenID provider (RFC 7628).
     OauthBearer,
 }
 
-/// What holds for the logins of a listener.
+/// The SASL settings of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslSettings {
     mechanisms: Vec<Mechanism>,
     max_lifetime_ms: Option<u64>,
 }
 
-/// Why these settings cannot be.
+/// An error in the SASL settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// Nobody could log in.
+    /// No mechanism is enabled.
     #[error("no mechanism is offered, so nobody could log in")]
     NoMechanism,
-    /// Clients would log in all the time.
+    /// The session lifetime is so short that clients would re-authenticate constantly.
     #[error("connections.max.reauth.ms={0}: it is 0 for ever, or {LEAST_LIFETIME_MS} and more")]
     ShortLifetime(u64),
 }
 
 impl Mechanism {
-    /// All of them, the safest first.
+    /// All mechanisms, most secure first.
     pub const ALL: [Self; 4] = [
         Self::Scram(ScramMechanism::Sha512),
         Self::Scram(ScramMechanism::Sha256),
@@ -45,7 +46,7 @@ impl Mechanism {
         Self::Plain,
     ];
 
-    /// Its name in SASL.
+    /// Returns the mechanism's SASL name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -56,13 +57,14 @@ impl Mechanism {
         }
     }
 
-    /// The one of this name.
+    /// Returns the mechanism with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// Whether whoever listens to the connection could log in afterwards: not to be offered there without TLS, but on loopback.
+    /// Returns whether an eavesdropper could reuse the credential. Such mechanisms must be offered
+    /// only over TLS or on loopback.
     #[must_use]
     pub const fn sends_secret(self) -> bool {
         matches!(self, Self::Plain | Self::OauthBearer)
@@ -76,10 +78,11 @@ impl fmt::Display for Mechanism {
 }
 
 impl SaslSettings {
-    /// Logins by these mechanisms, which hold for `connections.max.reauth.ms`, or with 0 as long as the connection.
+    /// Creates the settings. Sessions last for `connections.max.reauth.ms`, or as long as the
+    /// connection if that is 0.
     ///
     /// # Errors
-    /// Nobody could log in, or everybody would do so all the time.
+    /// There is no mechanism, or the lifetime is too short.
     pub fn new(mechanisms: Vec<Mechanism>, max_reauth_ms: u64) -> Result<Self, SettingsError> {
         if mechanisms.is_empty() {
             return Err(SettingsError::NoMechanism);
@@ -93,13 +96,15 @@ impl SaslSettings {
         })
     }
 
-    /// The mechanisms of a connection: on one that others could listen to, only those that send no secret.
+    /// Returns the mechanisms to offer. Unless the connection is private, those that send a secret
+    /// are omitted.
     pub fn offered(&self, is_private: bool) -> impl Iterator<Item = Mechanism> {
         let all = self.mechanisms.iter().copied();
         all.filter(move |mechanism| is_private || !mechanism.sends_secret())
     }
 
-    /// How long a login holds: the shorter of the setting and of what is left of the credential.
+    /// Returns the session lifetime: the shorter of the setting and the credential's remaining
+    /// lifetime.
     pub(crate) fn lifetime_ms(&self, credential_ms: Option<u64>) -> Option<u64> {
         self.max_lifetime_ms.into_iter().chain(credential_ms).min()
     }

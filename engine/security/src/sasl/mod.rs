@@ -1,21 +1,22 @@
-//! Logins by SASL over the Kafka protocol, from the broker's side (KIP-43, KIP-152, KIP-368).
+//! The broker side of SASL authentication over the Kafka protocol (KIP-43, KIP-152, KIP-368).
 //!
-//! A [`Session`] belongs to a connection and moves with it. It is asked about each request before that is decoded
-//! ([`Session::admit`]), and takes those of the login itself. Whom it lets in is decided with [`Verifiers`]: the users of the
-//! cluster, the keys of an issuer, and the passwords that were good a moment ago.
+//! A [`Session`] belongs to a connection and moves with it. It checks each request before decoding
+//! ([`Session::admit`]) and handles the login requests itself. Credentials are checked with
+//! [`Verifiers`]: the cluster's users, an issuer's keys and a cache of verified passwords.
 //!
-//! | file | what |
+//! | file | contents |
 //! | --- | --- |
-//! | `session` | the states of a connection, lifetimes, logging in again |
-//! | `exchange` | one login: its steps by mechanism |
-//! | `scram`, `scram_message` | SCRAM (RFC 5802, RFC 7677): the proof, and the messages as text |
-//! | `bound` | SCRAM that is bound to a connection of the native protocol |
-//! | `plain`, `oauth_bearer` | the messages of the two that send a secret |
-//! | `password` | passwords that a client sends, checked against what SCRAM stores |
+//! | `session` | connection states, lifetimes and re-authentication |
+//! | `exchange` | the steps of one login, by mechanism |
+//! | `scram`, `scram_message` | SCRAM (RFC 5802, RFC 7677): the proof and the message format |
+//! | `bound` | SCRAM with channel binding, for the native protocol |
+//! | `plain`, `oauth_bearer` | the messages of PLAIN and OAUTHBEARER |
+//! | `password` | checking of clear-text passwords against SCRAM credentials |
 //!
-//! **Invariant:** who fails is told the mechanism, and never whether there is such a user. An unknown one gets a salt of its own
-//! that stays the same, and fails where a wrong password fails.
-//! **Invariant:** nothing is computed on a shard that takes longer than a signature: PBKDF2 is a [`PasswordCheck`] that runs beside it.
+//! **Invariant:** a failed login reports the mechanism, but never whether the user exists. An
+//! unknown user gets a stable fake salt and fails at the same step as a wrong password.
+//! **Invariant:** a shard computes nothing slower than a signature check. PBKDF2 runs on another
+//! thread, as a [`PasswordCheck`].
 
 mod bound;
 mod exchange;

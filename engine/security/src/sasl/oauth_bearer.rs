@@ -1,19 +1,19 @@
-//! The message of OAUTHBEARER (RFC 7628, KIP-255).
+//! Parses the OAUTHBEARER message (RFC 7628, KIP-255).
 
 use super::LoginFailure;
 use super::scram_message::sasl_name;
 use crate::Secret;
 
-/// What stands between the parts of a message. Alone, it is the client's answer to a refusal.
+/// The separator between the parts of a message. On its own, it acknowledges an error.
 pub(super) const SEPARATOR: u8 = 1;
 
-/// What a client is told whose token is refused, before it is told that it is not let in.
+/// The error challenge sent for a rejected token, before the login fails.
 pub(super) const REFUSAL: &[u8] = br#"{"status":"invalid_token"}"#;
 
 /// `n,[a=authzid],^A auth=Bearer TOKEN ^A [key=value ^A]… ^A`, without the spaces.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BearerMessage {
-    /// Whom the client wants to be, if it says so.
+    /// The authorization id, if the client sent one.
     pub(crate) authorized: Option<String>,
     pub(crate) token: Secret,
 }

@@ -1,7 +1,8 @@
-//! Passwords that clients send: PLAIN, and whatever else brings one.
+//! Checks clear-text passwords, from PLAIN or any other source.
 //!
-//! They are checked against what is stored for SCRAM, which takes PBKDF2 and so some milliseconds. A client that connects often
-//! would pay them each time, so good ones are remembered, as a hash under a key of the process.
+//! They are checked against the SCRAM credential, which takes a few milliseconds of PBKDF2. To
+//! spare clients that reconnect often, verified passwords are cached as an HMAC under a per-process
+//! key.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,21 +17,22 @@ use super::{LoginFailure, PlainMessage};
 use crate::Secret;
 use crate::credentials::from_password;
 
-/// Users whose passwords are remembered, at some hundred bytes each.
+/// Maximum users in the cache, at roughly a hundred bytes each.
 const MAX_REMEMBERED: usize = 10_000;
 
-/// What is known of a user's good password.
+/// The HMAC of a verified password.
 type Mark = [u8; 32];
 
-/// Passwords that were good. A shard keeps its own.
+/// A cache of verified passwords. Each shard has its own.
 ///
-/// **Invariant:** a password is remembered together with what was stored of it, so it is forgotten when the user gets another, or goes.
+/// **Invariant:** an entry covers the stored credential, so it becomes invalid when the password
+/// changes or the user is deleted.
 pub struct GoodPasswords {
     key: hmac::Key,
     marks: HashMap<String, Mark>,
 }
 
-/// A password whose check takes too long for a shard.
+/// A pending password check, which is too slow to run on a shard.
 #[derive(Debug)]
 pub struct PasswordCheck {
     message: PlainMessage,
@@ -39,7 +41,7 @@ pub struct PasswordCheck {
     exists: bool,
 }
 
-/// A password that was checked.
+/// The result of a password check.
 #[derive(Debug)]
 pub struct CheckedPassword {
     check: PasswordCheck,
@@ -47,7 +49,7 @@ pub struct CheckedPassword {
 }
 
 impl GoodPasswords {
-    /// None yet. The key is drawn at random when the process starts.
+    /// Creates an empty cache. `key` is generated randomly when the process starts.
     #[must_use]
     pub fn new(key: &Secret) -> Self {
         Self {
@@ -109,7 +111,7 @@ impl PasswordCheck {
         }
     }
 
-    /// Whether it was good a moment ago, and what is stored of it is still the same.
+    /// Returns whether the password is cached and the user's credential is unchanged.
     pub(super) fn is_remembered(&self, passwords: &GoodPasswords) -> bool {
         passwords.remembers(self) && self.exists
     }
@@ -118,7 +120,8 @@ impl PasswordCheck {
         &self.message.user
     }
 
-    /// Computes for some milliseconds: on a thread beside the shards, a few at a time. An unknown user takes as long as others.
+    /// Runs the check, which takes a few milliseconds. Call it off the shards, with limited
+    /// concurrency. An unknown user takes as long as a real one.
     #[must_use]
     pub fn run(self) -> CheckedPassword {
         let Self {
@@ -139,7 +142,8 @@ impl PasswordCheck {
 }
 
 impl CheckedPassword {
-    /// The user, if the password is his, and still is; it is remembered then.
+    /// Returns the user if the password matched and the credential is still current, and caches the
+    /// password.
     pub(super) fn verdict(
         self,
         users: &Cluster,

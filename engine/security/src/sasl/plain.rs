@@ -1,4 +1,4 @@
-//! The message of PLAIN (RFC 4616).
+//! Parses the PLAIN message (RFC 4616).
 
 use super::LoginFailure;
 use crate::Secret;
@@ -11,14 +11,15 @@ pub(crate) struct PlainMessage {
 }
 
 impl PlainMessage {
-    /// Three parts, neither user nor password empty. Whoever authorizes another than himself is refused (CVE-2017-12610).
+    /// Parses the three parts. User and password must not be empty. An authorization id that
+    /// differs from the user is rejected (CVE-2017-12610).
     pub(crate) fn parse(message: &[u8]) -> Result<Self, LoginFailure> {
         let [authorized, user, password] = Self::parts(message)?;
         if user.is_empty() || password.is_empty() {
             return Err(LoginFailure::Malformed("a user and a password"));
         }
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
-        // Only as text, for a password of other bytes can be nobody's.
+        // Passwords are always UTF-8, so other bytes cannot match.
         let is_text = text(password).map(Secret::from).is_some();
         let user = text(user).filter(|_| is_text);
         let user = user.ok_or(LoginFailure::Malformed("text in UTF-8"))?;
@@ -29,7 +30,8 @@ impl PlainMessage {
         Ok(Self { user, password })
     }
 
-    /// The user as the message has it, good or not. None where it has other parts: each of them could be the password.
+    /// Returns the claimed user name, or `None` if the message does not have three parts, because
+    /// any part could then be the password.
     pub(crate) fn claimed(message: &[u8]) -> Option<String> {
         let [_, user, _] = Self::parts(message).ok()?;
         Some(String::from_utf8_lossy(user).into_owned())

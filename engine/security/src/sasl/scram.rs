@@ -12,14 +12,15 @@ use super::{ClientFinal, ClientFirst, LoginFailure};
 use crate::Secret;
 use crate::credentials::{DEFAULT_ITERATIONS, Functions, SALT_LEN};
 
-/// Random bytes of the broker's part of a nonce: without commas as text, and never drawn twice.
+/// Random bytes in the broker's part of a nonce. They are sent in base64, which has no commas, and
+/// are never reused.
 pub const NONCE_LEN: usize = 24;
 
-/// Makes up a credential for users that do not exist, the same each time, so that asking for a salt tells nobody who exists. All
-/// brokers of a cluster need the same secret, before and after a restart.
+/// Derives stable fake credentials for unknown users, so that the salt does not reveal which users
+/// exist. The secret must be the same on all brokers and across restarts.
 pub struct Decoy(hmac::Key);
 
-/// The broker has told the salt and waits for the client's proof.
+/// A SCRAM exchange in which the broker has sent the salt and awaits the client's proof.
 #[derive(Debug)]
 pub(super) struct AwaitsProof {
     mechanism: ScramMechanism,
@@ -34,13 +35,13 @@ pub(super) struct AwaitsProof {
 }
 
 impl Decoy {
-    /// One that follows from a secret.
+    /// Creates a decoy from a secret.
     #[must_use]
     pub fn new(secret: &Secret) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA512, secret.expose()))
     }
 
-    /// What a user who does not exist could have. Nobody knows a password for it.
+    /// Returns a fake credential for a user. No known password matches it.
     pub(super) fn credential(&self, user: &str, mechanism: ScramMechanism) -> ScramCredential {
         let drawn = |what: &str| {
             let text = format!("{what} {} {user}", mechanism.number());
@@ -63,7 +64,8 @@ impl fmt::Debug for Decoy {
 }
 
 impl AwaitsProof {
-    /// Takes the first message. `known` is what is stored of the user, if there is one; `nonce` is drawn at random.
+    /// Handles the first message. `known` looks up the user's credential, and `nonce` must be
+    /// random.
     pub(super) fn begin<'a>(
         mechanism: ScramMechanism,
         first: &ClientFirst<'_>,
@@ -97,12 +99,12 @@ impl AwaitsProof {
         })
     }
 
-    /// The same, with another header that the client has to repeat.
+    /// Replaces the header that the client must repeat in its final message.
     pub(super) fn bound_by(self, header: Vec<u8>) -> Self {
         Self { header, ..self }
     }
 
-    /// What the client is told.
+    /// Returns the challenge to send to the client.
     pub(super) fn challenge(&self) -> &[u8] {
         self.told.as_bytes()
     }
@@ -111,7 +113,7 @@ impl AwaitsProof {
         &self.user
     }
 
-    /// Refuses a login whose user has gone since it began, or has another password by now.
+    /// Fails if the user was deleted or its password changed since the exchange began.
     pub(super) fn check_still_known(&self, users: &Cluster) -> Result<(), LoginFailure> {
         let stored = users.credential(&self.user, self.mechanism);
         match stored == Some(&self.credential) {
@@ -120,7 +122,7 @@ impl AwaitsProof {
         }
     }
 
-    /// Takes the last message, and gives the signature that proves the broker to the client.
+    /// Verifies the final message and returns the server signature, which authenticates the broker.
     pub(super) fn finish(&self, message: &[u8]) -> Result<Vec<u8>, LoginFailure> {
         let last = ClientFinal::parse(message)?;
         if last.header != self.header {
@@ -128,7 +130,8 @@ impl AwaitsProof {
                 "the header of the first message in c=",
             ));
         }
-        // The whole of it: Kafka compared the end only (CVE-2024-56128). librdkafka before 2.6.1 says its own part twice.
+        // Compare the whole nonce; Kafka compared only its end (CVE-2024-56128). librdkafka before
+        // 2.6.1 sends its own part twice.
         let said_twice = last.nonce.strip_prefix(self.client_nonce.as_str());
         if last.nonce != self.nonce && said_twice != Some(self.nonce.as_str()) {
             return Err(LoginFailure::Nonce);
@@ -160,7 +163,7 @@ mod tests {
     use super::*;
     use crate::credentials::from_password;
 
-    /// The parts of an exchange that an RFC or another implementation states.
+    /// A test vector from an RFC or another implementation.
     struct Stated {
         mechanism: ScramMechanism,
         first: &'static str,
@@ -180,7 +183,7 @@ mod tests {
         answer: "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=",
     };
 
-    /// The same with SHA-512, computed by Python's `hashlib`.
+    /// The same exchange with SHA-512, computed with Python's `hashlib`.
     const SHA_512: Stated = Stated {
         mechanism: ScramMechanism::Sha512,
         last: "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
@@ -217,7 +220,8 @@ mod tests {
         }
     }
 
-    /// Its last message has the client's nonce twice; the proof is computed by Python's `hashlib`.
+    /// The final message has the client's nonce twice. The proof was computed with Python's
+    /// `hashlib`.
     #[test]
     fn an_old_librdkafka_logs_in() {
         let last = "c=biws,r=rOprNGfwEbeRWgbNEkqOrOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=";
@@ -258,7 +262,7 @@ mod tests {
             assert_ne!(message, SHA_256.last);
             awaits.finish(message.as_bytes()).unwrap_err()
         };
-        // Only the end is right, or only the beginning.
+        // Nonces in which only the end or only the beginning is correct.
         assert_eq!(finish("r=rOpr", "r=xOpr"), LoginFailure::Nonce);
         assert_eq!(finish("r=rOprNGfwEbeRWgbNEkqO", "r="), LoginFailure::Nonce);
         assert_eq!(finish("$k0", "$k1"), LoginFailure::Nonce);

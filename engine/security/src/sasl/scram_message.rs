@@ -1,22 +1,22 @@
-//! The messages of SCRAM as text (RFC 5802, section 7).
+//! Parses SCRAM messages (RFC 5802, section 7).
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use super::LoginFailure;
 
-/// Characters of a client's nonce: clients draw 20 to 40.
+/// Maximum length of a client's nonce. Clients send 20 to 40 characters.
 const MAX_NONCE_LEN: usize = 256;
 
 /// `n,[a=authzid],n=user,r=nonce[,extensions]`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClientFirst<'a> {
-    /// The part before `n=user`, which the client has to repeat.
+    /// The part before `n=user`, which the client must repeat.
     pub(crate) header: &'a str,
-    /// The part from there on.
+    /// The rest of the message, starting at `n=user`.
     pub(crate) bare: &'a str,
     pub(crate) user: String,
-    /// Whom the client wants to be, if it says so.
+    /// The authorization id, if the client sent one.
     pub(crate) authorized: Option<String>,
     pub(crate) nonce: &'a str,
 }
@@ -24,9 +24,9 @@ pub(crate) struct ClientFirst<'a> {
 /// `c=header,r=nonces[,extensions],p=proof`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClientFinal<'a> {
-    /// All before the proof.
+    /// The message up to the proof.
     pub(crate) without_proof: &'a str,
-    /// The header of the first message, as it was sent there.
+    /// The decoded header, which must equal that of the first message.
     pub(crate) header: Vec<u8>,
     pub(crate) nonce: &'a str,
     pub(crate) proof: Vec<u8>,
@@ -37,7 +37,7 @@ impl<'a> ClientFirst<'a> {
         let malformed = LoginFailure::Malformed("n,,n=user,r=nonce");
         let message = std::str::from_utf8(message).ok();
         let parsed = message.and_then(Self::parts).ok_or(malformed)?;
-        // Delegation tokens log in so; there are none (KIP-48).
+        // This extension marks a delegation token (KIP-48), which is not supported.
         let mut extensions = parsed.bare.split(',').skip(2);
         match extensions.any(|extension| extension == "tokenauth=true") {
             true => Err(LoginFailure::DelegationToken),
@@ -91,7 +91,7 @@ impl<'a> ClientFinal<'a> {
     }
 }
 
-/// A name as it is written between commas: `=2C` is a comma and `=3D` an equals sign, and nothing else begins with one.
+/// Unescapes a name: `=2C` is a comma and `=3D` an equals sign. Any other use of `=` is invalid.
 pub(super) fn sasl_name(written: &str) -> Option<String> {
     let mut name = String::with_capacity(written.len());
     let mut parts = written.split('=');

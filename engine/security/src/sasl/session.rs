@@ -1,12 +1,12 @@
-//! What a connection may send, from its first request to the end of its login.
+//! The authentication state of a connection, and the requests that each state allows.
 //!
-//! | state | taken | anything else |
+//! | state | accepted | any other request |
 //! | --- | --- | --- |
-//! | begun | ApiVersions once, or again where its version was not known; SaslHandshake | closed without an answer |
-//! | after SaslHandshake | SaslAuthenticate, as often as the mechanism wants | `ILLEGAL_SASL_STATE`, then closed |
-//! | logged in | everything else | `ILLEGAL_SASL_STATE`, and the connection stays |
-//! | logged in, with an end | SaslHandshake begins again, at most once a second | the same |
-//! | past its end | SaslHandshake | closed without an answer |
+//! | new | ApiVersions once, or again after an unsupported version; SaslHandshake | closed without a response |
+//! | after SaslHandshake | SaslAuthenticate, as often as the mechanism needs | `ILLEGAL_SASL_STATE`, then closed |
+//! | authenticated | all non-SASL requests | `ILLEGAL_SASL_STATE`; the connection stays open |
+//! | authenticated, with an expiry | also SaslHandshake to re-authenticate, at most once a second | the same |
+//! | expired | SaslHandshake | closed without a response |
 
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
@@ -20,25 +20,25 @@ use super::{
 use crate::token::TokenVerifier;
 use crate::{Now, Principal};
 
-/// Milliseconds between two logins of one connection.
+/// Minimum time between two logins on one connection.
 const LOGIN_INTERVAL_MS: u64 = 1_000;
 
-/// What a login is judged by.
+/// The data needed to verify a login.
 #[derive(Debug)]
 pub struct Verifiers<'a> {
-    /// How long it holds.
+    /// The listener's settings, for the session lifetime.
     pub settings: &'a SaslSettings,
-    /// Who has a password.
+    /// The metadata with the users' credentials.
     pub users: &'a Cluster,
-    /// Which passwords were good.
+    /// The cache of verified passwords.
     pub passwords: &'a mut GoodPasswords,
-    /// For who does not exist.
+    /// The source of fake credentials for unknown users.
     pub decoy: &'a Decoy,
-    /// Which tokens are good, if there is an issuer.
+    /// The token verifier, if an issuer is configured.
     pub tokens: Option<&'a TokenVerifier>,
 }
 
-/// Who a connection is, and how it came to be that.
+/// The authentication state of a connection.
 #[derive(Debug)]
 pub struct Session {
     state: State,
@@ -52,7 +52,7 @@ enum State {
     LoggingIn {
         mechanism: Mechanism,
         exchange: Exchange,
-        /// Who it was until now.
+        /// The previous login, during re-authentication.
         former: Option<Login>,
     },
     Open(Login),
@@ -62,75 +62,76 @@ enum State {
 #[derive(Clone, Debug)]
 struct Login {
     principal: Principal,
-    /// None where it was not SASL.
+    /// `None` if the client did not authenticate by SASL.
     mechanism: Option<Mechanism>,
     began_ms: u64,
     ends_ms: Option<u64>,
 }
 
-/// What becomes of a request, by its key alone.
+/// How a request is handled, decided from its API key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It is served.
+    /// Serve the request.
     Serve,
-    /// It is part of the login: [`Session::handshake`] or [`Session::authenticate`].
+    /// Pass it to [`Session::handshake`] or [`Session::authenticate`].
     Login,
-    /// It is answered by `ILLEGAL_SASL_STATE`, as far as its API has a place for that.
+    /// Respond with `ILLEGAL_SASL_STATE`, if the API's response has an error field.
     IllegalState {
-        /// Whether the connection is closed then.
+        /// Whether to close the connection afterwards.
         closes: bool,
     },
-    /// The connection is closed without an answer.
+    /// Close the connection without a response.
     Close(WhyClosed),
 }
 
-/// Why a connection is closed.
+/// The reason for closing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhyClosed {
     /// The client did not log in.
     NoLogin,
-    /// Its login has ended, and it has not logged in again.
+    /// The session expired, and the client did not re-authenticate.
     Expired,
 }
 
-/// The fields of a response of SaslHandshake.
+/// The fields of a SaslHandshake response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandshakeAnswer {
-    /// Kafka's code.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// What the client can choose from.
+    /// The offered mechanisms.
     pub mechanisms: Vec<&'static str>,
-    /// Whether the connection is closed then.
+    /// Whether to close the connection afterwards.
     pub closes: bool,
 }
 
-/// The fields of a response of SaslAuthenticate.
+/// The fields of a SaslAuthenticate response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticateAnswer {
-    /// Kafka's code.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// For the client's user.
+    /// A user-facing error message.
     pub message: Option<String>,
-    /// For the client's side of the mechanism.
+    /// The mechanism's bytes for the client.
     pub auth_bytes: Vec<u8>,
-    /// How long the login holds; 0 for ever.
+    /// The session lifetime, or 0 if it is unlimited.
     pub session_lifetime_ms: i64,
-    /// Why the client is not let in, for the log. The connection is closed a moment later then: clients with old passwords come again
-    /// at once (KIP-306).
+    /// The reason for a failure, for logging. The connection is then closed after a delay, because
+    /// clients with outdated passwords retry immediately (KIP-306).
     pub failure: Option<LoginFailure>,
 }
 
-/// What follows from a SaslAuthenticate.
+/// The result of a SaslAuthenticate request.
 #[derive(Debug)]
 pub enum Progress {
-    /// The client is answered.
+    /// Send this response.
     Answer(AuthenticateAnswer),
-    /// This runs beside the shard, and [`Session::password_checked`] has the answer. Nothing is read from the connection meanwhile.
+    /// Run this check off the shard, then get the response from [`Session::password_checked`]. The
+    /// connection must not be read meanwhile.
     Check(PasswordCheck),
 }
 
 impl Session {
-    /// One that has to log in.
+    /// Creates a session that must authenticate.
     #[must_use]
     pub const fn new() -> Self {
         let state = State::Begun {
@@ -139,7 +140,8 @@ impl Session {
         Self { state }
     }
 
-    /// One that is known otherwise: by its certificate, or because nobody is asked for credentials.
+    /// Creates a session that needs no SASL, because it has a client certificate or authentication
+    /// is not required.
     #[must_use]
     pub const fn known(principal: Principal) -> Self {
         Self {
@@ -152,7 +154,8 @@ impl Session {
         }
     }
 
-    /// What becomes of a request with this key in this version. To be asked before it is decoded: of strangers only three APIs are read.
+    /// Decides how to handle a request with this API key and version. Call it before decoding, so
+    /// that only three APIs are ever decoded for unauthenticated clients.
     pub fn admit(&mut self, now: Now, key: i16, version: i16) -> Admission {
         let api = ApiKey::from_key(key);
         match &mut self.state {
@@ -183,7 +186,8 @@ impl Session {
         }
     }
 
-    /// Answers SaslHandshake, on a connection where these mechanisms are offered. A client may try another after one that is not.
+    /// Handles SaslHandshake, given the mechanisms offered on this connection. After an unsupported
+    /// mechanism, the client may try another.
     pub fn handshake(
         &mut self,
         version: i16,
@@ -203,7 +207,8 @@ impl Session {
                 };
             }
         };
-        // After version 0 the messages come without requests around them, from clients of 2016 and before.
+        // Version 0, used by clients from 2016 and earlier, sends SASL messages without request
+        // framing.
         let (code, closes) = match chosen {
             _ if version < 1 => (ErrorCode::UnsupportedVersion, true),
             None => (ErrorCode::UnsupportedSaslMechanism, false),
@@ -223,7 +228,7 @@ impl Session {
         }
     }
 
-    /// How the client logs in at present, if it does.
+    /// Returns the mechanism of the login in progress, if any.
     #[must_use]
     pub const fn attempted(&self) -> Option<Mechanism> {
         match &self.state {
@@ -232,8 +237,8 @@ impl Session {
         }
     }
 
-    /// The name that the first message of a login gives, for the log. None where it is malformed, for then any part of it could be the
-    /// password; and for a token, which names the user itself.
+    /// Returns the user name in a login's first message, for logging. Returns `None` for a token,
+    /// and for a malformed message, because any part of that could be the password.
     #[must_use]
     pub fn claimed(&self, message: &[u8]) -> Option<String> {
         let State::LoggingIn {
@@ -251,7 +256,7 @@ impl Session {
         }
     }
 
-    /// Answers SaslAuthenticate. `nonce` is drawn at random for each.
+    /// Handles SaslAuthenticate. `nonce` must be freshly random for each call.
     pub fn authenticate(
         &mut self,
         now: Now,
@@ -298,7 +303,7 @@ impl Session {
         progress
     }
 
-    /// Answers the SaslAuthenticate whose password was checked.
+    /// Completes a SaslAuthenticate after its password check.
     pub fn password_checked(
         &mut self,
         now: Now,
@@ -318,19 +323,20 @@ impl Session {
         }
     }
 
-    /// Who it is, once it is somebody. A client that logs in again stays who it was until then.
+    /// Returns the authenticated principal. During re-authentication this is the previous one.
     #[must_use]
     pub fn principal(&self) -> Option<&Principal> {
         self.login().map(|login| &login.principal)
     }
 
-    /// How it has logged in, if it was by SASL.
+    /// Returns the SASL mechanism of the login, if any.
     #[must_use]
     pub fn mechanism(&self) -> Option<Mechanism> {
         self.login()?.mechanism
     }
 
-    /// Whether it has logged in by a password of a user who has none any more: its connection ends then.
+    /// Returns whether the client logged in by password and its user no longer has one. The
+    /// connection must then be closed.
     #[must_use]
     pub fn is_revoked(&self, users: &Cluster) -> bool {
         let by_password = matches!(

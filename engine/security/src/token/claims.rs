@@ -1,20 +1,21 @@
-//! What a token says: its header and its claims.
+//! Parses the header and the claims of a token.
 
 use serde_json::{Map, Value};
 
 use super::{Algorithm, TokenError};
 
-/// Seconds after which a date would not fit in milliseconds any more: the year 10,000 and some.
+/// The largest accepted date, in seconds. It is beyond the year 10,000 and still fits in
+/// milliseconds.
 const MAX_DATE_S: f64 = 1e12;
 
-/// Whose key has signed, and how.
+/// A token's signature algorithm and key id.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) algorithm: Algorithm,
     pub(super) key_id: Option<String>,
 }
 
-/// What is said of whom, and until when.
+/// A token's issuer, audiences, subject and validity period.
 #[derive(Debug)]
 pub(super) struct Claims {
     pub(super) issuer: String,
@@ -28,7 +29,7 @@ pub(super) struct Claims {
 impl Header {
     pub(super) fn parse(json: &[u8]) -> Result<Self, TokenError> {
         let header = object(json)?;
-        // Extensions that have to be understood are not (RFC 7515, 4.1.11).
+        // No critical extensions are supported (RFC 7515, 4.1.11).
         if header.contains_key("crit") {
             return Err(TokenError::Malformed);
         }
@@ -71,7 +72,8 @@ impl Claims {
         })
     }
 
-    /// How long the token is good. One that has just ended by this clock is good for as long as the provider's may be behind.
+    /// Returns the token's remaining lifetime. A token that has just expired stays valid within the
+    /// allowed clock skew.
     pub(super) fn left_ms(&self, now_ms: i64, clock_difference_ms: i64) -> Result<u64, TokenError> {
         let latest_start = now_ms.saturating_add(clock_difference_ms);
         let starts = self
@@ -98,7 +100,7 @@ fn object(json: &[u8]) -> Result<Map<String, Value>, TokenError> {
     }
 }
 
-/// A date in seconds since 1970, which may have a fraction.
+/// Converts a date in possibly fractional seconds since the Unix epoch to milliseconds.
 #[allow(clippy::cast_possible_truncation, reason = "it is within bounds")]
 fn date_ms(value: Option<&Value>) -> Option<i64> {
     let seconds = value?.as_f64()?;

@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::TokenError;
 use super::claims::Header;
 
-/// Keys of a set: providers have two or three, and one for each tenant at worst.
+/// Maximum keys in a set. Providers have two or three, or at worst one per tenant.
 pub const MAX_KEYS: usize = 100;
 
-/// How a token is signed. There is no `none`, and nothing with a secret that both sides would know.
+/// A supported signature algorithm. `none` and shared-secret algorithms are deliberately excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     /// RSA with SHA-256 and PKCS #1 padding.
@@ -26,29 +26,29 @@ pub enum Algorithm {
     EdDsa,
 }
 
-/// The keys that an issuer has at present.
+/// The current keys of an issuer.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet(Vec<Key>);
 
-/// Why a text is no set of keys.
+/// An error in parsing a key set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
-    /// It is not JSON with a list `keys`.
+    /// The text is not JSON with a `keys` list.
     #[error("a set of keys is JSON with a list `keys`")]
     Malformed,
-    /// It is longer than any provider's.
+    /// The set has too many keys.
     #[error("a set of keys has up to {MAX_KEYS} of them")]
     TooMany,
-    /// None of them could check a token.
+    /// No key can verify a token.
     #[error("there is no key for RS256, PS256, ES256 or EdDSA among them")]
     NoneUsable,
 }
 
-/// A key that can check signatures.
+/// A public key for verifying signatures.
 #[derive(Clone)]
 pub(super) struct Key {
     id: Option<String>,
-    /// The only algorithm that it is for, if the issuer says so.
+    /// The algorithm that the issuer restricts the key to, if any.
     only: Option<Algorithm>,
     material: Material,
 }
@@ -61,7 +61,7 @@ enum Material {
 }
 
 impl Algorithm {
-    /// Its name in tokens.
+    /// Returns the algorithm's name in tokens.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -72,7 +72,7 @@ impl Algorithm {
         }
     }
 
-    /// The one of this name.
+    /// Returns the algorithm with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let all = [Self::Rs256, Self::Ps256, Self::Es256, Self::EdDsa];
@@ -81,10 +81,10 @@ impl Algorithm {
 }
 
 impl KeySet {
-    /// Reads a JWKS. Keys for other purposes and algorithms are passed over.
+    /// Parses a JWKS, skipping keys for other purposes and algorithms.
     ///
     /// # Errors
-    /// It is none, or nothing in it is of use.
+    /// The set is malformed, too large or has no usable key.
     pub fn from_json(json: &[u8]) -> Result<Self, KeySetError> {
         let set: Value = serde_json::from_slice(json).map_err(|_| KeySetError::Malformed)?;
         let keys = set.get("keys").and_then(Value::as_array);
@@ -99,7 +99,8 @@ impl KeySet {
         }
     }
 
-    /// The key that the header names. A token may leave that out where there is one key only that fits.
+    /// Returns the key that the header names. The key id may be omitted if only one key fits the
+    /// algorithm.
     pub(super) fn find(&self, header: &Header) -> Result<&Key, TokenError> {
         let fitting = self.0.iter().filter(|key| key.fits(header.algorithm));
         match &header.key_id {
@@ -120,7 +121,7 @@ impl KeySet {
     }
 }
 
-/// A name that a stranger has chosen, for a log.
+/// Truncates an untrusted key id for logging.
 fn short(id: &str) -> String {
     const MAX_CHARS: usize = 100;
     id.chars().take(MAX_CHARS).collect()
@@ -165,7 +166,8 @@ impl Key {
         is_kind && self.only.is_none_or(|only| only == algorithm)
     }
 
-    /// Whether the signature is this key's. RSA keys have 2,048 to 8,192 bits; ring takes no others.
+    /// Returns whether the signature is valid for this key. ring accepts only RSA keys of 2,048 to
+    /// 8,192 bits.
     pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
         let with = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
             UnparsedPublicKey::new(algorithm, key).verify(message, signed)
@@ -195,7 +197,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Some providers write a number with a zero in front, which ring refuses.
+/// Strips leading zeros, which some providers add and ring rejects.
 fn without_zeros(number: Vec<u8>) -> Vec<u8> {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     number[zeros..].to_vec()

@@ -1,9 +1,11 @@
-//! Tokens of an OpenID provider: signed JWTs (RFC 7515, RFC 7519), checked with the provider's keys.
+//! Verifies signed JWTs (RFC 7515, RFC 7519) from an OpenID provider with the provider's keys.
 //!
-//! A [`TokenVerifier`] exists only with an issuer, an audience and keys, so there is no way to take tokens that anybody could make.
-//! The algorithm is one of a list and fits the key; what the token says of it is compared, never followed (RFC 8725).
+//! A [`TokenVerifier`] requires an issuer, an audience and keys, so unverified tokens can never be
+//! accepted. The algorithm must be on an allowlist and match the key; the token's header alone is
+//! never trusted (RFC 8725).
 //!
-//! Absent here: fetching keys. [`TokenError::UnknownKey`] says when newer ones may help, and [`KeyRefresh`] when to fetch them.
+//! This module does not fetch keys. [`TokenError::UnknownKey`] indicates that newer keys may help,
+//! and [`KeyRefresh`] schedules the fetch.
 
 mod claims;
 mod keys;
@@ -18,77 +20,78 @@ use claims::Claims;
 pub use keys::{Algorithm, KeySet, KeySetError, MAX_KEYS};
 pub use refresh::{KeyRefresh, RefreshIntervals};
 
-/// What tokens have to say.
+/// The claims that a token must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {
-    /// Who issues them: `iss`, to the letter.
+    /// The required `iss`, compared exactly.
     pub issuer: String,
-    /// For whom they are: one of these is in `aud`.
+    /// The accepted audiences, one of which must be in `aud`.
     pub audiences: Vec<String>,
-    /// The claim that names the user: `sub` unless configured.
+    /// The claim with the user name, by default `sub`.
     pub subject_claim: String,
-    /// How far the clocks of the provider and of a broker may be apart.
+    /// The allowed clock skew between the provider and the broker.
     pub clock_difference_ms: i64,
 }
 
-/// Checks tokens.
+/// Verifies tokens.
 #[derive(Clone, Debug)]
 pub struct TokenVerifier {
     rules: TokenRules,
     keys: KeySet,
 }
 
-/// A good token.
+/// A verified token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedToken {
-    /// The user.
+    /// The user name.
     pub subject: String,
-    /// How long it is good.
+    /// The remaining lifetime.
     pub left_ms: u64,
 }
 
-/// Why a token is refused. Its text goes into the log and has nothing of the token but a key's name.
+/// The reason why a token was rejected. The message is logged and contains nothing from the token
+/// except its key id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is no signed JWT.
+    /// The token is not a signed JWT.
     #[error("it is no signed JWT")]
     Malformed,
-    /// It is signed by an algorithm that is not served, or not at all.
+    /// The token is unsigned or uses an unsupported algorithm.
     #[error("it is signed by an algorithm that is not taken")]
     Algorithm,
-    /// The issuer may have newer keys.
+    /// The key is unknown. The issuer may have newer keys.
     #[error("its key {0:?} is not known")]
     UnknownKey(String),
-    /// The signature is not that of the key.
+    /// The signature is invalid.
     #[error("its signature is wrong")]
     Signature,
-    /// A claim that has to be there is not, or not of its type.
+    /// A required claim is missing or has the wrong type.
     #[error("it has no usable claim `{0}`")]
     Claim(&'static str),
-    /// Another issuer.
+    /// The issuer does not match.
     #[error("it is of another issuer")]
     Issuer,
-    /// For somebody else.
+    /// No audience matches.
     #[error("it is for another audience")]
     Audience,
-    /// It has ended.
+    /// The token has expired.
     #[error("it has expired")]
     Expired,
-    /// It is not good yet.
+    /// The token is not valid yet.
     #[error("it is from the future")]
     Future,
 }
 
-/// Why nothing could check a token.
+/// The token rules are incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("tokens need an issuer, an audience and a claim that names the user")]
 pub struct RulesError;
 
 impl TokenVerifier {
-    /// One for the tokens of an issuer, with the keys that it has at present.
+    /// Creates a verifier with the issuer's current keys.
     ///
     /// # Errors
-    /// The rules would take tokens that are for others.
+    /// The issuer, an audience or the subject claim is missing or empty.
     pub fn new(rules: TokenRules, keys: KeySet) -> Result<Self, RulesError> {
         let is_strict = !rules.issuer.is_empty()
             && !rules.subject_claim.is_empty()
@@ -97,17 +100,17 @@ impl TokenVerifier {
         is_strict.then_some(Self { rules, keys }).ok_or(RulesError)
     }
 
-    /// The same rules with the keys that the issuer has now.
+    /// Returns a verifier with the same rules and new keys.
     #[must_use]
     pub fn with_keys(&self, keys: KeySet) -> Self {
         let rules = self.rules.clone();
         Self { rules, keys }
     }
 
-    /// Checks a token at this time.
+    /// Verifies a token at the given time.
     ///
     /// # Errors
-    /// It is not signed by the issuer for one of the audiences, or not good at present.
+    /// The token is not signed by the issuer for an accepted audience, or is not currently valid.
     pub fn verify(&self, token: &Secret, unix_ms: i64) -> Result<VerifiedToken, TokenError> {
         let token = token.expose();
         let (signed, signature) = split_last(token).ok_or(TokenError::Malformed)?;

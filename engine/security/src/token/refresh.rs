@@ -1,31 +1,32 @@
-//! When the keys of an issuer are read again.
+//! Schedules the reloading of an issuer's keys.
 
-/// Between two readings for a key that is not known: strangers name keys as they like.
+/// Minimum time between reloads caused by an unknown key, because unauthenticated clients can send
+/// any key id.
 const MISSING_KEY_PAUSE_MS: u64 = 60_000;
 
-/// How often keys are read.
+/// The intervals at which keys are reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefreshIntervals {
-    /// After they were read.
+    /// The interval after a successful load.
     pub refresh_ms: u64,
-    /// After the first failure; twice as long after each further one.
+    /// The delay after the first failure. It doubles with each further failure.
     pub retry_ms: u64,
-    /// The longest pause between two tries.
+    /// The maximum retry delay.
     pub longest_retry_ms: u64,
 }
 
-/// Says when to read the keys. The time is in milliseconds of a clock that only goes forward.
+/// The reload schedule of an issuer's keys. Times are monotonic milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRefresh {
     intervals: RefreshIntervals,
-    /// When they were read last.
+    /// The time of the last successful load.
     read_ms: Option<u64>,
     retry_ms: u64,
     due_ms: u64,
 }
 
 impl KeyRefresh {
-    /// They are to be read at once.
+    /// Creates a schedule whose first load is due immediately.
     #[must_use]
     pub const fn new(now_ms: u64, intervals: RefreshIntervals) -> Self {
         Self {
@@ -36,27 +37,27 @@ impl KeyRefresh {
         }
     }
 
-    /// When they are to be read next.
+    /// Returns when the next load is due.
     #[must_use]
     pub const fn due_ms(&self) -> u64 {
         self.due_ms
     }
 
-    /// They were read.
+    /// Records a successful load.
     pub fn succeeded(&mut self, now_ms: u64) {
         self.read_ms = Some(now_ms);
         self.retry_ms = self.intervals.retry_ms;
         self.due_ms = now_ms.saturating_add(self.intervals.refresh_ms.max(1));
     }
 
-    /// They could not be read.
+    /// Records a failed load and backs off.
     pub fn failed(&mut self, now_ms: u64) {
         let pause = self.retry_ms.min(self.intervals.longest_retry_ms).max(1);
         self.retry_ms = pause.saturating_mul(2);
         self.due_ms = now_ms.saturating_add(pause);
     }
 
-    /// A token names a key that is not among them.
+    /// Moves the next load forward because a token named an unknown key.
     pub fn key_is_missing(&mut self) {
         if let Some(read) = self.read_ms {
             self.due_ms = self.due_ms.min(read.saturating_add(MISSING_KEY_PAUSE_MS));
