@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 
 use crate::Counts;
 
-/// Steps of the distribution for each halving of the distance to 100 %: enough for a smooth line.
+/// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
 
 impl Counts {

@@ -1,7 +1,8 @@
-//! Who waits for an answer, and for which write each answer waits.
+//! Tracks pending requests and holds each response until the write it depends on is durable.
 //!
-//! **Invariant:** a ticket is answered once, or withdrawn.
-//! **Invariant:** an answer goes out after all writes of its id before it are durable.
+//! **Invariant:** every ticket gets exactly one response, or is withdrawn.
+//! **Invariant:** a response is sent only after all earlier writes of its transactional id are
+//! durable.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,35 +14,35 @@ use crate::{Effect, Response};
 
 struct InFlight {
     write: WriteId,
-    /// The id whose state it has; none for writes that remove ids.
+    /// The id whose state is written, or `None` for a write of tombstones.
     transactional_id: Option<String>,
     answers: Vec<(Ticket, Response)>,
 }
 
-/// See the module.
+/// The open requests, and the in-flight writes that their responses wait for.
 #[derive(Default)]
 pub(crate) struct TransactionAnswers {
-    /// Tickets that have no answer yet.
+    /// Tickets without a response yet.
     open: BTreeSet<Ticket>,
     next_write: u64,
     in_flight: VecDeque<InFlight>,
 }
 
 impl TransactionAnswers {
-    /// A request came in.
+    /// Registers a new request.
     ///
     /// # Panics
-    /// If its ticket is in use: the shell's numbers are broken.
+    /// If the ticket is already in use, which is a bug in the caller.
     pub(crate) fn open(&mut self, ticket: Ticket) {
         assert!(self.open.insert(ticket), "a ticket names one request");
     }
 
-    /// Nobody waits any more.
+    /// Withdraws a request.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
         self.open.remove(&ticket);
     }
 
-    /// Asks for an append.
+    /// Requests an append and returns the id of the write.
     pub(crate) fn append(
         &mut self,
         transactional_id: Option<&str>,
@@ -59,7 +60,7 @@ impl TransactionAnswers {
         write
     }
 
-    /// Answers when this write is durable, or now if there is none.
+    /// Responds once `write` is durable, or immediately if it is `None`.
     pub(crate) fn answer(
         &mut self,
         write: Option<WriteId>,
@@ -75,7 +76,7 @@ impl TransactionAnswers {
         }
     }
 
-    /// Answers when all writes are durable.
+    /// Responds once all writes are durable.
     pub(crate) fn answer_after_all(
         &mut self,
         ticket: Ticket,
@@ -86,7 +87,8 @@ impl TransactionAnswers {
         self.answer(last, ticket, response, effects);
     }
 
-    /// This write and all before it are durable. Gives the writes of ids.
+    /// Marks this write and all earlier ones as durable. Returns the completed writes with their
+    /// transactional ids.
     pub(crate) fn written(
         &mut self,
         write: WriteId,
@@ -102,7 +104,7 @@ impl TransactionAnswers {
         written
     }
 
-    /// Everybody who waits is told the same.
+    /// Fails every open request with `code`.
     pub(crate) fn fail_all(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
         self.in_flight.clear();
         for ticket in std::mem::take(&mut self.open) {
@@ -117,7 +119,7 @@ impl TransactionAnswers {
         self.in_flight.get_mut(at)
     }
 
-    /// Silent where the ticket was withdrawn.
+    /// Emits the response, unless the ticket was withdrawn.
     fn respond(&mut self, ticket: Ticket, response: Response, effects: &mut Vec<Effect>) {
         if self.open.remove(&ticket) {
             effects.push(Effect::Respond { ticket, response });

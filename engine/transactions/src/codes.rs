@@ -1,12 +1,13 @@
-//! What clients are told, by API and version: older ones do not know every code, or take one for the end of the
-//! producer that is a reason to wait.
+//! Maps error codes by API and version. Older clients do not know every code, or treat some
+//! retriable ones as fatal.
 //!
-//! The machine's answers are the same for everybody. [`code_for`] translates them last.
+//! The coordinator returns the same codes to all clients, and [`code_for`] translates them as the
+//! last step.
 
 use millrace_model::ErrorCode;
 
-/// An API whose answer has a code of the coordinator of transactions. The last two are answered by others: the leader
-/// of a partition, and the coordinator of a group.
+/// An API whose response can carry an error from the transaction coordinator. The last two are
+/// served by a partition leader and a group coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     /// InitProducerId.
@@ -23,10 +24,10 @@ pub enum Api {
     TxnOffsetCommit,
 }
 
-/// The code of a partition that is not in its transaction ([`crate::Response::Verified`]).
+/// The error for a partition that is not part of the transaction ([`crate::Response::Verified`]).
 pub const NOT_IN_TRANSACTION: ErrorCode = ErrorCode::TransactionAbortable;
 
-/// The code that a client of this version understands.
+/// Returns the code that a client of this API version understands.
 #[must_use]
 pub const fn code_for(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
     match api {
@@ -40,7 +41,7 @@ pub const fn code_for(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Versions that do not know `PRODUCER_FENCED`.
+/// Maps a code for versions that do not know `PRODUCER_FENCED`.
 const fn before_fenced(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
@@ -48,7 +49,7 @@ const fn before_fenced(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// `NOT_ENOUGH_REPLICAS` is what old clients repeat without asking for metadata.
+/// Maps a code for Produce. Old clients retry `NOT_ENOUGH_REPLICAS` without refreshing metadata.
 const fn for_produce(version: i16, code: ErrorCode) -> ErrorCode {
     match code {
         NOT_IN_TRANSACTION if version <= 10 => ErrorCode::InvalidTxnState,
@@ -62,12 +63,13 @@ const fn for_produce(version: i16, code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Java up to 3.7 takes `CONCURRENT_TRANSACTIONS` for the end of the producer here.
+/// Maps a code for TxnOffsetCommit. Java clients up to 3.7 treat `CONCURRENT_TRANSACTIONS` as fatal
+/// here.
 const fn for_offsets(version: i16, code: ErrorCode) -> ErrorCode {
     let code = match code {
         NOT_IN_TRANSACTION if version <= 3 => ErrorCode::InvalidTxnState,
         ErrorCode::ConcurrentTransactions if version <= 4 => ErrorCode::CoordinatorLoadInProgress,
-        // No connection to the coordinator.
+        // The transaction coordinator is unreachable.
         ErrorCode::BrokerNotAvailable | ErrorCode::RequestTimedOut => {
             ErrorCode::CoordinatorLoadInProgress
         }

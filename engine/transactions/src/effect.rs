@@ -1,24 +1,24 @@
-//! What goes into the machine and what comes out of it.
+//! The inputs and effects of the coordinator.
 
 use millrace_model::coordinator::{Record, Ticket, WriteId};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, ProducerId, Timestamp};
 
 use crate::{Flow, Outcome, Partitions, Producer, Request, Response};
 
-/// Where the leader of a partition is.
+/// The location of a partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leader {
-    /// On this broker.
+    /// The partition is led by the given broker.
     At(BrokerId),
-    /// Nowhere for the moment.
+    /// The partition currently has no leader.
     None,
-    /// There is no such partition: its topic was deleted.
+    /// The partition does not exist because its topic was deleted.
     Gone,
 }
 
-/// Who leads which partition, as the shell knows it at the time of an input.
+/// The partition leaders, as the caller knows them at the time of an input.
 pub trait Leaders {
-    /// The leader of a partition. The topics of the broker itself are asked for, too.
+    /// Returns the leader of a partition. It is also called for internal topics.
     fn leader(&self, topic: &str, partition: u32) -> Leader;
 }
 
@@ -28,102 +28,103 @@ impl<F: Fn(&str, u32) -> Leader> Leaders for F {
     }
 }
 
-/// A marker on its way to one broker. Rises by one with each.
+/// Identifies a marker sent to one broker. Ids are sequential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MarkerId(pub u64);
 
-/// The end of one transaction, for the partitions that one broker leads.
+/// A transaction marker for the partitions that one broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// By which it is answered.
+    /// Identifies the marker in its response.
     pub id: MarkerId,
-    /// Whose records it ends. In the TV2 flow, and where the coordinator aborts, the epoch is one above theirs.
+    /// The producer whose transaction ends. In TV2, and when the coordinator aborts, the epoch is
+    /// one above that of the records.
     pub producer: Producer,
-    /// How.
+    /// Commit or abort.
     pub outcome: Outcome,
-    /// Which rule holds for the epoch at the leader of a partition.
+    /// The flow, which determines how a partition leader validates the epoch.
     pub flow: Flow,
     /// Fences earlier coordinators of the same id.
     pub coordinator_epoch: LeaderEpoch,
-    /// Where it is to be written.
+    /// The partitions to write the marker to.
     pub partitions: Partitions,
 }
 
-/// One input.
+/// An input to the coordinator.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Somebody asks for something.
+    /// A request from a client or another broker.
     Request {
-        /// Whom to answer.
+        /// Identifies the request in its response.
         ticket: Ticket,
-        /// What for.
+        /// The request.
         request: Request,
     },
-    /// Nobody waits for this answer any more. What was decided stays.
+    /// The requester no longer waits for the response. Changes already made remain.
     Withdrawn(Ticket),
-    /// The records of this write, and of all before it, are durable.
+    /// This write and all earlier ones are durable.
     Written(WriteId),
-    /// Nothing of this write or of any after it will be durable. The machine answers everybody who waits and must not
-    /// be used again: the shell replays the log into a new one.
+    /// This write and all later ones have failed. The coordinator fails the pending requests and
+    /// must not be used again; the caller replays the log into a new one.
     WriteFailed(WriteId, ErrorCode),
-    /// What became of a marker. Each one is answered once, within a bound. Where the connection is lost it is
-    /// answered without codes, and when nothing more of it will be written: in the TV1 flow a late marker ends the
-    /// next transaction.
+    /// The result of a marker. The caller must report each marker exactly once, in bounded time. If
+    /// the connection is lost, it reports no codes, and only once the marker can no longer be
+    /// written, because in TV1 a late marker would end the next transaction.
     MarkerAnswered {
         /// The marker.
         marker: MarkerId,
-        /// For each partition, in the order of the marker's. Those that are missing are sent again.
+        /// One code per partition, in the marker's order. Partitions without a code are retried.
         codes: Vec<ErrorCode>,
     },
-    /// Producer ids that nobody else gives out, after [`Effect::AllocateProducerIds`]; none where there are none to
-    /// be had.
+    /// A block of unique producer ids, in response to [`Effect::AllocateProducerIds`]. It is empty
+    /// if none are available.
     ProducerIds {
-        /// The first of them.
+        /// The first id.
         first: ProducerId,
-        /// How many.
+        /// The number of ids.
         count: u32,
     },
-    /// Partitions have other leaders, or topics were deleted.
+    /// Partition leaders have changed, or topics were deleted.
     LeadersChanged,
-    /// Time has passed: something that [`Effect::WakeAt`] asked for is due.
+    /// The time requested by [`Effect::WakeAt`] has come.
     Tick,
 }
 
-/// What the shell must do, in order.
+/// An action for the caller. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Append these records to the log as one batch, and tell by [`Input::Written`] or [`Input::WriteFailed`] what
-    /// became of them.
+    /// Append these records to the log as one batch, then report [`Input::Written`] or
+    /// [`Input::WriteFailed`].
     Append {
-        /// The write's number.
+        /// The id of the write.
         write: WriteId,
-        /// Never empty.
+        /// The records; never empty.
         records: Vec<Record>,
     },
-    /// Answer.
+    /// Send a response.
     Respond {
-        /// Whom.
+        /// The ticket of the request.
         ticket: Ticket,
-        /// What.
+        /// The response.
         response: Response,
     },
-    /// Have these markers written, and tell of each by [`Input::MarkerAnswered`].
+    /// Send these markers, and report each with [`Input::MarkerAnswered`].
     SendMarkers {
-        /// The broker that leads their partitions; it may be this one.
+        /// The broker that leads the partitions, which may be this one.
         to: BrokerId,
-        /// Never empty.
+        /// The markers; never empty.
         markers: Vec<Marker>,
     },
-    /// Fetch producer ids for [`Input::ProducerIds`].
+    /// Allocate producer ids and report them with [`Input::ProducerIds`].
     AllocateProducerIds,
-    /// Say in the log that this transaction stays open until somebody else coordinates it: a partition's leader knows
-    /// of a newer producer or coordinator.
+    /// Log that this transaction stays open until another coordinator takes over, because a
+    /// partition leader knows a newer producer or coordinator epoch.
     GaveUp {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
-        /// What the leader said.
+        /// The leader's error code.
         code: ErrorCode,
     },
-    /// Give an [`Input::Tick`] at this time, in milliseconds, instead of what was asked before.
+    /// Deliver an [`Input::Tick`] at this time, in milliseconds. Replaces any earlier request.
     WakeAt(Timestamp),
 }

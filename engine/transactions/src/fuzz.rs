@@ -1,5 +1,5 @@
-//! Fuzz bodies: any input may give an error, none may panic, and what is accepted survives being written again. A
-//! fuzz target calls these; a short run of each is a test.
+//! Fuzz bodies. Any input may be rejected, but none may panic, and accepted input must survive a
+//! round trip. The fuzz targets call these functions, and a short run of each is a test.
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, ProducerId, Timestamp};
 
@@ -8,13 +8,14 @@ use crate::{
     TransactionVersion,
 };
 
-/// Enough for a transaction to end and its id to expire. One whose last change is in the far future never does.
+/// Enough effects for a transaction to end and its id to expire. An id last updated in the far
+/// future never expires.
 const MAX_EFFECTS: usize = 1_000;
 
-/// Any bytes as a record of the log: the length of the key, the key, the value.
+/// Treats the bytes as a log record: the key's length, the key and the value.
 ///
 /// # Panics
-/// If a record that was accepted does not survive being written again.
+/// If an accepted record changes when it is encoded and decoded again.
 pub fn record(data: &[u8]) {
     let Some((key, value)) = split(data) else {
         return;
@@ -26,11 +27,11 @@ pub fn record(data: &[u8]) {
     }
 }
 
-/// A coordinator whose log has this record, through all that follows by itself: it goes on from whatever the log
-/// says.
+/// Replays the bytes as a record and runs the coordinator through the resulting effects. It must
+/// cope with any state in its log.
 ///
 /// # Panics
-/// If the coordinator does.
+/// If the coordinator panics.
 pub fn log(data: &[u8]) {
     let Some((key, value)) = split(data) else {
         return;

@@ -1,6 +1,7 @@
-//! Requests that wait for the end of the transaction before theirs.
+//! Requests that are held until the previous transaction completes.
 //!
-//! Nothing waits twice, and all wait equally long, so the first to come is the first whose time is over.
+//! A request is held at most once and all have the same timeout, so the queue is ordered by
+//! deadline.
 
 use std::collections::VecDeque;
 
@@ -15,12 +16,12 @@ struct HeldRequest {
     request: Request,
 }
 
-/// See the module.
+/// The held requests, oldest first.
 #[derive(Default)]
 pub(crate) struct Held(VecDeque<HeldRequest>);
 
 impl Held {
-    /// Lets a request wait.
+    /// Holds a request until at most `until`.
     pub(crate) fn hold(&mut self, ticket: Ticket, until: Timestamp, request: Request) {
         self.0.push_back(HeldRequest {
             ticket,
@@ -29,7 +30,7 @@ impl Held {
         });
     }
 
-    /// Those that waited for this id, in the order in which they came.
+    /// Removes and returns the requests for this id, in arrival order.
     pub(crate) fn release(&mut self, transactional_id: &str) -> Vec<(Ticket, Request)> {
         let is_of = |held: &HeldRequest| held.request.transactional_id() == Some(transactional_id);
         if !self.0.iter().any(is_of) {
@@ -42,18 +43,18 @@ impl Held {
         released.map(|held| (held.ticket, held.request)).collect()
     }
 
-    /// One that has waited for as long as it may.
+    /// Removes a request whose hold has timed out and returns its ticket.
     pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<Ticket> {
         let due = self.0.pop_front_if(|first| first.until <= now)?;
         Some(due.ticket)
     }
 
-    /// Nobody waits for this answer any more.
+    /// Removes a withdrawn request.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
         self.0.retain(|held| held.ticket != ticket);
     }
 
-    /// When the first has waited long enough.
+    /// Returns when the oldest hold times out.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.0.front().map(|first| first.until)
     }

@@ -1,40 +1,42 @@
-//! Transactions: who may write under a transactional id, which partitions its transaction has, and how it ends in all
-//! of them.
+//! The transaction coordinator: which producer owns a transactional id, which partitions its
+//! transaction includes, and how the transaction ends in all of them.
 //!
-//! One [`Coordinator`] serves the ids of one partition of `__transaction_state`. It is a machine without I/O:
-//! [`Coordinator::handle`] takes the time, the leaders of partitions and one [`Input`], and fills a caller-owned list
-//! of [`Effect`]s. The shell (`millrace-engine`) owns the log: it appends what [`Effect::Append`] says, tells the
-//! machine when that is durable, and replays the log into a new machine when it begins to lead.
+//! One [`Coordinator`] serves the ids of one partition of `__transaction_state`. It is a state
+//! machine without I/O: [`Coordinator::handle`] takes the time, the partition leaders and one
+//! [`Input`], and fills a caller-owned list of [`Effect`]s. The caller (`millrace-engine`) owns the
+//! log. It executes each [`Effect::Append`], reports when the write is durable, and replays the log
+//! into a new coordinator when it becomes the leader.
 //!
-//! **Invariant:** the durable state is a function of the records in the log, in order.
-//! **Invariant:** what a transition promises, an answer or a marker, leaves when its record is durable. What is held
-//! here may be ahead of the log; a machine one of whose writes failed is thrown away, and its successor knows what is
-//! durable, so no transition stays pending behind a failed write.
-//! **Invariant:** a transaction that has begun to end (PrepareCommit, PrepareAbort) ends that way, whoever
-//! coordinates.
-//! **Invariant:** a producer id and epoch are given to one producer only, but for the repeat of a request whose
-//! answer was lost.
+//! **Invariant:** the durable state is a function of the log's records, in order.
+//! **Invariant:** a transition's responses and markers are sent only after its record is durable.
+//! The in-memory state may be ahead of the log, but a coordinator is discarded after a failed write
+//! and its successor loads the durable state, so no transition stays pending.
+//! **Invariant:** a transaction in PrepareCommit or PrepareAbort completes with that outcome, under
+//! any coordinator.
+//! **Invariant:** a producer id and epoch are issued to only one producer, except when a request
+//! whose response was lost is retried.
 //!
-//! Both flows are served side by side, and the request says which one it is of ([`Flow`]):
+//! Both flows are supported concurrently, and each request indicates its own ([`Flow`]):
 //!
 //! | | TV1 | TV2 |
 //! | --- | --- | --- |
-//! | a partition joins | the client adds it, and its leader verifies that | its leader adds it |
-//! | the epoch after a transaction | the same | the next |
+//! | adding a partition | the client adds it, and the leader verifies that | the leader adds it |
+//! | the epoch after a transaction | unchanged | bumped |
 //!
-//! How it is laid out:
+//! Modules:
 //!
-//! - `coordinator` routes an input to its id and carries out what that leaves.
-//! - `transaction` is what is known of one id, and every rule of what may follow on what.
-//! - `markers` sends the ends of transactions to the leaders of their partitions until all have them.
-//! - `answers` knows who waits for which write, `held` who waits for the end of a transaction, `timers` what is due.
-//! - [`record`] is the format of the log, [`codes`] what clients of each version are told.
+//! - `coordinator` routes an input to its id and emits the results.
+//! - `transaction` holds the state of one id and its transition rules.
+//! - `markers` sends transaction markers to partition leaders until all are written.
+//! - `answers` holds responses until their writes are durable, `held` holds requests until a
+//!   transaction completes, and `timers` tracks deadlines.
+//! - [`record`] defines the log format, and [`codes`] the error codes for each client version.
 //!
-//! **Limits:** ids, bytes of names, and partitions of a transaction, whose record has to fit in a batch. One timer
-//! serves all ids.
+//! **Limits:** the number of ids, the length of names, and the partitions of a transaction, whose
+//! record must fit in a batch. One timer serves all ids.
 //!
-//! Absent here: which broker coordinates an id, whether a topic exists and a client may write to it, the log of a
-//! partition with its open transactions, and the Kafka protocol's bytes.
+//! This crate does not place ids on brokers, check that topics exist or that clients are
+//! authorized, track open transactions in partition logs, or encode the Kafka protocol.
 
 mod answers;
 pub mod codes;

@@ -1,4 +1,4 @@
-//! Which transactions a list has. The filters are those of ListTransactions, and `find-hanging` asks by producer ids.
+//! The filters of ListTransactions. `find-hanging` uses the filter by producer id.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -9,32 +9,32 @@ use regex::{Regex, RegexBuilder};
 use crate::transaction::Transaction;
 use crate::{ListedTransaction, TransactionState};
 
-/// Bytes of a pattern of transactional ids.
+/// Maximum bytes of a transactional id pattern.
 const MAX_PATTERN_LEN: usize = 1_024;
-/// Bytes that a pattern may become when it is compiled.
+/// Maximum bytes of a compiled pattern.
 const MAX_PATTERN_PROGRAM: usize = 1 << 20;
 
-/// States of Kafka that a transaction is never listed in, and that one may ask for.
+/// Kafka states that are valid in a filter but never match a transaction here.
 const NEVER_LISTED: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// What a transaction must be to be listed. The default lists all.
+/// A filter for listing transactions. The default matches all.
 #[derive(Clone, Debug, Default)]
 pub struct ListFilter {
     states: Option<Vec<TransactionState>>,
     producer_ids: BTreeSet<ProducerId>,
     open_for_ms: Option<i64>,
     pattern: Option<Regex>,
-    /// Only the first so many ids after this one.
+    /// Limits the list to this many transactions after this id.
     page: Option<(String, usize)>,
 }
 
 impl ListFilter {
-    /// The fields of ListTransactions: names of states, producer ids, milliseconds that a transaction has been open
-    /// for at least (negative: any), and a regular expression that has to match the whole id. Empty ones let all
-    /// pass. Gives also the names that are none of a state.
+    /// Creates a filter from the fields of ListTransactions: state names, producer ids, the minimum
+    /// open time in milliseconds (negative for any), and a regular expression that must match the
+    /// whole id. Empty fields match everything. Also returns the unknown state names.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRegularExpression`]: the pattern is none, or too large.
+    /// [`ErrorCode::InvalidRegularExpression`] if the pattern is invalid or too large.
     pub fn new(
         states: &[String],
         producer_ids: &[i64],
@@ -124,7 +124,8 @@ fn compile(pattern: &str) -> Result<Regex, ErrorCode> {
     if pattern.len() > MAX_PATTERN_LEN {
         return Err(ErrorCode::InvalidRegularExpression);
     }
-    // By itself first: brackets that only close what is put around it would change its meaning.
+    // Compile the bare pattern first: unbalanced parentheses could otherwise escape the anchoring
+    // group.
     let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
     whole.map_err(|_| ErrorCode::InvalidRegularExpression)
 }

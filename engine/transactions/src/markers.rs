@@ -1,17 +1,17 @@
-//! Sends the ends of transactions to the leaders of their partitions, until all of these have them.
+//! Sends transaction markers to partition leaders until every partition has its marker.
 //!
-//! | the leader of a partition says | what follows |
+//! | the leader's response | result |
 //! | --- | --- |
 //! | written | the partition is done |
-//! | its format knows no transactions | the same |
-//! | it does not lead, lacks replicas, is late, has a broken disk, or nothing | sent again to who leads then, without limit |
-//! | there is a newer producer or coordinator | the transaction is given up until somebody else coordinates it |
+//! | the log format does not support transactions | the partition is done |
+//! | not the leader, too few replicas, timeout, disk error or no response | resent to the current leader, without limit |
+//! | a newer producer or coordinator epoch exists | the transaction is abandoned until another coordinator takes over |
 //!
-//! A partition that is no longer in the metadata is done, too. One without a leader waits for a change of leaders,
-//! and asks for no timer.
+//! A partition that is no longer in the metadata is also done. A partition without a leader waits
+//! for a leader change and needs no timer.
 //!
-//! **Invariant:** a partition that lacks its marker is in one place here: ready, refused, without a leader, or in
-//! flight; unless its transaction is given up.
+//! **Invariant:** unless its transaction is abandoned, a partition without its marker is in exactly
+//! one of `ready`, `refused`, `leaderless` and `in_flight`.
 
 use std::collections::BTreeMap;
 
@@ -22,45 +22,45 @@ use crate::timers::after;
 use crate::transaction::Transaction;
 use crate::{Effect, Leader, Leaders, Marker, MarkerId, Partitions};
 
-/// Pause before markers that were refused are sent again, all of them together.
+/// Backoff before all rejected markers are resent together.
 const RETRY_PAUSE_MS: i64 = 100;
 
-/// Partitions of the transaction of one id.
+/// A transactional id and some partitions of its transaction.
 type Share = (String, Partitions);
 
-/// See the module.
+/// The markers that are queued, in flight or waiting for a retry.
 #[derive(Default)]
 pub(crate) struct Markers {
     next: u64,
     in_flight: BTreeMap<MarkerId, Share>,
-    /// Sent with the next [`Markers::send`].
+    /// Partitions for the next [`Markers::send`].
     ready: Vec<Share>,
     refused: Vec<Share>,
-    /// When those that were refused are sent again.
+    /// When the rejected markers are resent.
     retry_at: Option<Timestamp>,
     leaderless: Vec<Share>,
 }
 
-/// What came of a marker.
+/// The result of a marker.
 pub(crate) struct Answered {
-    /// The id.
+    /// The transactional id.
     pub(crate) transactional_id: String,
     /// Partitions that are done.
     pub(crate) done: Partitions,
-    /// Partitions that are not, and shall be tried again.
+    /// Partitions that must be retried.
     pub(crate) refused: Partitions,
-    /// Why the transaction is given up.
+    /// The error that makes the coordinator abandon the transaction, if any.
     pub(crate) given_up: Option<ErrorCode>,
 }
 
 impl Markers {
-    /// These partitions need the marker of this id's transaction.
+    /// Queues the marker of this id's transaction for these partitions.
     pub(crate) fn need(&mut self, transactional_id: &str, partitions: &Partitions) {
         self.ready
             .push((transactional_id.to_owned(), partitions.clone()));
     }
 
-    /// An answer has come. `None` for a marker that is not on its way.
+    /// Classifies the response to a marker. Returns `None` if the marker is not in flight.
     pub(crate) fn answered(&mut self, marker: MarkerId, codes: &[ErrorCode]) -> Option<Answered> {
         let (transactional_id, partitions) = self.in_flight.remove(&marker)?;
         let mut answered = Answered {
@@ -87,7 +87,7 @@ impl Markers {
         Some(answered)
     }
 
-    /// These partitions are tried again after a pause.
+    /// Schedules these partitions for a retry after the backoff.
     pub(crate) fn retry(&mut self, now: Timestamp, share: Share) {
         if !share.1.is_empty() {
             self.refused.push(share);
@@ -95,32 +95,32 @@ impl Markers {
         }
     }
 
-    /// Nothing more is sent for this id.
+    /// Stops sending markers for this id.
     pub(crate) fn give_up(&mut self, transactional_id: &str) {
         for shares in [&mut self.ready, &mut self.refused, &mut self.leaderless] {
             shares.retain(|(id, _)| id != transactional_id);
         }
     }
 
-    /// Partitions may have other leaders: all that waits is tried again now.
+    /// Retries all waiting partitions immediately, because their leaders may have changed.
     pub(crate) fn leaders_changed(&mut self) {
         self.ready.append(&mut self.leaderless);
         self.retry_refused();
     }
 
-    /// Time has passed.
+    /// Requeues the rejected markers if the backoff has expired.
     pub(crate) fn tick(&mut self, now: Timestamp) {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_refused();
         }
     }
 
-    /// When something is sent again.
+    /// Returns the time of the next retry.
     pub(crate) const fn next_due(&self) -> Option<Timestamp> {
         self.retry_at
     }
 
-    /// Sends what is ready, together for each broker. Gives the partitions that are no more.
+    /// Sends the queued markers, grouped by broker. Returns the partitions that no longer exist.
     pub(crate) fn send(
         &mut self,
         coordinator_epoch: LeaderEpoch,
@@ -206,7 +206,8 @@ fn judge(code: ErrorCode) -> Verdict {
             Verdict::GiveUp(code)
         }
         _ if is_planted(Planted::RefusedMarkerIsDone) => Verdict::Done,
-        // Also what no table names: a transaction that is never ended holds back all readers.
+        // Retry unexpected errors too, because a transaction that never ends blocks all
+        // `read_committed` consumers.
         _ => Verdict::Again,
     }
 }

@@ -1,13 +1,13 @@
-//! A set of partitions, by topic. Every id has one, mostly empty or small.
+//! A set of partitions, by topic. Every transactional id has one, and it is usually empty or small.
 
-/// Partitions by topic, sorted, each one once.
+/// A sorted set of partitions, grouped by topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partitions(Vec<(Box<str>, Vec<u32>)>);
 
 impl Partitions {
     pub(crate) const EMPTY: Self = Self(Vec::new());
 
-    /// Puts one in. False where it was in already.
+    /// Adds a partition. Returns false if it was already present.
     pub fn insert(&mut self, topic: &str, partition: u32) -> bool {
         let at = match self.find(topic) {
             Ok(at) => at,
@@ -24,7 +24,7 @@ impl Partitions {
         place.is_err()
     }
 
-    /// Takes one out. False where it was not in.
+    /// Removes a partition. Returns false if it was not present.
     pub fn remove(&mut self, topic: &str, partition: u32) -> bool {
         let Ok(at) = self.find(topic) else {
             return false;
@@ -40,26 +40,26 @@ impl Partitions {
         true
     }
 
-    /// Whether it is in.
+    /// Returns whether the set contains the partition.
     #[must_use]
     pub fn contains(&self, topic: &str, partition: u32) -> bool {
         self.find(topic)
             .is_ok_and(|at| self.0[at].1.binary_search(&partition).is_ok())
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Each partition with its topic.
+    /// Iterates over the partitions with their topics.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u32)> {
         self.topics()
             .flat_map(|(topic, partitions)| partitions.iter().map(move |at| (topic, *at)))
     }
 
-    /// Each topic with its partitions, of which there is at least one.
+    /// Iterates over the topics, each with at least one partition.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (&str, &[u32])> {
         self.0
             .iter()

@@ -1,18 +1,19 @@
-//! Faults that a test plants in the coordinator on purpose, to prove that the checkers of the model test notice.
+//! Deliberate coordinator faults that tests enable to prove that the model test's checkers detect
+//! them.
 
 millrace_model::planted_faults! {
-    /// Answers leave before what they promise is durable.
+    /// Responses are sent before their records are durable.
     AnswerBeforeWritten,
-    /// A marker that a leader has refused counts as written.
+    /// A marker that the leader rejected counts as written.
     RefusedMarkerIsDone,
-    /// Markers leave before the end of the transaction is durable.
+    /// Markers are sent before the transaction's outcome is durable.
     MarkerBeforeWritten,
-    /// Transactions that were ending when the coordinator moved are left as they are.
+    /// A new coordinator does not complete decided transactions.
     EndNotResumed,
-    /// Who ends a transaction in the TV1 flow may be anybody.
+    /// EndTxn in TV1 does not validate the producer id and epoch.
     EpochNotCompared,
-    /// Who has taken too long may go on: its epoch stays.
+    /// A timeout does not bump the epoch, so the producer is not fenced.
     TimeoutDoesNotFence,
-    /// What joins a transaction behind others gets no marker.
+    /// Partitions added after the first request get no marker.
     LaterPartitionForgotten,
 }

@@ -1,56 +1,57 @@
-//! Who writes: a producer id with its epoch, and where new ids come from.
+//! Producer ids and epochs, and the allocation of new ids.
 
 use millrace_model::{ProducerEpoch, ProducerId};
 
 use crate::Effect;
 
-/// The last epoch that a client is given. The one above is kept free, so that the last holder of an id can be
-/// fenced, too.
+/// The highest epoch given to a client. The one above is reserved, so that the id's last holder can
+/// still be fenced.
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// Ids that should be at hand. One that is needed and missing makes a client ask again.
+/// More ids are requested when only this many remain. If they run out, clients must retry.
 const LOW_WATER: u32 = 100;
 
-/// A producer id with its epoch. Of one id, a higher epoch fences the lower ones.
+/// A producer id and epoch. For one id, a higher epoch fences the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
-    /// The id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
 impl Producer {
-    /// No producer, as requests say it.
+    /// The value that means "no producer" in requests.
     pub const NONE: Self = Self {
         id: ProducerId::NONE,
         epoch: ProducerEpoch(-1),
     };
 
-    /// The first holder of an id.
+    /// Returns the producer with this id at epoch 0.
     pub(crate) const fn first(id: ProducerId) -> Self {
         let epoch = ProducerEpoch(0);
         Self { id, epoch }
     }
 
-    /// The next holder of the same id. Above [`LAST_EPOCH`] it is one that fences and writes nothing.
+    /// Returns the same id with the next epoch. An epoch above [`LAST_EPOCH`] only fences and is
+    /// never used to write.
     pub(crate) const fn next(self) -> Self {
         let epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
         Self { id: self.id, epoch }
     }
 
-    /// Whether a client may be given no higher epoch of this id.
+    /// Returns whether no higher epoch of this id may be given to a client.
     pub(crate) const fn is_exhausted(self) -> bool {
         self.epoch.0 >= LAST_EPOCH
     }
 
-    /// Whether a client may hold it.
+    /// Returns whether the epoch may be given to a client.
     pub(crate) const fn can_be_given(self) -> bool {
         self.epoch.0 <= LAST_EPOCH
     }
 }
 
-/// Producer ids that this coordinator may give out, and whether more are asked for.
+/// The block of producer ids that this coordinator may issue, and the state of its refill.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds {
     next: i64,
@@ -60,7 +61,7 @@ pub(crate) struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// An id that no producer had before; `None` while there is none at hand.
+    /// Returns an unused id, or `None` if the block is empty.
     pub(crate) fn take(&mut self) -> Option<ProducerId> {
         self.is_wanted |= self.left <= LOW_WATER;
         self.left = self.left.checked_sub(1)?;
@@ -69,12 +70,12 @@ impl ProducerIds {
         Some(id)
     }
 
-    /// Some will be needed.
+    /// Marks a refill as needed.
     pub(crate) const fn want(&mut self) {
         self.is_wanted = true;
     }
 
-    /// What was asked for. What is left of the block before is given up: ids are plenty.
+    /// Installs a new block. The rest of the old block is discarded, because ids are plentiful.
     pub(crate) const fn refill(&mut self, first: ProducerId, count: u32) {
         self.is_asked = false;
         if count > 0 {
@@ -82,7 +83,7 @@ impl ProducerIds {
         }
     }
 
-    /// Asks for more where they are wanted, once.
+    /// Requests a refill if one is needed and none is pending.
     pub(crate) fn ask(&mut self, effects: &mut Vec<Effect>) {
         if self.is_wanted && !self.is_asked {
             (self.is_wanted, self.is_asked) = (false, true);

@@ -1,10 +1,11 @@
-//! The records of `__transaction_state`, in Kafka's format: one for each transactional id, which later ones replace,
-//! and which one without a value removes. Numbers are big-endian.
+//! The records of `__transaction_state`, in Kafka's format. The key is the transactional id. A
+//! record replaces earlier ones with the same key, and a tombstone deletes the id. Numbers are
+//! big-endian.
 //!
 //! | key | bytes |
 //! | --- | --- |
 //! | version, 0 | 2 |
-//! | transactional id | 2 and its length |
+//! | transactional id | 2 plus its length |
 //!
 //! | value | version 0 | version 1 |
 //! | --- | --- | --- |
@@ -13,20 +14,21 @@
 //! | timeout in milliseconds | 4 | 4 |
 //! | [state](TransactionState) | 1 | 1 |
 //! | topics with their partitions, null in state Empty | arrays | compact arrays |
-//! | time of the last change, time of the start or -1 | 8, 8 | 8, 8 |
+//! | last update time, start time or -1 | 8, 8 | 8, 8 |
 //! | tagged fields | - | see below |
 //!
-//! | tag | field | left out at |
+//! | tag | field | omitted if |
 //! | --- | --- | --- |
-//! | 0 | producer id before the last change of it | -1 |
-//! | 1 | producer id that follows when the transaction has ended | -1 |
-//! | 2 | flow in which it ends: 2 for TV2 | 0 |
-//! | 10000 | Millrace's own: epoch before the last change of it, while its holder may ask again | -1 |
+//! | 0 | previous producer id | -1 |
+//! | 1 | next producer id, used once the transaction has ended | -1 |
+//! | 2 | flow in which the transaction ends: 2 for TV2 | 0 |
+//! | 10000 | Millrace only: previous epoch, while its holder may retry | -1 |
 //!
-//! Kafka passes over tags that it does not know. It forgets that last epoch with each failover, and fences a producer
-//! that repeats a request then.
+//! Kafka ignores unknown tags. It does not persist the previous epoch, so it fences a producer that
+//! retries a request after a failover.
 //!
-//! **Invariant:** decoding what was encoded gives the same record, but for the tagged fields in version 0.
+//! **Invariant:** decoding an encoded record yields the same record, except for the tagged fields
+//! in version 0.
 
 use bytes::Bytes;
 use millrace_model::coordinator::{Form, Reader, Record, RecordError, Writer};
@@ -39,50 +41,52 @@ const KEY_VERSION: i16 = 0;
 const PREVIOUS_ID_TAG: u32 = 0;
 const NEXT_ID_TAG: u32 = 1;
 const FLOW_TAG: u32 = 2;
-/// Far above Kafka's, which are counted from 0.
+/// Far above Kafka's tags, which count up from 0.
 const LAST_EPOCH_TAG: u32 = 10_000;
 
-/// All of a record but its id, its topics and their partitions, with what its batch adds: an upper bound.
+/// Upper bound on the size of a record and its batch, excluding the id, the topics and the
+/// partitions.
 const FIELDS: usize = 256;
-/// An upper bound of a topic's lengths and tagged fields.
+/// Upper bound on a topic's length prefixes and tagged fields.
 const TOPIC_FIELDS: usize = 16;
 
-/// What the log says of one transactional id.
+/// The log record of one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionRecord {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: String,
-    /// `None`: it is forgotten.
+    /// The state, or `None` for a tombstone.
     pub value: Option<TransactionValue>,
 }
 
-/// What is known of an id.
+/// The durable state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionValue {
-    /// Who writes.
+    /// The current producer.
     pub producer: Producer,
-    /// The producer id before the last change of it, mostly the same.
+    /// The previous producer's id, usually the same as the current one.
     pub previous_id: Option<ProducerId>,
-    /// The producer id that follows when the transaction has ended, where epochs are used up.
+    /// The producer id to use after this transaction, if the epochs are exhausted.
     pub next_id: Option<ProducerId>,
-    /// With `previous_id` the producer that may ask for its successor once more.
+    /// The previous epoch. With `previous_id`, it identifies the producer that may retry its last
+    /// request.
     pub last_epoch: Option<ProducerEpoch>,
     /// The flow in which the transaction ends.
     pub flow: Flow,
-    /// Milliseconds that a transaction may be open.
+    /// The transaction timeout.
     pub timeout_ms: i32,
-    /// Where it stands.
+    /// The transaction state.
     pub state: TransactionState,
-    /// Partitions of the transaction; once its end is decided, those that lack their marker.
+    /// The transaction's partitions. Once the outcome is decided, only those without a marker.
     pub partitions: Partitions,
-    /// When this was said.
+    /// The time of the last update.
     pub updated: Timestamp,
     /// When the transaction began, or [`Timestamp::NONE`].
     pub started: Timestamp,
 }
 
 impl TransactionRecord {
-    /// As bytes, in the version that the cluster's level allows.
+    /// Encodes the record in the version that the cluster's feature level allows.
     #[must_use]
     pub fn encode(&self, level: TransactionVersion) -> Record {
         let mut key = Writer::new(KEY_VERSION, Form::Classic);
@@ -95,10 +99,10 @@ impl TransactionRecord {
         Record { key, value }
     }
 
-    /// From the bytes of a key and a value.
+    /// Decodes a record from its key and value.
     ///
     /// # Errors
-    /// The record is damaged, or of a version that is not known; a replay passes over the latter.
+    /// The record is malformed or has an unknown version. A replay skips the latter.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let (version, mut key) = Reader::versioned(key)?;
         if version != KEY_VERSION {
@@ -229,7 +233,7 @@ fn some_epoch(epoch: i16) -> Option<ProducerEpoch> {
     (epoch >= 0).then_some(ProducerEpoch(epoch))
 }
 
-/// The most bytes that the record of this id with these partitions takes in a batch, in any state.
+/// Returns an upper bound on the size of a batch with this id's record, in any state.
 pub(crate) fn most_bytes(transactional_id: &str, partitions: &Partitions) -> usize {
     let topics = partitions.topics().map(|(topic, partitions)| {
         TOPIC_FIELDS + topic.len() + partitions.len() * size_of::<i32>()

@@ -1,71 +1,74 @@
-//! What is asked of a coordinator, whichever protocol the asker speaks, and what a request must be before anybody
-//! looks at its id.
+//! Requests to the coordinator, independent of the wire protocol, and their stateless validation.
 
 use millrace_model::ErrorCode;
 
 use crate::{Flow, ListFilter, Outcome, Partitions, Producer, TransactionSettings};
 
-/// Bytes of a transactional id or a topic's name: the log has 16 bits for their length, and so has Kafka's protocol.
+/// Maximum bytes of a transactional id or topic name. The log and the Kafka protocol both use
+/// 16-bit lengths.
 const MAX_NAME_LEN: usize = i16::MAX as usize;
 
 /// A request to the coordinator of the id it names.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// InitProducerId. [`crate::Response::Initialized`].
+    /// InitProducerId. Returns [`crate::Response::Initialized`].
     Init(InitProducer),
-    /// AddPartitionsToTxn of a client, AddOffsetsToTxn (with the partition of `__consumer_offsets` that has the
-    /// group), and what leaders of partitions and of groups add in the TV2 flow. [`crate::Response::Added`].
+    /// Adds partitions: for AddPartitionsToTxn, for AddOffsetsToTxn (with the group's partition of
+    /// `__consumer_offsets`), or for a partition leader or group coordinator in TV2. Returns
+    /// [`crate::Response::Added`].
     Add(AddPartitions),
-    /// A leader asks whether the client has added these. [`crate::Response::Verified`].
+    /// A leader verifies that the client has added these partitions. Returns
+    /// [`crate::Response::Verified`].
     Verify(AddPartitions),
-    /// EndTxn. [`crate::Response::Ended`].
+    /// EndTxn. Returns [`crate::Response::Ended`].
     End(EndTransaction),
-    /// The transactions of this coordinator. [`crate::Response::Listed`].
+    /// Lists this coordinator's transactions. Returns [`crate::Response::Listed`].
     List(ListFilter),
-    /// One transaction. [`crate::Response::Described`].
+    /// Describes one transaction. Returns [`crate::Response::Described`].
     Describe {
-        /// The id.
+        /// The transactional id.
         transactional_id: String,
     },
 }
 
-/// A producer begins.
+/// An InitProducerId request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitProducer {
-    /// `None` for a producer that is only idempotent. Any coordinator can serve that.
+    /// The transactional id, or `None` for a producer that is only idempotent, which any
+    /// coordinator can serve.
     pub transactional_id: Option<String>,
-    /// Milliseconds from the first partition of a transaction until it is aborted.
+    /// The transaction timeout, counted from when its first partition is added.
     pub timeout_ms: i32,
-    /// Who the producer was until now (KIP-360), or [`Producer::NONE`].
+    /// The producer's current id and epoch (KIP-360), or [`Producer::NONE`].
     pub producer: Producer,
 }
 
-/// Partitions join a transaction, or should have.
+/// A request to add partitions to a transaction, or to verify that they were added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddPartitions {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: String,
-    /// Who writes.
+    /// The producer.
     pub producer: Producer,
-    /// Where.
+    /// The partitions.
     pub partitions: Partitions,
 }
 
-/// A producer ends its transaction.
+/// An EndTxn request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: String,
-    /// Who writes.
+    /// The producer.
     pub producer: Producer,
-    /// How.
+    /// Commit or abort.
     pub outcome: Outcome,
-    /// By the version of the request.
+    /// The flow, determined by the request version.
     pub flow: Flow,
 }
 
 impl Request {
-    /// The id that it is about; none for a list, and for a producer without one.
+    /// Returns the transactional id, or `None` for a listing or a non-transactional producer.
     #[must_use]
     pub fn transactional_id(&self) -> Option<&str> {
         match self {
@@ -77,7 +80,7 @@ impl Request {
         }
     }
 
-    /// Checks everything that does not depend on what is known of the id.
+    /// Checks everything that does not depend on the id's state.
     pub(crate) fn check(&self, settings: &TransactionSettings) -> Result<(), ErrorCode> {
         if let Self::Init(init) = self
             && (init.producer.id == Producer::NONE.id)
@@ -101,7 +104,7 @@ impl Request {
     }
 }
 
-/// The log counts partitions in 31 bits.
+/// Returns whether the topic names fit in a record and the partition numbers in 31 bits.
 fn fits_in_a_record(partitions: &Partitions) -> bool {
     partitions
         .iter()

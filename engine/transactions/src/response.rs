@@ -1,58 +1,58 @@
-//! What a coordinator answers.
+//! Responses of the coordinator.
 
 use millrace_model::{ErrorCode, ProducerId, Timestamp};
 
 use crate::{Partitions, Producer, TransactionState};
 
-/// The answer to a [`crate::Request`]. A failure of any of them is [`Response::Failed`].
+/// The response to a [`crate::Request`]. Any request can fail with [`Response::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// It is refused. [`crate::codes`] has the code that a client of each version is told.
+    /// The request failed. [`crate::codes`] maps the code for each client version.
     Failed(ErrorCode),
-    /// The producer may begin under this id and epoch.
+    /// The producer id and epoch to use.
     Initialized(Producer),
     /// All partitions are in the transaction.
     Added,
-    /// To a verification.
+    /// The response to a verification.
     Verified {
-        /// Those that are not in the transaction: the leader refuses their records.
+        /// The partitions that are not in the transaction. The leader rejects their records.
         missing: Partitions,
     },
-    /// The end is decided, and will come.
+    /// The outcome is decided, and the transaction will complete.
     Ended(
-        /// The producer of the next transaction.
+        /// The producer id and epoch for the next transaction.
         Producer,
     ),
-    /// To a list.
+    /// The response to a list request.
     Listed(Vec<ListedTransaction>),
-    /// To a description.
+    /// The response to a describe request.
     Described(DescribedTransaction),
 }
 
-/// A line of the list of transactions.
+/// An entry in the list of transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedTransaction {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: String,
-    /// Who writes.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Where it stands.
+    /// The transaction state.
     pub state: TransactionState,
 }
 
 /// A transaction as administrators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedTransaction {
-    /// The id.
+    /// The transactional id.
     pub transactional_id: String,
-    /// Where it stands.
+    /// The transaction state.
     pub state: TransactionState,
-    /// Who writes.
+    /// The producer id and epoch.
     pub producer: Producer,
-    /// Milliseconds that it may be open.
+    /// The transaction timeout.
     pub timeout_ms: u32,
-    /// When its first partition joined, or [`Timestamp::NONE`].
+    /// When the first partition was added, or [`Timestamp::NONE`].
     pub started: Timestamp,
-    /// Its partitions; once its end is decided, those that lack their marker.
+    /// The transaction's partitions. Once the outcome is decided, only those without a marker.
     pub partitions: Partitions,
 }

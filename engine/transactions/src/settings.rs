@@ -1,4 +1,4 @@
-//! The broker's settings for transactions, by Kafka's names.
+//! The broker's transaction settings, named as in Kafka.
 
 use millrace_model::SHORT_BATCH_LEN;
 
@@ -7,17 +7,17 @@ use crate::Flow;
 /// The finalized level of the feature `transaction.version`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionVersion {
-    /// The original one.
+    /// The original protocol.
     Tv0,
-    /// Records of the log may have tagged fields.
+    /// Log records may have tagged fields.
     Tv1,
-    /// Each transaction has an epoch of its own.
+    /// Each transaction has its own epoch.
     #[default]
     Tv2,
 }
 
 impl TransactionVersion {
-    /// How the coordinator ends transactions by itself at this level.
+    /// Returns the flow in which the coordinator itself aborts transactions at this level.
     #[must_use]
     pub const fn flow(self) -> Flow {
         match self {
@@ -27,27 +27,29 @@ impl TransactionVersion {
     }
 }
 
-/// See each field. Times in milliseconds.
+/// The coordinator's settings. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionSettings {
-    /// The level of the cluster. It may go up and down.
+    /// The cluster's feature level. It may be raised and lowered.
     pub version: TransactionVersion,
     /// `transaction.max.timeout.ms`.
     pub max_timeout_ms: u32,
-    /// `transactional.id.expiration.ms`: how long an id without an open transaction is remembered.
+    /// `transactional.id.expiration.ms`: how long an id without an open transaction is kept.
     pub expiration_ms: u64,
-    /// How long a request may wait for the end of the transaction before its own. A client that is refused comes
-    /// again after 20 ms or more, which is longer than most ends take. 0: none waits, all are refused at once, as in
-    /// Kafka.
+    /// How long a request may be held until the previous transaction completes. A rejected client
+    /// retries after 20 ms or more, which is longer than most completions take. With 0, such
+    /// requests are rejected immediately, as in Kafka.
     pub hold_max_ms: u32,
-    /// Bytes that one write may take in the log. A transaction whose record would take more gets no more partitions.
+    /// Maximum bytes of one write to the log. Partitions that would make a transaction's record
+    /// larger are rejected.
     pub max_write_bytes: usize,
-    /// Ids of one coordinator, a limit of memory. More are refused with `COORDINATOR_NOT_AVAILABLE`.
+    /// Maximum ids per coordinator, to bound memory. Further ids are rejected with
+    /// `COORDINATOR_NOT_AVAILABLE`.
     pub max_ids: u32,
 }
 
 impl Default for TransactionSettings {
-    /// Kafka's defaults, but for requests that wait.
+    /// Kafka's defaults, except that requests are held.
     fn default() -> Self {
         Self {
             version: TransactionVersion::Tv2,

@@ -1,25 +1,25 @@
-//! Where a transaction stands, and how it ends.
+//! Transaction states and outcomes.
 
-/// Where the transaction of an id stands. Numbers and names are Kafka's.
+/// The state of an id's transaction. The numbers and names are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum TransactionState {
-    /// A producer has the id, and no transaction was begun.
+    /// A producer owns the id, but no transaction has begun.
     Empty = 0,
-    /// It has partitions, and records may be written to them.
+    /// The transaction has partitions, and records may be written to them.
     Ongoing = 1,
-    /// It will be committed; the partitions it still has lack their marker.
+    /// The transaction will commit. Its remaining partitions need their marker.
     PrepareCommit = 2,
-    /// It will be aborted; the partitions it still has lack their marker.
+    /// The transaction will abort. Its remaining partitions need their marker.
     PrepareAbort = 3,
-    /// It was committed, and the next may begin.
+    /// The transaction has committed, and the next may begin.
     CompleteCommit = 4,
-    /// It was aborted, and the next may begin.
+    /// The transaction has aborted, and the next may begin.
     CompleteAbort = 5,
 }
 
 impl TransactionState {
-    /// Every state, by number.
+    /// All states, in numeric order.
     pub const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
@@ -29,13 +29,14 @@ impl TransactionState {
         Self::CompleteAbort,
     ];
 
-    /// The state of this number in a record. Kafka's 6 (Dead) and 7 (PrepareEpochFence) are never stored.
+    /// Returns the state with this number. Kafka's 6 (Dead) and 7 (PrepareEpochFence) are never
+    /// stored.
     #[must_use]
     pub fn from_number(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| *state as i8 == number)
     }
 
-    /// Kafka's name.
+    /// Returns the state's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -48,24 +49,24 @@ impl TransactionState {
         }
     }
 
-    /// Whether its end is decided, and markers are on their way.
+    /// Returns whether the outcome is decided and markers are pending.
     #[must_use]
     pub const fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// Whether a reader may still have to wait for its end.
+    /// Returns whether the transaction may still block `read_committed` consumers.
     #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Ongoing) || self.is_ending()
     }
 }
 
-/// How a transaction ends.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// Readers see all of it.
+    /// All its records become visible to `read_committed` consumers.
     Commit,
-    /// Readers see none of it.
+    /// None of its records become visible to `read_committed` consumers.
     Abort,
 }

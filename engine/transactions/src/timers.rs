@@ -1,42 +1,43 @@
-//! When something is due because time passes: one timer for all ids.
+//! One timer for the deadlines of all transactional ids.
 //!
-//! Nearly every transaction ends before its timeout, so none has an entry in an order of deadlines. What is kept is
-//! the nearest timeout that was ever set; when it comes, all ids are looked through for what is due and for the next.
-//! With transactions that end in time this happens once in a timeout.
+//! Nearly every transaction ends before its timeout, so deadlines are not tracked individually.
+//! Only the earliest timeout is kept. When it fires, all ids are scanned for timed-out transactions
+//! and for the next deadline. If transactions end in time, that happens once per timeout period.
 //!
-//! **Invariant:** [`Timers::timeouts`] is not later than the timeout of any open transaction, but for
-//! [`SCAN_INTERVAL_MS`].
+//! **Invariant:** [`Timers::timeouts`] is at most [`SCAN_INTERVAL_MS`] later than the timeout of
+//! any open transaction.
 
 use millrace_model::Timestamp;
 
 use crate::{Effect, TransactionSettings};
 
-/// Time between two looks through all ids, which bounds what many different timeouts cost. A transaction is aborted
-/// so much late at most; Kafka's look comes every 10 s.
+/// Minimum time between scans of all ids, which bounds the cost of many different timeouts. A
+/// transaction is aborted at most this late; Kafka scans every 10 s.
 const SCAN_INTERVAL_MS: i64 = 1_000;
 
-/// How often expired ids are looked for: Kafka's `transaction.remove.expired.transaction.cleanup.interval.ms`.
+/// Interval between checks for expired ids, Kafka's
+/// `transaction.remove.expired.transaction.cleanup.interval.ms`.
 const EXPIRY_INTERVAL_MS: i64 = 3_600_000;
 
-/// See the module.
+/// The next timeout scan, expiry check and requested tick.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     timeouts: Option<Timestamp>,
-    /// No look before this.
+    /// The earliest time of the next scan.
     not_before: Option<Timestamp>,
     expiry: Option<Timestamp>,
-    /// The tick that was asked for last and has not come.
+    /// The time of the requested tick, if it is still pending.
     asked: Option<Timestamp>,
 }
 
 impl Timers {
-    /// A transaction is open that times out then.
+    /// Registers an open transaction that times out at `timeout_at`.
     pub(crate) fn opened(&mut self, timeout_at: Timestamp) {
         let at = self.not_before.map_or(timeout_at, |at| at.max(timeout_at));
         self.timeouts = Some(self.timeouts.map_or(at, |before| before.min(at)));
     }
 
-    /// A tick has come. Whether timeouts are to be looked for, and expired ids.
+    /// Handles a tick. Returns whether to scan for timeouts and whether to scan for expired ids.
     pub(crate) fn tick(&mut self, now: Timestamp) -> (bool, bool) {
         self.asked.take_if(|at| *at <= now);
         let timeouts = self.timeouts.take_if(|at| *at <= now).is_some();
@@ -47,8 +48,8 @@ impl Timers {
         (timeouts, expiry)
     }
 
-    /// Asks for a tick when the next is due of these, of `others`, and of a look for expired ids, which there is one
-    /// of while there are ids.
+    /// Requests a tick at the earliest of the timeout scan, the expiry check and `others`. The
+    /// expiry check is scheduled only while there are ids.
     pub(crate) fn ask(
         &mut self,
         now: Timestamp,
@@ -74,7 +75,7 @@ impl Timers {
     }
 }
 
-/// `millis` after `now`; the far future where that leaves the numbers.
+/// Returns the time `millis` after `now`, saturating on overflow.
 pub(crate) const fn after(now: Timestamp, millis: i64) -> Timestamp {
     Timestamp(now.0.saturating_add(millis))
 }

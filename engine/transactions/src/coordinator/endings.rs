@@ -1,4 +1,5 @@
-//! Ends transactions whose end is decided: markers to all their partitions, then the next may begin.
+//! Completes decided transactions: writes markers to all their partitions, after which the next
+//! transaction may begin.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -7,7 +8,7 @@ use super::requests::Waiting;
 use crate::{Effect, MarkerId, Partitions};
 
 impl Coordinator {
-    /// The end of this id's transaction is decided and durable: its partitions get their markers.
+    /// Queues markers for a transaction whose outcome is decided and durable.
     pub(super) fn mark(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
         let Some(transaction) = self.transactions.get(id) else {
             return;
@@ -18,7 +19,7 @@ impl Coordinator {
         }
     }
 
-    /// A leader has said what became of a marker.
+    /// Handles a leader's response to a marker.
     pub(super) fn marker_answered(
         &mut self,
         now: Timestamp,
@@ -48,7 +49,7 @@ impl Coordinator {
         }
     }
 
-    /// These partitions have their marker, or need none.
+    /// Records that these partitions have their marker or need none.
     pub(super) fn marked(
         &mut self,
         now: Timestamp,
@@ -67,7 +68,7 @@ impl Coordinator {
         }
     }
 
-    /// The transaction has ended everywhere. Who waited for that is served.
+    /// Completes the transaction and serves the requests that waited for it.
     fn complete(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             transaction.complete(now);

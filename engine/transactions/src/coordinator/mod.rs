@@ -1,6 +1,8 @@
-//! The machine: routes inputs to ids, and what transitions leave to the log, to leaders of partitions and to clients.
+//! The coordinator state machine. It routes inputs to transactional ids, and their results to the
+//! log, the partition leaders and the clients.
 //!
-//! `requests` serves who asks, `endings` ends transactions that are decided, `overdue` those whose time is over.
+//! `requests` handles requests, `endings` completes decided transactions, and `overdue` handles
+//! timeouts and expiry.
 
 mod endings;
 mod overdue;
@@ -21,10 +23,11 @@ use crate::transaction::Transaction;
 use crate::{Effect, Input, Leaders, Response, TransactionRecord, TransactionSettings};
 use requests::Waiting;
 
-/// The coordinator of the transactional ids of one partition of `__transaction_state`.
+/// The coordinator for the transactional ids of one partition of `__transaction_state`.
 ///
-/// Feed it every record of the log with [`Coordinator::replay`], then call [`Coordinator::loaded`] once, then
-/// [`Coordinator::handle`] for each input. Effects of one call are to be carried out, in order, before the next.
+/// Replay the whole log with [`Coordinator::replay`]. Then call [`Coordinator::loaded`] once, and
+/// [`Coordinator::handle`] for each input. The effects of one call must be executed in order before
+/// the next call.
 pub struct Coordinator {
     settings: TransactionSettings,
     epoch: LeaderEpoch,
@@ -41,14 +44,14 @@ pub struct Coordinator {
 enum Phase {
     Replaying,
     Serving,
-    /// A write has failed: what is held here is not what the log holds.
+    /// A write has failed, so the in-memory state no longer matches the log.
     Dead,
 }
 
 impl Coordinator {
-    /// A machine that has seen nothing. `epoch` is the leader epoch of the log's partition: by it leaders of other
-    /// partitions tell this coordinator from those before. A second machine in the same epoch, after a failed write,
-    /// begins when every marker of the first is answered.
+    /// Creates an empty coordinator. `epoch` is the leader epoch of its log, which partition
+    /// leaders use to fence earlier coordinators. After a failed write, a replacement in the same
+    /// epoch must not start until all markers of its predecessor are answered.
     #[must_use]
     pub fn new(settings: TransactionSettings, epoch: LeaderEpoch) -> Self {
         Self {
@@ -64,19 +67,18 @@ impl Coordinator {
         }
     }
 
-    /// From now on these settings hold.
+    /// Replaces the settings.
     pub fn configure(&mut self, settings: TransactionSettings) {
         self.settings = settings;
     }
 
-    /// Applies a record of the log, in the order of the log. Records of unknown versions are passed over, as Kafka
-    /// does.
+    /// Applies a record, in log order. As in Kafka, records of unknown versions are skipped.
     ///
     /// # Errors
-    /// The record is damaged.
+    /// The record is malformed.
     ///
     /// # Panics
-    /// After [`Coordinator::loaded`].
+    /// If called after [`Coordinator::loaded`].
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), RecordError> {
         assert_eq!(self.phase, Phase::Replaying, "the log is replayed first");
         let record = match TransactionRecord::decode(key, value) {
@@ -97,8 +99,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The log has been replayed to its end: from now on requests are served. Transactions that were ending go on to
-    /// do so; the time of those that are open has run on.
+    /// Ends the replay and starts serving requests. Decided transactions resume writing markers,
+    /// and open ones keep their original timeout.
     ///
     /// # Panics
     /// If called twice.
@@ -122,7 +124,8 @@ impl Coordinator {
     /// Handles one input.
     ///
     /// # Panics
-    /// Before [`Coordinator::loaded`], or after a failed write: the shell has to start a new machine then.
+    /// If called before [`Coordinator::loaded`], or after a failed write. The caller must then
+    /// create a new coordinator.
     pub fn handle(
         &mut self,
         now: Timestamp,
@@ -167,8 +170,8 @@ impl Coordinator {
         self.finish(now, leaders, effects);
     }
 
-    /// The whole durable state as records, with all writes that have been asked for: where the log has these after
-    /// all of those, what is before them is not needed any more.
+    /// Returns the whole durable state as records, including all requested writes. Once the records
+    /// are in the log after those writes, earlier records are obsolete.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Record> {
         let all = self.transactions.iter();
@@ -176,13 +179,13 @@ impl Coordinator {
             .collect()
     }
 
-    /// How many ids there are.
+    /// Returns the number of transactional ids.
     #[must_use]
     pub fn ids(&self) -> usize {
         self.transactions.len()
     }
 
-    /// Asks for an append of the id's state.
+    /// Requests an append of the id's current state.
     fn write(&mut self, id: &str, effects: &mut Vec<Effect>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             let record = transaction.record(id).encode(self.settings.version);
@@ -194,7 +197,7 @@ impl Coordinator {
         }
     }
 
-    /// A record of this id is durable.
+    /// Handles a durable write of this id.
     fn written(&mut self, now: Timestamp, id: &str, write: WriteId, effects: &mut Vec<Effect>) {
         let transaction = self.transactions.get_mut(id);
         let newest = transaction.filter(|transaction| transaction.write == Some(write));
@@ -220,7 +223,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends what has become ready, and asks for what will be needed.
+    /// Sends the markers that are ready, and requests producer ids and a tick as needed.
     fn finish(&mut self, now: Timestamp, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
         let gone = self
             .markers
@@ -235,13 +238,13 @@ impl Coordinator {
             .ask(now, has_ids, &self.settings, others, effects);
     }
 
-    /// Answers when what is known of the id is durable.
+    /// Responds once the id's state is durable.
     fn answer(&mut self, id: &str, ticket: Ticket, response: Response, effects: &mut Vec<Effect>) {
         let write = self.transactions.get(id).and_then(|known| known.write);
         self.answers.answer(write, ticket, response, effects);
     }
 
-    /// Refuses. What is only to be repeated promises nothing, and waits for no write.
+    /// Fails a request. A retriable error promises nothing, so it does not wait for a write.
     fn fail(
         &mut self,
         id: Option<&str>,

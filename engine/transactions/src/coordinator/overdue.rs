@@ -1,4 +1,4 @@
-//! Aborts transactions that have been open for too long, and forgets ids that nobody uses.
+//! Aborts timed-out transactions and expires unused transactional ids.
 
 use millrace_model::Timestamp;
 
@@ -6,11 +6,11 @@ use super::Coordinator;
 use crate::record::most_bytes;
 use crate::{Effect, Partitions, TransactionRecord};
 
-/// Ids that one write removes at most.
+/// Maximum tombstones per write.
 const MAX_TOMBSTONES_PER_WRITE: usize = 1_000;
 
 impl Coordinator {
-    /// Aborts what has been open for too long.
+    /// Aborts the transactions that have timed out.
     pub(super) fn time_out(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let flow = self.settings.version.flow();
         let mut aborted = Vec::new();
@@ -19,7 +19,8 @@ impl Coordinator {
                 continue;
             };
             let holder = Some(transaction.producer());
-            // Without a producer id that it needs, or with a record on its way, the next look is early enough.
+            // If a write is in flight or a needed producer id is unavailable, the next scan
+            // retries.
             let is_aborted = timeout_at <= now
                 && transaction.write.is_none()
                 && transaction.abort(now, holder, flow, &mut self.ids).is_ok();
@@ -31,7 +32,7 @@ impl Coordinator {
         aborted.iter().for_each(|id| self.write(id, effects));
     }
 
-    /// Forgets ids that nobody uses.
+    /// Removes the expired ids and writes their tombstones.
     pub(super) fn expire(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let expiration_ms = self.settings.expiration_ms;
         let all = self.transactions.iter();

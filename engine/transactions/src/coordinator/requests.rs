@@ -1,4 +1,4 @@
-//! Serves who asks something of an id.
+//! Handles requests for a transactional id.
 
 use millrace_model::coordinator::{Ticket, code_of_failed_write};
 use millrace_model::{ErrorCode, Timestamp};
@@ -11,7 +11,7 @@ use crate::{
     AddPartitions, Effect, EndTransaction, InitProducer, ListFilter, Producer, Request, Response,
 };
 
-/// Whether a request may wait for the end of a transaction.
+/// Whether a request may be held until the previous transaction completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     MayWait,
@@ -42,7 +42,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether it would succeed as soon as the transaction before has ended.
+    /// Returns whether the request should be held because it would succeed once the previous
+    /// transaction completes.
     fn has_to_wait(&self, request: &Request) -> bool {
         let ending = request.transactional_id().and_then(|id| {
             let transaction = self.transactions.get(id)?;
@@ -141,12 +142,12 @@ impl Coordinator {
         }
     }
 
-    /// Whether there is something to write.
+    /// Adds the partitions and returns whether the state changed and must be written.
     fn join(&mut self, now: Timestamp, id: &str, add: &AddPartitions) -> Result<bool, ErrorCode> {
         let transaction = self.transactions.get_mut(id);
         let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
         transaction.check_join(add.producer)?;
-        // An upper bound, for some may be in already.
+        // An upper bound, because some partitions may already be in the transaction.
         let bytes = most_bytes(id, transaction.partitions()) + most_bytes(id, &add.partitions);
         if bytes > self.settings.max_write_bytes {
             return Err(code_of_failed_write(ErrorCode::MessageTooLarge));
@@ -185,8 +186,9 @@ impl Coordinator {
         let response = Response::Ended(transaction.successor());
         match ended {
             Ok(Ended::Decided | Ended::Repeated) => {
-                // Also where nothing changes. In the TV1 flow the next transaction has the same epoch, and only who still leads
-                // the log knows that this is not its end.
+                // Write even if nothing changed. In TV1 the next transaction has the same epoch, so
+                // only a coordinator that still leads the log knows that this request does not end
+                // that one.
                 self.write(id, effects);
                 self.answer(id, ticket, response, effects);
             }
@@ -194,7 +196,7 @@ impl Coordinator {
         }
     }
 
-    /// How many transactions a list with this filter examines at most.
+    /// Returns the maximum number of transactions that a listing with this filter examines.
     #[must_use]
     pub fn walked_by(&self, filter: &ListFilter) -> usize {
         self.transactions.len().min(filter.limit())

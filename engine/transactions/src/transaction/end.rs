@@ -1,4 +1,4 @@
-//! The transaction ends: because its producer says so, or because the coordinator does.
+//! Ends a transaction, at the request of its producer or of the coordinator.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -7,17 +7,17 @@ use crate::planted::{Planted, is_planted};
 use crate::producer::ProducerIds;
 use crate::{Flow, Outcome, Partitions, Producer, TransactionState};
 
-/// What became of a request to end.
+/// The result of a request to end a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// It is decided, and to be written.
+    /// The outcome is newly decided and must be written.
     Decided,
-    /// It was decided before: the answer was lost.
+    /// The request is a retry after a lost response.
     Repeated,
 }
 
 impl Transaction {
-    /// The producer ends its transaction.
+    /// Handles the producer's EndTxn.
     pub(crate) fn end(
         &mut self,
         now: Timestamp,
@@ -36,7 +36,8 @@ impl Transaction {
         Ok(decided)
     }
 
-    /// The epoch stays, so a repeat cannot be told from the end of the next transaction but by the state.
+    /// Validates EndTxn in TV1. The epoch does not change, so only the state distinguishes a retry
+    /// from the end of the next transaction.
     fn judge_tv1(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
         if !is_planted(Planted::EpochNotCompared) {
             self.check(producer)?;
@@ -52,8 +53,8 @@ impl Transaction {
         }
     }
 
-    /// Each end has an epoch of its own. What is pending comes first: the client may already be the producer that
-    /// only the pending transition knows.
+    /// Validates EndTxn in TV2, where every end bumps the epoch. A pending transition is checked
+    /// first, because the client may already have the epoch that it introduces.
     fn judge_tv2(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
         if self.is_pending() {
             return Err(ErrorCode::ConcurrentTransactions);
@@ -65,20 +66,20 @@ impl Transaction {
                 (TransactionState::CompleteCommit, Outcome::Abort) => {
                     Err(ErrorCode::InvalidTxnState)
                 }
-                // It was aborted for its timeout, or nothing was begun.
+                // The transaction was aborted after a timeout, or none was begun.
                 _ => Err(ErrorCode::ProducerFenced),
             };
         }
         self.check(producer)?;
         match (self.state, outcome) {
-            // A client may abort although nothing has arrived of what it sent.
+            // A client may abort even if none of its records have arrived.
             (TransactionState::Ongoing, _) | (_, Outcome::Abort) => Ok(Ended::Decided),
             _ => Err(ErrorCode::InvalidTxnState),
         }
     }
 
-    /// The coordinator aborts what is open, and fences the producer. `holder` is that producer where it may ask for
-    /// its successor: unless somebody else takes the id over.
+    /// Aborts the open transaction and fences its producer. `holder` is that producer if it may
+    /// request the next epoch, and `None` if another producer takes over the id.
     pub(crate) fn abort(
         &mut self,
         now: Timestamp,
@@ -96,7 +97,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Decides the end. In the TV2 flow the epoch moves on, and the id with it when its epochs are used up.
+    /// Decides the outcome. TV2 also bumps the epoch, and allocates the next producer id if the
+    /// epochs are exhausted.
     fn prepare(
         &mut self,
         now: Timestamp,
@@ -124,12 +126,12 @@ impl Transaction {
         Ok(())
     }
 
-    /// A partition has its marker, or is gone. True when it was the last.
+    /// Removes a partition that has its marker or was deleted. Returns true if it was the last.
     pub(crate) fn is_marked(&mut self, topic: &str, partition: u32) -> bool {
         self.partitions.remove(topic, partition) && self.partitions.is_empty()
     }
 
-    /// How it ends; `None` while that is not decided.
+    /// Returns the outcome while markers are pending, otherwise `None`.
     pub(crate) const fn outcome(&self) -> Option<Outcome> {
         match self.state {
             TransactionState::PrepareCommit => Some(Outcome::Commit),
@@ -138,7 +140,7 @@ impl Transaction {
         }
     }
 
-    /// Every partition has its marker: the next transaction may begin.
+    /// Completes the transaction after all markers are written, so that the next may begin.
     pub(crate) fn complete(&mut self, now: Timestamp) {
         self.state = match self.state {
             TransactionState::PrepareCommit => TransactionState::CompleteCommit,

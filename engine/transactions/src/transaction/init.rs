@@ -1,4 +1,4 @@
-//! A producer begins under the id, or wants a new epoch.
+//! Handles InitProducerId for an existing transactional id.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -6,20 +6,22 @@ use super::Transaction;
 use crate::producer::ProducerIds;
 use crate::{Flow, Partitions, Producer, TransactionState};
 
-/// What became of it.
+/// The result of InitProducerId.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Initialized {
-    /// It has the id.
+    /// The producer now owns the id.
     Granted(Producer),
-    /// The transaction that was open is aborted first.
+    /// The open transaction must be aborted first.
     Aborts,
 }
 
 impl Transaction {
-    /// `given` is who the producer was until now, if it says so; `flow` that in which the coordinator aborts.
+    /// Initializes a producer. `given` is its current id and epoch, if it sent them, and `flow` is
+    /// the flow for a coordinator abort.
     ///
-    /// Beyond Kafka: a producer that is not the current one does not abort the transaction of that; and one that had
-    /// its own aborted is given the next epoch when it comes again, and is not fenced.
+    /// Unlike in Kafka, a stale producer does not abort the current producer's transaction. A
+    /// producer whose own transaction was aborted gets the next epoch when it retries, instead of
+    /// being fenced.
     pub(crate) fn init(
         &mut self,
         now: Timestamp,
@@ -40,7 +42,7 @@ impl Transaction {
         }
         let producer = match given {
             Some(given) if given == self.producer => self.next(ids)?,
-            // A repeated request whose answer was lost. An epoch that only fences was never told to anybody.
+            // A retry after a lost response. An epoch that only fences was never given to a client.
             Some(given) if Some(given) == self.last && self.producer.can_be_given() => {
                 self.producer
             }
@@ -55,7 +57,7 @@ impl Transaction {
         Ok(Initialized::Granted(producer))
     }
 
-    /// A producer that nobody was, and that fences everybody who was one under this id.
+    /// Returns a new producer id and epoch that fences all earlier holders of this id.
     fn next(&self, ids: &mut ProducerIds) -> Result<Producer, ErrorCode> {
         if !self.producer.is_exhausted() {
             return Ok(self.producer.next());

@@ -1,4 +1,4 @@
-//! Partitions join the transaction, and leaders ask whether they have.
+//! Adds partitions to a transaction, and verifies for leaders that they were added.
 
 use millrace_model::{ErrorCode, Timestamp};
 
@@ -7,19 +7,20 @@ use crate::planted::{Planted, is_planted};
 use crate::{Partitions, Producer, TransactionState};
 
 impl Transaction {
-    /// Whether partitions may join now. Other partitions that are joining are no obstacle: their leaders ask side by
-    /// side.
+    /// Checks that partitions may be added now. Other additions in flight are no obstacle, because
+    /// leaders send them concurrently.
     pub(crate) fn check_join(&self, producer: Producer) -> Result<(), ErrorCode> {
         let is_ongoing = self.state == TransactionState::Ongoing;
-        // First, for the producer may be one that only the pending transition knows.
+        // Check this first, because the producer may have the epoch that the pending transition
+        // introduces.
         if self.is_pending() && !is_ongoing {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         self.check(producer)
     }
 
-    /// Lets partitions join, after [`Transaction::check_join`]. False where all are in already, and nothing is to be
-    /// written.
+    /// Adds partitions, after [`Transaction::check_join`]. Returns false if all were already
+    /// present, so that nothing must be written.
     pub(crate) fn join(&mut self, now: Timestamp, partitions: &Partitions) -> bool {
         if partitions.is_empty() {
             return false;
@@ -42,7 +43,7 @@ impl Transaction {
         is_changed
     }
 
-    /// Those that are not in the transaction.
+    /// Returns those of `partitions` that are not in the transaction.
     pub(crate) fn missing(
         &self,
         producer: Producer,

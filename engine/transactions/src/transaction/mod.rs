@@ -1,7 +1,7 @@
-//! What is known of one transactional id, and every rule of what may follow on what. Nothing is sent or written here:
-//! a transition changes the state, and the coordinator writes the record that it gives.
+//! The state of one transactional id, and its transition rules. A transition only changes the
+//! state; the coordinator writes the resulting record.
 //!
-//! | state | may come from |
+//! | state | valid previous states |
 //! | --- | --- |
 //! | Empty | a new id, Empty, CompleteCommit, CompleteAbort |
 //! | Ongoing | Ongoing, Empty, CompleteCommit, CompleteAbort |
@@ -16,10 +16,12 @@
 //! | `join` | Ongoing |
 //! | `end` | PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort |
 //!
-//! Kafka's Dead is an id that is no longer here, and its PrepareEpochFence a step of a transition that is one here.
+//! Kafka's Dead state corresponds to a removed id, and its PrepareEpochFence is part of a single
+//! transition here.
 //!
-//! **Invariant:** `last` is the one producer that may be told the current one again. It is none from the moment on in
-//! which the current one has written, or in which somebody else has taken the id over.
+//! **Invariant:** `last` is the only producer that may retry and receive the current id and epoch
+//! again. It is cleared once the current producer has written or another producer has taken over
+//! the id.
 
 mod end;
 mod init;
@@ -36,28 +38,28 @@ use crate::{
     TransactionValue,
 };
 
-/// See the module.
+/// The state of one transactional id.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     state: TransactionState,
-    /// Who may write. While a transaction ends, who its markers are for.
+    /// The producer that may write. While a transaction ends, the producer in its markers.
     producer: Producer,
     last: Option<Producer>,
-    /// Takes the place of the producer's id when the transaction has ended.
+    /// The producer id that replaces the current one when the transaction completes.
     next_id: Option<ProducerId>,
     flow: Flow,
     timeout_ms: u32,
     partitions: Partitions,
     started: Timestamp,
     updated: Timestamp,
-    /// The newest record of it that is not durable yet.
+    /// The id's latest write, if it is not durable yet.
     pub(crate) write: Option<WriteId>,
-    /// A leader knows of a newer producer or coordinator: nothing more is sent.
+    /// Whether marker sending has stopped because a leader knows a newer producer or coordinator.
     pub(crate) is_given_up: bool,
 }
 
 impl Transaction {
-    /// That of a new id.
+    /// Creates the state of a new id.
     pub(crate) const fn new(now: Timestamp, producer: Producer, timeout_ms: u32) -> Self {
         Self {
             state: TransactionState::Empty,
@@ -74,7 +76,7 @@ impl Transaction {
         }
     }
 
-    /// As the log has it.
+    /// Restores the state from a record value.
     pub(crate) fn from_value(value: TransactionValue) -> Self {
         let last = value.last_epoch.map(|epoch| Producer {
             id: value.previous_id.unwrap_or(value.producer.id),
@@ -95,7 +97,7 @@ impl Transaction {
         }
     }
 
-    /// As the log shall have it.
+    /// Returns the record for the current state.
     pub(crate) fn record(&self, transactional_id: &str) -> TransactionRecord {
         let value = TransactionValue {
             producer: self.producer,
@@ -131,13 +133,14 @@ impl Transaction {
         &self.partitions
     }
 
-    /// Who may write next: the current producer, or its successor once the transaction has ended.
+    /// Returns the producer of the next transaction: the current one, unless a new producer id has
+    /// been allocated.
     pub(crate) fn successor(&self) -> Producer {
         self.next_id.map_or(self.producer, Producer::first)
     }
 
-    /// Whether another transition is under way, so that who wants one has to come again. The one to a completed state
-    /// is no obstacle: what follows on it is written after it.
+    /// Returns whether a transition is in progress, so that another must be retried. A transition
+    /// to a Complete state does not count, because later records are written after it.
     const fn is_pending(&self) -> bool {
         let is_written = matches!(
             self.state,
@@ -146,7 +149,7 @@ impl Transaction {
         self.state.is_ending() || (is_written && self.write.is_some())
     }
 
-    /// Whether this producer may write under the id.
+    /// Checks that this producer owns the id.
     fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id {
             return Err(ErrorCode::InvalidProducerIdMapping);
@@ -157,19 +160,19 @@ impl Transaction {
         }
     }
 
-    /// When it is aborted if nothing happens; `None` where nothing is open that could be.
+    /// Returns when the transaction times out, or `None` unless it is Ongoing.
     pub(crate) fn timeout_at(&self) -> Option<Timestamp> {
         let at = self.started.0.saturating_add(self.timeout_ms.into());
         (self.state == TransactionState::Ongoing).then_some(Timestamp(at))
     }
 
-    /// Whether nobody has used the id for so long, and nothing of it is open.
+    /// Returns whether the id has no open transaction and has been unused for `expiration_ms`.
     pub(crate) fn is_expired(&self, now: Timestamp, expiration_ms: u64) -> bool {
         let until = self.updated.0.saturating_add_unsigned(expiration_ms);
         !self.state.is_open() && self.write.is_none() && until <= now.0
     }
 
-    /// How long it has been open.
+    /// Returns how long the transaction has been open.
     pub(crate) fn open_ms(&self, now: Timestamp) -> Option<i64> {
         let since = now.0.saturating_sub(self.started.0);
         self.state.is_open().then_some(since)
