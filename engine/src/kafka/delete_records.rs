@@ -8,9 +8,12 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
 
 use super::context::RequestContext;
 use super::fetch::signed;
+use super::guard::{self, Verdict};
+use crate::operations::Caller;
 use crate::operations::names::{self, Asked};
 use crate::operations::records;
 use crate::shard::Shard;
@@ -72,4 +75,26 @@ fn before(offset: i64) -> Result<Option<Offset>, Refusal> {
             "a negative offset",
         )),
     }
+}
+
+/// Authorizes the topics of a DeleteRecords request.
+pub(super) fn authorize_delete_records(
+    caller: &Caller<'_>,
+    request: &mut DeleteRecordsRequest,
+) -> Verdict {
+    let denied = guard::take_topics(caller, Operation::Delete, &mut request.topics, |it| {
+        &it.name
+    });
+    let topics = guard::each(denied, |topic| DeleteRecordsTopicResult {
+        partitions: guard::each(topic.partitions, |it| DeleteRecordsPartitionResult {
+            partition_index: it.partition_index,
+            low_watermark: -1,
+            error_code: guard::TOPIC_DENIED,
+        }),
+        name: topic.name,
+    });
+    guard::withhold(DeleteRecordsResponse {
+        topics,
+        ..Default::default()
+    })
 }

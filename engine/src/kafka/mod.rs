@@ -6,6 +6,7 @@
 //! | `connection` | reads pipelined requests and writes responses in request order |
 //! | `issuer` | the keys that verify OAUTHBEARER tokens |
 //! | `charge` | quota accounting |
+//! | `apis` | the table of APIs, with the handler and guard of each |
 //! | `guard` | authorization before the handler runs |
 //! | `dispatch` | routes requests to handlers |
 //! | `large` | requests and responses that grow with the cluster |
@@ -28,6 +29,7 @@
 //! resource exists.
 
 mod admin;
+mod apis;
 mod appends;
 mod charge;
 mod cluster;

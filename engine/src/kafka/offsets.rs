@@ -9,11 +9,15 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
 
 use super::cluster::{epoch, signed_epoch};
 use super::context::RequestContext;
 use super::distinct::doubles;
 use super::fetch::{isolation, signed};
+use super::guard::{self, Verdict};
+use crate::operations::Caller;
 use crate::operations::names::{self, Asked};
 use crate::operations::records::{self, Position};
 use crate::shard::Shard;
@@ -190,4 +194,46 @@ pub(super) async fn for_leader_epoch(
         topics,
         ..Default::default()
     }
+}
+
+/// Authorizes the topics of a ListOffsets request.
+pub(super) fn authorize_list(caller: &Caller<'_>, request: &mut ListOffsetsRequest) -> Verdict {
+    let denied = guard::take_topics(caller, Operation::Describe, &mut request.topics, |it| {
+        &it.name
+    });
+    let topics = guard::each(denied, |topic| ListOffsetsTopicResponse {
+        partitions: guard::each(topic.partitions, |it| ListOffsetsPartitionResponse {
+            partition_index: it.partition_index,
+            error_code: guard::TOPIC_DENIED,
+            ..Default::default()
+        }),
+        name: topic.name,
+    });
+    guard::withhold(ListOffsetsResponse {
+        topics,
+        ..Default::default()
+    })
+}
+
+/// Authorizes the topics of an OffsetForLeaderEpoch request. `ClusterAction` allows all of them.
+pub(super) fn authorize_for_leader_epoch(
+    caller: &Caller<'_>,
+    request: &mut OffsetForLeaderEpochRequest,
+) -> Verdict {
+    let allows_all = caller.can(Operation::ClusterAction, Resource::CLUSTER);
+    let denied = guard::take(&mut request.topics, |it| {
+        allows_all || caller.has_right(Operation::Describe, Resource::topic(&it.topic))
+    });
+    let topics = guard::each(denied, |topic| OffsetForLeaderTopicResult {
+        partitions: guard::each(topic.partitions, |it| EpochEndOffset {
+            error_code: guard::TOPIC_DENIED,
+            partition: it.partition,
+            ..Default::default()
+        }),
+        topic: topic.topic,
+    });
+    guard::withhold(OffsetForLeaderEpochResponse {
+        topics,
+        ..Default::default()
+    })
 }

@@ -7,12 +7,15 @@ use millrace_kafka::{
     DescribeProducersTopicResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerState,
 };
 use millrace_model::ErrorCode;
+use millrace_replication::cluster::Operation;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{InitProducer, Producer, Request, Response};
 
 use super::context::RequestContext;
 use super::fetch::signed;
+use super::guard::{self, Verdict};
 use super::transactions::producer;
+use crate::operations::Caller;
 use crate::operations::names::{self, Asked};
 use crate::operations::producers::{self, Described};
 use crate::operations::{records, transactions};
@@ -120,4 +123,39 @@ fn state(described: Described) -> ProducerState {
         coordinator_epoch: producer.coordinator_epoch.0,
         current_txn_start_offset: producer.transaction_start.map_or(-1, signed),
     }
+}
+
+/// Authorizes the transactional id of an InitProducerId request, if it has one.
+pub(super) fn authorize_init(caller: &Caller<'_>, request: &InitProducerIdRequest) -> Verdict {
+    let id = request.transactional_id.as_deref();
+    match id.map_or(Ok(()), |id| guard::may_write_transaction(caller, id)) {
+        Ok(()) => guard::allow(),
+        Err(error_code) => guard::refuse(InitProducerIdResponse {
+            error_code,
+            producer_epoch: -1,
+            ..Default::default()
+        }),
+    }
+}
+
+/// Authorizes the topics of a DescribeProducers request.
+pub(super) fn authorize_describe(
+    caller: &Caller<'_>,
+    request: &mut DescribeProducersRequest,
+) -> Verdict {
+    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    let topics = guard::each(denied, |topic| DescribeProducersTopicResponse {
+        partitions: guard::each(topic.partition_indexes, |partition_index| {
+            DescribeProducersPartitionResponse {
+                partition_index,
+                error_code: guard::TOPIC_DENIED,
+                ..Default::default()
+            }
+        }),
+        name: topic.name,
+    });
+    guard::withhold(DescribeProducersResponse {
+        topics,
+        ..Default::default()
+    })
 }

@@ -16,12 +16,14 @@ use millrace_kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
     EndTxnRequest, EndTxnResponse, WritableTxnMarker, WritableTxnMarkerPartitionResult,
-    WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use millrace_model::{
     CoordinatorEpoch, ErrorCode, GROUP_OFFSETS_TOPIC, ProducerEpoch, ProducerId, TransactionFlow,
 };
+use millrace_replication::Refusal;
+use millrace_replication::cluster::Operation;
 use millrace_transactions::codes::{Api, code_for};
 use millrace_transactions::{
     AddPartitions, EndTransaction, Outcome, Partitions, Producer, Request, Response,
@@ -29,6 +31,8 @@ use millrace_transactions::{
 use millrace_wire::{MarkerToWrite, ProducerIdentity, TopicPartitions};
 
 use super::context::RequestContext;
+use super::guard::{self, Verdict};
+use crate::operations::Caller;
 use crate::operations::names::{self, Asked};
 use crate::operations::transactions;
 use crate::shard::Shard;
@@ -222,5 +226,84 @@ fn to_write(marker: &WritableTxnMarker) -> MarkerToWrite {
         begins_epoch: marker.transaction_version >= TransactionFlow::Tv2.number(),
         coordinator_epoch: CoordinatorEpoch(marker.coordinator_epoch),
         partitions: partitions.collect(),
+    }
+}
+
+/// Authorizes the transactional id and topics of an AddPartitionsToTxn request.
+pub(super) fn authorize_add_partitions(
+    caller: &Caller<'_>,
+    request: &mut AddPartitionsToTxnRequest,
+) -> Verdict {
+    let allowed = guard::may_write_transaction(caller, &request.transactional_id);
+    let denied = match allowed {
+        Ok(()) => guard::take_topics(caller, Operation::Write, &mut request.topics, |it| &it.name),
+        Err(_) => std::mem::take(&mut request.topics),
+    };
+    let partition_error_code = allowed.err().unwrap_or(guard::TOPIC_DENIED);
+    let results_by_topic = guard::each(denied, |topic| AddPartitionsToTxnTopicResult {
+        results_by_partition: guard::each(topic.partitions, |partition_index| {
+            AddPartitionsToTxnPartitionResult {
+                partition_index,
+                partition_error_code,
+            }
+        }),
+        name: topic.name,
+    });
+    let refusals = AddPartitionsToTxnResponse {
+        results_by_topic,
+        ..Default::default()
+    };
+    match allowed {
+        Ok(()) => guard::withhold(refusals),
+        Err(_) => guard::refuse(refusals),
+    }
+}
+
+/// Authorizes the transactional id and group of an AddOffsetsToTxn request.
+pub(super) fn authorize_add_offsets(
+    caller: &Caller<'_>,
+    request: &AddOffsetsToTxnRequest,
+) -> Verdict {
+    let allowed = guard::may_write_transaction(caller, &request.transactional_id);
+    match allowed.and_then(|()| guard::may_read_group(caller, &request.group_id)) {
+        Ok(()) => guard::allow(),
+        Err(error_code) => guard::refuse(AddOffsetsToTxnResponse {
+            error_code,
+            ..Default::default()
+        }),
+    }
+}
+
+/// Authorizes the transactional id of an EndTxn request.
+pub(super) fn authorize_end(caller: &Caller<'_>, request: &EndTxnRequest) -> Verdict {
+    match guard::may_write_transaction(caller, &request.transactional_id) {
+        Ok(()) => guard::allow(),
+        Err(error_code) => guard::refuse(EndTxnResponse {
+            error_code,
+            ..Default::default()
+        }),
+    }
+}
+
+/// Builds the response to an unauthorized WriteTxnMarkers request.
+pub(super) fn deny_write_markers(
+    request: &WriteTxnMarkersRequest,
+    refusal: &Refusal,
+) -> WriteTxnMarkersResponse {
+    let topic = |it: &WritableTxnMarkerTopic| WritableTxnMarkerTopicResult {
+        name: it.name.clone(),
+        partitions: (it.partition_indexes.iter())
+            .map(|partition_index| WritableTxnMarkerPartitionResult {
+                partition_index: *partition_index,
+                error_code: refusal.code as i16,
+            })
+            .collect(),
+    };
+    let marker = |it: &WritableTxnMarker| WritableTxnMarkerResult {
+        producer_id: it.producer_id,
+        topics: it.topics.iter().map(topic).collect(),
+    };
+    WriteTxnMarkersResponse {
+        markers: request.markers.iter().map(marker).collect(),
     }
 }

@@ -1,7 +1,12 @@
 //! The permissions that each request requires, and how a denial is reported.
 //!
-//! The table is data, so that tests can check the broker's behaviour for each API against it. It is
-//! exhaustive: a new API does not compile without its row.
+//! The tables are the tests' oracle: the tests send each request with and without each listed
+//! permission, and compare the broker's behaviour with the row. The reference page of the Kafka APIs
+//! is generated from them. They are exhaustive: a new API does not compile without its row.
+//!
+//! The broker reads only the rows of Kafka APIs that need a single cluster permission. All other
+//! permissions are enforced by guards, handlers and operations, so changing such a row does not
+//! change what the broker allows.
 //!
 //! **Order:** authorization always precedes existence checks. Otherwise the error code would reveal
 //! which topics exist.

@@ -125,3 +125,34 @@ fn removed_acl(acl: Acl) -> DeleteAclsMatchingAcl {
         ..DeleteAclsMatchingAcl::default()
     }
 }
+
+/// Builds the response to an unauthorized CreateAcls request.
+pub(in crate::kafka) fn deny_create_acls(
+    request: &CreateAclsRequest,
+    refusal: &Refusal,
+) -> CreateAclsResponse {
+    let result = AclCreationResult {
+        error_code: refusal.code as i16,
+        error_message: Some(refusal.message.clone()),
+    };
+    CreateAclsResponse {
+        results: vec![result; request.creations.len()],
+        ..Default::default()
+    }
+}
+
+/// Builds the response to an unauthorized DeleteAcls request.
+pub(in crate::kafka) fn deny_delete_acls(
+    request: &DeleteAclsRequest,
+    refusal: &Refusal,
+) -> DeleteAclsResponse {
+    let result = DeleteAclsFilterResult {
+        error_code: refusal.code as i16,
+        error_message: Some(refusal.message.clone()),
+        ..Default::default()
+    };
+    DeleteAclsResponse {
+        filter_results: vec![result; request.filters.len()],
+        ..Default::default()
+    }
+}

@@ -24,7 +24,9 @@ use millrace_replication::Refusal;
 
 use super::distinct::doubles;
 
-pub(super) use acls::{create_acls, delete_acls, describe_acls};
+pub(super) use acls::{
+    create_acls, delete_acls, deny_create_acls, deny_delete_acls, describe_acls,
+};
 pub(super) use alter_configs::{alter_configs, incremental_alter_configs};
 pub(super) use cluster::{describe_cluster, describe_topic_partitions};
 pub(super) use configs::{describe_configs, list_config_resources};
@@ -33,11 +35,13 @@ pub(super) use features::{update_features, with_features};
 pub(super) use log_dirs::describe_log_dirs;
 pub(super) use partitions::create_partitions;
 pub(super) use quorum::{describe_quorum, unregister_broker};
-pub(super) use quotas::{alter_client_quotas, describe_client_quotas};
+pub(super) use quotas::{alter_client_quotas, deny_alter_client_quotas, describe_client_quotas};
 pub(super) use reassignments::{alter_partition_reassignments, list_partition_reassignments};
 pub(super) use topics::{create_topics, delete_topics};
-pub(super) use transactions::{describe_transactions, list_transactions};
-pub(super) use users::{alter_users, describe_users};
+pub(super) use transactions::{
+    authorize_describe_transactions, describe_transactions, list_transactions,
+};
+pub(super) use users::{alter_users, deny_alter_users, describe_users};
 
 /// Converts a result to an error code and message.
 fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {

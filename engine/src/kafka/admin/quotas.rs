@@ -6,6 +6,7 @@ use millrace_kafka::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterQuotaResult,
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaEntry, QuotaValue,
 };
+use millrace_replication::Refusal;
 use millrace_security::quota::{QuotaFilter, altered_quotas, told_entity};
 
 use super::told;
@@ -74,5 +75,21 @@ pub(in crate::kafka) async fn alter_client_quotas(
     AlterClientQuotasResponse {
         entries,
         ..AlterClientQuotasResponse::default()
+    }
+}
+
+/// Builds the response to an unauthorized AlterClientQuotas request.
+pub(in crate::kafka) fn deny_alter_client_quotas(
+    request: &AlterClientQuotasRequest,
+    refusal: &Refusal,
+) -> AlterClientQuotasResponse {
+    let entries = request.entries.iter().map(|entry| AlterQuotaResult {
+        error_code: refusal.code as i16,
+        error_message: Some(refusal.message.clone()),
+        entity: entry.entity.clone(),
+    });
+    AlterClientQuotasResponse {
+        entries: entries.collect(),
+        ..Default::default()
     }
 }

@@ -7,12 +7,16 @@ use millrace_kafka::{
     ListTransactionsRequest, ListTransactionsResponse, ListedTransaction, TransactionTopic,
 };
 use millrace_model::ErrorCode;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
 use millrace_transactions::{
     DescribedTransaction as Described, ListFilter, Partitions, Request, Response,
 };
 
 use crate::kafka::context::RequestContext;
 use crate::kafka::distinct::distinct;
+use crate::kafka::guard::{self, Verdict};
+use crate::operations::Caller;
 use crate::operations::transactions;
 use crate::shard::Shard;
 
@@ -114,4 +118,23 @@ fn topics(partitions: &Partitions) -> Vec<TransactionTopic> {
             .collect(),
     });
     topics.collect()
+}
+
+/// Authorizes the transactional ids of a DescribeTransactions request.
+pub(in crate::kafka) fn authorize_describe_transactions(
+    caller: &Caller<'_>,
+    request: &mut DescribeTransactionsRequest,
+) -> Verdict {
+    let denied = guard::take(&mut request.transactional_ids, |id| {
+        caller.has_right(Operation::Describe, Resource::transactional_id(id))
+    });
+    let transaction_states = guard::each(denied, |transactional_id| DescribedTransaction {
+        error_code: ErrorCode::TransactionalIdAuthorizationFailed as i16,
+        transactional_id,
+        ..Default::default()
+    });
+    guard::withhold(DescribeTransactionsResponse {
+        transaction_states,
+        ..Default::default()
+    })
 }

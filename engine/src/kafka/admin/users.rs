@@ -9,6 +9,7 @@ use millrace_kafka::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult, ScramCredentialInfo,
 };
 use millrace_model::ErrorCode;
+use millrace_replication::Refusal;
 use millrace_security::credentials::judge;
 
 use super::{doubles, told};
@@ -97,5 +98,24 @@ pub(in crate::kafka) async fn alter_users(
     AlterUserScramCredentialsResponse {
         results,
         ..AlterUserScramCredentialsResponse::default()
+    }
+}
+
+/// Builds the response to an unauthorized AlterUserScramCredentials request.
+pub(in crate::kafka) fn deny_alter_users(
+    request: &AlterUserScramCredentialsRequest,
+    refusal: &Refusal,
+) -> AlterUserScramCredentialsResponse {
+    let upserted = request.upsertions.iter().map(|user| &user.name);
+    let deleted = request.deletions.iter().map(|user| &user.name);
+    let users = distinct(upserted.chain(deleted), |name| *name);
+    let result = |user: &String| AlterUserScramCredentialsResult {
+        user: user.clone(),
+        error_code: refusal.code as i16,
+        error_message: Some(refusal.message.clone()),
+    };
+    AlterUserScramCredentialsResponse {
+        results: users.map(result).collect(),
+        ..Default::default()
     }
 }

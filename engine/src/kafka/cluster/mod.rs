@@ -12,12 +12,15 @@ use millrace_kafka::{
 };
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Broker, BrokerState, Cluster, Partition};
+use millrace_replication::cluster::{Broker, BrokerState, Cluster, Operation, Partition};
+use millrace_security::rules::Resource;
 
 use super::admin::with_features;
+use super::apis::OFFERED;
 use super::context::RequestContext;
-use super::dispatch::OFFERED;
+use super::guard::{self, Verdict};
 use super::telemetry;
+use crate::operations::Caller;
 use crate::operations::transactions;
 use crate::shard::Shard;
 pub(super) use metadata::metadata;
@@ -304,6 +307,55 @@ fn at(
     };
     let address = address_of(shard, context, broker).ok_or_else(unknown)?;
     Ok((broker, address))
+}
+
+/// Authorizes FindCoordinator: one key up to version 3, any number in later versions.
+pub(super) fn authorize_find_coordinator(
+    caller: &Caller<'_>,
+    request: &mut FindCoordinatorRequest,
+) -> Verdict {
+    let kind = request.key_type;
+    let may_find = |key: &str| match kind {
+        OF_GROUPS => caller.may(Operation::Describe, Resource::group(key)),
+        OF_TRANSACTIONS => caller.may(Operation::Describe, Resource::transactional_id(key)),
+        _ => Ok(()),
+    };
+    if request.coordinator_keys.is_empty() {
+        return match may_find(&request.key) {
+            Ok(()) => guard::allow(),
+            Err(refusal) => guard::refuse(FindCoordinatorResponse {
+                error_code: refusal.code as i16,
+                error_message: Some(refusal.message),
+                node_id: -1,
+                port: -1,
+                ..Default::default()
+            }),
+        };
+    }
+    let mut refused = Vec::new();
+    request.coordinator_keys.retain(|key| match may_find(key) {
+        Ok(()) => true,
+        Err(refusal) => {
+            refused.push(Coordinator {
+                key: key.clone(),
+                node_id: -1,
+                port: -1,
+                error_code: refusal.code as i16,
+                error_message: Some(refusal.message),
+                ..Default::default()
+            });
+            false
+        }
+    });
+    let refusals = FindCoordinatorResponse {
+        coordinators: refused,
+        ..Default::default()
+    };
+    // With no keys left, the request would look like an earlier version.
+    match request.coordinator_keys.is_empty() {
+        true => guard::refuse(refusals),
+        false => guard::withhold(refusals),
+    }
 }
 
 #[cfg(test)]

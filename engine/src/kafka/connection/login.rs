@@ -7,6 +7,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,10 +33,12 @@ use super::{Break, Connection};
 use crate::audit::Attempt;
 use crate::clock;
 use crate::config::Config;
+use crate::kafka::context::RequestContext;
 use crate::kafka::dispatch::{self, Decoded};
 use crate::kafka::{issuer, logins};
 use crate::metrics::Counter;
 use crate::operations::Protocol;
+use crate::shard::Shard;
 
 /// Time allowed from a client's first byte to the end of its login.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -347,7 +350,11 @@ fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse
 
 /// Returns the response to an unexpected SaslHandshake: no login is required, or it is already
 /// complete.
-pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
+pub(in crate::kafka) async fn handshake_out_of_turn(
+    _: &Rc<Shard>,
+    _: &RequestContext,
+    _: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
     SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
         mechanisms: Vec::new(),
@@ -355,7 +362,11 @@ pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
 }
 
 /// Returns the response to an unexpected SaslAuthenticate.
-pub(in crate::kafka) fn authentication_out_of_turn() -> SaslAuthenticateResponse {
+pub(in crate::kafka) async fn authentication_out_of_turn(
+    _: &Rc<Shard>,
+    _: &RequestContext,
+    _: SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
         error_message: Some("nobody is asked to log in here, or the client has".to_owned()),

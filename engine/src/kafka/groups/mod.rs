@@ -30,8 +30,10 @@ use crate::shard::{Shard, partition_count};
 pub(super) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(super) use listing::{delete_groups, describe_groups, list_groups};
 pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync_group};
-pub(super) use offsets::{offset_commit, offset_delete, offset_fetch};
-pub(super) use transactional::txn_offset_commit;
+pub(super) use offsets::{
+    authorize_offset_commit, authorize_offset_delete, offset_commit, offset_delete, offset_fetch,
+};
+pub(super) use transactional::{authorize_txn_offset_commit, txn_offset_commit};
 
 /// Returns whether a request may wait for other members, during a rebalance or as a held heartbeat.
 /// A leader's SyncGroup with assignments does not.

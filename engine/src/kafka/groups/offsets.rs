@@ -7,18 +7,22 @@ use millrace_groups::{
     SaidOffset,
 };
 use millrace_kafka::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic, OffsetFetchRequest,
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use millrace_model::ErrorCode;
+use millrace_replication::cluster::Operation;
+use millrace_security::rules::Resource;
 
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;
+use super::super::guard::{self, Verdict};
 use super::{ask_group, exists, failure};
+use crate::operations::Caller;
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
@@ -364,4 +368,54 @@ pub(in super::super) async fn offset_delete(
         topics: topics.collect(),
         ..OffsetDeleteResponse::default()
     }
+}
+
+/// Authorizes the group and topics of an OffsetCommit request.
+pub(in crate::kafka) fn authorize_offset_commit(
+    caller: &Caller<'_>,
+    request: &mut OffsetCommitRequest,
+) -> Verdict {
+    let response = |denied: Vec<OffsetCommitRequestTopic>, error_code: i16| {
+        let topics = guard::each(denied, |topic| OffsetCommitResponseTopic {
+            partitions: guard::each(topic.partitions, |it| OffsetCommitResponsePartition {
+                partition_index: it.partition_index,
+                error_code,
+            }),
+            name: topic.name,
+        });
+        OffsetCommitResponse {
+            topics,
+            ..Default::default()
+        }
+    };
+    if let Err(code) = guard::may_read_group(caller, &request.group_id) {
+        return guard::refuse(response(std::mem::take(&mut request.topics), code));
+    }
+    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    guard::withhold(response(denied, guard::TOPIC_DENIED))
+}
+
+/// Authorizes the group and topics of an OffsetDelete request.
+pub(in crate::kafka) fn authorize_offset_delete(
+    caller: &Caller<'_>,
+    request: &mut OffsetDeleteRequest,
+) -> Verdict {
+    if let Err(refusal) = caller.may(Operation::Delete, Resource::group(&request.group_id)) {
+        return guard::refuse(OffsetDeleteResponse {
+            error_code: refusal.code as i16,
+            ..Default::default()
+        });
+    }
+    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    let topics = guard::each(denied, |topic| OffsetDeleteResponseTopic {
+        partitions: guard::each(topic.partitions, |it| OffsetDeleteResponsePartition {
+            partition_index: it.partition_index,
+            error_code: guard::TOPIC_DENIED,
+        }),
+        name: topic.name,
+    });
+    guard::withhold(OffsetDeleteResponse {
+        topics,
+        ..Default::default()
+    })
 }

@@ -4,17 +4,20 @@ use std::rc::Rc;
 
 use millrace_groups::{CommitOffset, CommittedOffset, Response, SaidOffset, TransactionalCommit};
 use millrace_kafka::{
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TransactionFlow};
+use millrace_replication::cluster::Operation;
 use millrace_transactions::codes::{Api, code_for};
 
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;
+use super::super::guard::{self, Verdict};
 use super::failure;
 use super::offsets::offset_to_commit;
 use crate::coordinator::transactions::InTransaction;
+use crate::operations::Caller;
 use crate::operations::groups;
 use crate::shard::Shard;
 
@@ -97,4 +100,30 @@ pub(in super::super) async fn txn_offset_commit(
         topics: topics.collect(),
         ..Default::default()
     }
+}
+
+/// Authorizes the transactional id, group and topics of a TxnOffsetCommit request.
+pub(in crate::kafka) fn authorize_txn_offset_commit(
+    caller: &Caller<'_>,
+    request: &mut TxnOffsetCommitRequest,
+) -> Verdict {
+    let response = |denied: Vec<TxnOffsetCommitRequestTopic>, error_code: i16| {
+        let topics = guard::each(denied, |topic| TxnOffsetCommitResponseTopic {
+            partitions: guard::each(topic.partitions, |it| TxnOffsetCommitResponsePartition {
+                partition_index: it.partition_index,
+                error_code,
+            }),
+            name: topic.name,
+        });
+        TxnOffsetCommitResponse {
+            topics,
+            ..Default::default()
+        }
+    };
+    let allowed = guard::may_write_transaction(caller, &request.transactional_id);
+    if let Err(code) = allowed.and_then(|()| guard::may_read_group(caller, &request.group_id)) {
+        return guard::refuse(response(std::mem::take(&mut request.topics), code));
+    }
+    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    guard::withhold(response(denied, guard::TOPIC_DENIED))
 }

@@ -5,13 +5,13 @@
 //! So unauthorized items are removed from the request here, and their errors are added to the
 //! response.
 //!
-//! | file | authorizes |
-//! | --- | --- |
-//! | `whole` | requests that need a cluster permission |
-//! | `items` | each topic, group or transactional id in a request |
+//! The [table of APIs](super::apis) names the guard of each API. The functions that build an API's
+//! error response are beside its handler.
 //!
-//! **Invariant:** [`items::judge`] matches on every API, so a new API does not compile until its
-//! authorization is defined.
+//! | file | contents |
+//! | --- | --- |
+//! | `whole` | authorization of requests that need a cluster permission |
+//! | `items` | checks of the topics, groups and transactional ids in a request |
 
 mod items;
 mod whole;
@@ -20,22 +20,29 @@ use std::rc::Rc;
 
 use millrace_kafka::{Request, Response};
 
+use super::apis;
 use super::connection::Memory;
 use super::context::RequestContext;
 use super::dispatch::{self, Reply};
 use crate::shard::Shard;
 
+pub(super) use items::{
+    TOPIC_DENIED, each, may_read_group, may_write_transaction, take, take_topics,
+};
+pub(super) use whole::authorize_cluster;
+#[cfg(test)]
+pub(super) use whole::cluster_permission;
+
+/// The result of authorizing a request. An error rejects the whole request, with a response or by
+/// closing the connection.
+pub(super) type Verdict = Result<Withheld, Option<Box<Response>>>;
+
 /// The items removed from a request.
-#[derive(Default)]
-enum Withheld {
-    #[default]
+pub(super) enum Withheld {
     Nothing,
     /// Errors to add to the response.
     Refusals(Box<Response>),
 }
-
-/// The rejection of a whole request: a response, or `None` to close the connection.
-type Refused = Option<Box<Response>>;
 
 /// Serves the authorized part of a request.
 pub(super) async fn serve(
@@ -45,27 +52,33 @@ pub(super) async fn serve(
     memory: Memory,
 ) -> Reply {
     let withheld = match context.rules {
-        None => Ok(Withheld::Nothing),
-        Some(_) => judge(&shard, &context, &mut request),
+        None => allow(),
+        Some(_) => apis::authorize(&shard, &context.caller(), &mut request),
     };
     let withheld = match withheld {
         Ok(withheld) => withheld,
-        Err(refused) => return refused.map_or(Reply::Close, |told| Reply::Response(*told)),
+        Err(refused) => return refused.map_or(Reply::Close, |it| Reply::Response(*it)),
     };
     let reply = dispatch::serve(shard, context, request, memory).await;
     match (withheld, reply) {
         (Withheld::Refusals(refusals), Reply::Response(response)) => {
-            Reply::Response(items::with_refusals(response, *refusals))
+            Reply::Response(apis::with_refusals(response, *refusals))
         }
         (_, reply) => reply,
     }
 }
 
-fn judge(
-    shard: &Shard,
-    context: &RequestContext,
-    request: &mut Request,
-) -> Result<Withheld, Refused> {
-    whole::judge(&context.caller(), request)?;
-    items::judge(shard, context, request)
+/// Serves the whole request.
+pub(super) fn allow() -> Verdict {
+    Ok(Withheld::Nothing)
+}
+
+/// Serves what is left of the request, and adds these errors to its response.
+pub(super) fn withhold(refusals: impl Into<Response>) -> Verdict {
+    Ok(Withheld::Refusals(Box::new(refusals.into())))
+}
+
+/// Rejects the whole request with this response.
+pub(super) fn refuse(response: impl Into<Response>) -> Verdict {
+    Err(Some(Box::new(response.into())))
 }

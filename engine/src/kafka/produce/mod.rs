@@ -9,6 +9,7 @@
 //! against the budget of the receiving shard. It is also held while any of its batches is queued,
 //! even if the client no longer waits for the response.
 
+mod authorization;
 mod batch_fates;
 mod transaction;
 mod unplaced;
@@ -49,6 +50,7 @@ use crate::operations::names::{self, Asked};
 use crate::operations::records;
 use crate::partition::{Scrutiny, nanos};
 use crate::shard::Shard;
+pub(super) use authorization::authorize;
 use batch_fates::Last;
 pub(crate) use batch_fates::{BatchFates, Fate};
 

@@ -1,0 +1,65 @@
+//! Authorizes Produce requests.
+
+use millrace_kafka::{
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
+    TopicProduceResponse,
+};
+use millrace_model::{ErrorCode, TopicId};
+use millrace_replication::cluster::Operation;
+
+use crate::kafka::guard::{self, Verdict};
+use crate::operations::Caller;
+use crate::operations::names::{self, Asked};
+use crate::shard::Shard;
+
+/// Authorizes a Produce request, including its transactional id if it has one. With `acks=0`, a
+/// rejection closes the connection.
+pub(in crate::kafka) fn authorize(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    request: &mut ProduceRequest,
+) -> Verdict {
+    let id = request.transactional_id.as_deref();
+    let allowed = id.map_or(Ok(()), |id| guard::may_write_transaction(caller, id));
+    let may_write = |topic: &TopicProduceData| {
+        let asked = match topic.topic_id == TopicId::default() {
+            true => Asked::Name(&topic.name),
+            false => Asked::Id(topic.topic_id),
+        };
+        let found = names::find_for(shard, caller, Operation::Write, asked);
+        // The handler reports unknown topics with their own error code.
+        found.map_or_else(
+            |it| it.code != ErrorCode::TopicAuthorizationFailed,
+            |_| true,
+        )
+    };
+    let refused = match allowed {
+        Ok(()) => guard::take(&mut request.topic_data, may_write),
+        Err(_) => std::mem::take(&mut request.topic_data),
+    };
+    if refused.is_empty() {
+        return guard::allow();
+    }
+    if request.acks == 0 {
+        return Err(None);
+    }
+    let code = allowed.err().unwrap_or(guard::TOPIC_DENIED);
+    let responses = refused.into_iter().map(|it| TopicProduceResponse {
+        partition_responses: guard::each(it.partition_data, |of| PartitionProduceResponse {
+            index: of.index,
+            error_code: code,
+            base_offset: -1,
+            ..Default::default()
+        }),
+        name: it.name,
+        topic_id: it.topic_id,
+    });
+    let refusals = ProduceResponse {
+        responses: responses.collect(),
+        ..Default::default()
+    };
+    match request.topic_data.is_empty() {
+        true => guard::refuse(refusals),
+        false => guard::withhold(refusals),
+    }
+}
