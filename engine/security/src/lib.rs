@@ -10,7 +10,7 @@
 //! | [`credentials`] | what is stored for a password, and which changes are valid |
 //! | [`native`] | how users and rules are represented in the native protocol |
 //! | [`token`] | whether a token from an OpenID provider is valid |
-//! | [`certificate`] | which user a client certificate maps to |
+//! | [`certificate`] | which user a client certificate maps to, and when a certificate is valid |
 //! | [`rules`] | what a user may do, and by which access rule |
 //! | [`requirements`] | which permission each request needs, and how a denial is reported |
 //! | [`quota`] | how long a client is throttled |

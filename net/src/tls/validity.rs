@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
+use millrace_security::certificate::{DerError, validity};
 use rustls_pki_types::{CertificateDer, UnixTime};
-use yasna::tags::TAG_UTCTIME;
-use yasna::{ASN1Error, ASN1Result, BERReader, BERReaderSeq};
 
 use super::TlsError;
 use super::pem::read_chain;
@@ -16,8 +15,8 @@ use super::pem::read_chain;
 pub fn certificate_ends(path: &Path) -> Result<Vec<i64>, TlsError> {
     let chain = read_chain(path)?;
     let ends = chain.iter().map(|certificate| {
-        let (_, end) = validity(certificate).map_err(malformed(path))?;
-        Ok(end)
+        let period = validity(certificate).map_err(malformed(path))?;
+        Ok(period.not_after)
     });
     ends.collect()
 }
@@ -28,11 +27,11 @@ pub(super) fn check_time(
     certificate: &CertificateDer<'_>,
     now: UnixTime,
 ) -> Result<(), TlsError> {
-    let (begin, end) = validity(certificate).map_err(malformed(path))?;
+    let period = validity(certificate).map_err(malformed(path))?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let what = match now {
-        _ if now > end => "the certificate has expired",
-        _ if now < begin => "the certificate is not good yet; is the clock right?",
+        _ if now > period.not_after => "the certificate has expired",
+        _ if now < period.not_before => "the certificate is not good yet; is the clock right?",
         _ => return Ok(()),
     };
     Err(TlsError::Content {
@@ -41,47 +40,11 @@ pub(super) fn check_time(
     })
 }
 
-fn malformed(path: &Path) -> impl Fn(ASN1Error) -> TlsError {
+fn malformed(path: &Path) -> impl Fn(DerError) -> TlsError {
     |error| TlsError::Content {
         path: path.to_owned(),
         what: format!("a certificate in it is malformed: {error}"),
     }
-}
-
-/// Returns a certificate's `notBefore` and `notAfter` (RFC 5280, section 4.1) as Unix seconds.
-fn validity(certificate: &CertificateDer<'_>) -> ASN1Result<(i64, i64)> {
-    yasna::parse_der(certificate, |certificate| {
-        certificate.read_sequence(|parts| {
-            let times = parts.next().read_sequence(|signed| {
-                // Version 1 certificates omit the version field. The serial number, algorithm and
-                // issuer follow.
-                let has_version = signed.next().read_der()?.first() == Some(&0xA0);
-                for _ in 0..2 + usize::from(has_version) {
-                    signed.next().read_der()?;
-                }
-                let times = signed.next().read_sequence(|validity| {
-                    Ok((time(validity.next())?, time(validity.next())?))
-                })?;
-                skip_rest(signed)?;
-                Ok(times)
-            })?;
-            skip_rest(parts)?;
-            Ok(times)
-        })
-    })
-}
-
-/// Reads a `UTCTime` or `GeneralizedTime`.
-fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
-    match reader.lookahead_tag()? == TAG_UTCTIME {
-        true => Ok(reader.read_utctime()?.datetime().unix_timestamp()),
-        false => Ok(reader.read_generalized_time()?.datetime().unix_timestamp()),
-    }
-}
-
-fn skip_rest(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
-    while parts.read_optional(|part| part.read_der())?.is_some() {}
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Maps a client certificate to a user (KIP-371).
+//! Reads X.509 certificates, and maps a client certificate to a user (KIP-371).
 //!
 //! A certificate's name is its subject in RFC 2253 form, such as `CN=alice,OU=x,O=y`. It is
 //! formatted as in Java because existing rules and ACLs are written for that form.
@@ -7,9 +7,10 @@
 //! This module does not validate certificates. The TLS layer has already checked them against the
 //! CA.
 
-mod der;
 mod mapping;
 mod name;
+mod x509;
 
 pub use mapping::{MAX_RULES, MappingError, PrincipalMapping};
 pub use name::{NameError, distinguished_name, subject};
+pub use x509::{DerError, Validity, validity};

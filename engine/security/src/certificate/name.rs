@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::der::{self, OBJECT_ID, SEQUENCE, SET, Tlv};
+use millrace_model::text::hex;
+
+use super::x509::{self, Attribute};
 
 /// The attributes that have a keyword in RFC 2253, by encoded object id. Others are written in
 /// dotted decimal form.
@@ -28,6 +30,9 @@ const KEYWORDS: [(&[u8], &str); 9] = [
 /// IA5String.
 const STRINGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
 
+/// The tag of a sequence.
+const SEQUENCE: u8 = 0x30;
+
 /// Characters that are escaped in any position.
 const ESCAPED: &str = ",=+<>#;\"\\";
 
@@ -47,20 +52,8 @@ pub enum NameError {
 /// # Errors
 /// The certificate is malformed or its subject is empty.
 pub fn subject(certificate: &[u8]) -> Result<String, NameError> {
-    let subject = || -> Option<&[u8]> {
-        let mut rest = certificate;
-        let mut rest = der::expect(&mut rest, SEQUENCE)?;
-        let mut fields = der::expect(&mut rest, SEQUENCE)?;
-        // The version field is absent in version 1 certificates.
-        const VERSION: u8 = 0xa0;
-        let first = der::next(&mut fields)?;
-        let to_skip = if first.tag == VERSION { 4 } else { 3 };
-        for _ in 0..to_skip {
-            der::next(&mut fields)?;
-        }
-        der::expect(&mut fields, SEQUENCE)
-    };
-    distinguished_name(subject().ok_or(NameError::Malformed)?)
+    let fields = x509::fields(certificate).map_err(|_| NameError::Malformed)?;
+    name_text(fields.subject)
 }
 
 /// Formats a DER-encoded name, last component first. The enclosing sequence is optional.
@@ -68,46 +61,39 @@ pub fn subject(certificate: &[u8]) -> Result<String, NameError> {
 /// # Errors
 /// The name is malformed or empty.
 pub fn distinguished_name(der: &[u8]) -> Result<String, NameError> {
-    let parts = parts(der).ok_or(NameError::Malformed)?;
-    match parts.is_empty() {
-        true => Err(NameError::Empty),
-        false => Ok(parts.into_iter().rev().collect::<Vec<_>>().join(",")),
-    }
-}
-
-fn parts(der: &[u8]) -> Option<Vec<String>> {
-    let mut rest = der;
     if der.first() == Some(&SEQUENCE) {
-        let inner = der::expect(&mut rest, SEQUENCE)?;
-        rest.is_empty().then_some(())?;
-        rest = inner;
+        return name_text(der);
     }
-    let mut parts = Vec::new();
-    while !rest.is_empty() {
-        let mut attributes = der::expect(&mut rest, SET)?;
-        let mut texts = Vec::new();
-        while !attributes.is_empty() {
-            let mut attribute = der::expect(&mut attributes, SEQUENCE)?;
-            let id = der::expect(&mut attribute, OBJECT_ID)?;
-            let value = der::next(&mut attribute)?;
-            attribute.is_empty().then_some(())?;
-            texts.push(attribute_text(id, value)?);
-        }
-        (!texts.is_empty()).then_some(())?;
-        parts.push(texts.join("+"));
-    }
-    Some(parts)
+    name_text(&yasna::construct_der(|writer| {
+        writer.write_sequence(|sequence| sequence.next().write_der(der));
+    }))
 }
 
-fn attribute_text(id: &[u8], value: Tlv<'_>) -> Option<String> {
+fn name_text(der: &[u8]) -> Result<String, NameError> {
+    let components = x509::components(der).map_err(|_| NameError::Malformed)?;
+    if components.is_empty() {
+        return Err(NameError::Empty);
+    }
+    let texts = components.iter().rev().map(|it| component_text(it));
+    let texts: Option<Vec<String>> = texts.collect();
+    Ok(texts.ok_or(NameError::Malformed)?.join(","))
+}
+
+fn component_text(attributes: &[Attribute<'_>]) -> Option<String> {
+    let texts: Option<Vec<String>> = attributes.iter().map(attribute_text).collect();
+    Some(texts.filter(|texts| !texts.is_empty())?.join("+"))
+}
+
+fn attribute_text(attribute: &Attribute<'_>) -> Option<String> {
+    let (id, encoded) = (attribute.id.as_slice(), attribute.encoded);
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == id);
-    let text = std::str::from_utf8(value.value).ok();
+    let text = std::str::from_utf8(&attribute.value).ok();
     // Other values would be ambiguous as text, so they are written in RFC 2253's hexadecimal form.
-    let text = text.filter(|_| STRINGS.contains(&value.tag));
+    let text = text.filter(|_| encoded.first().is_some_and(|tag| STRINGS.contains(tag)));
     match (keyword, text) {
         (Some((_, keyword)), Some(text)) => Some(format!("{keyword}={}", escaped(text))),
-        (Some((_, keyword)), None) => Some(format!("{keyword}={}", hex(value.whole))),
-        (None, _) => Some(format!("{}={}", numbers(id)?, hex(value.whole))),
+        (Some((_, keyword)), None) => Some(format!("{keyword}=#{}", hex(encoded))),
+        (None, _) => Some(format!("{}=#{}", numbers(id)?, hex(encoded))),
     }
 }
 
@@ -124,14 +110,6 @@ fn escaped(text: &str) -> String {
         }
     }
     escaped
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::from("#");
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 /// Formats an object id in dotted decimal form. Each byte holds seven bits, and the first two
@@ -159,7 +137,12 @@ fn numbers(id: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_model::text::unhex;
+
     use super::*;
+
+    const SET: u8 = 0x31;
+    const OBJECT_ID: u8 = 0x06;
 
     fn tlv(tag: u8, value: &[u8]) -> Vec<u8> {
         let len = u8::try_from(value.len()).unwrap();
@@ -215,8 +198,7 @@ mod tests {
 
     #[test]
     fn the_subject_of_a_certificate_is_found() {
-        let byte = |at: usize| u8::from_str_radix(&CERTIFICATE[at..at + 2], 16).unwrap();
-        let der: Vec<u8> = (0..CERTIFICATE.len()).step_by(2).map(byte).collect();
+        let der = unhex(CERTIFICATE).unwrap();
         assert_eq!(
             subject(&der).as_deref(),
             Ok("CN=alice,O=Example\\, Inc.,C=DE")
@@ -225,6 +207,28 @@ mod tests {
             let _ = subject(&der[..len]);
         }
         assert_eq!(subject(&der[1..]), Err(NameError::Malformed));
+    }
+
+    #[test]
+    fn unsorted_attributes_and_large_object_ids_are_read() {
+        let unsorted = [
+            attribute(&[0x2b, 0x81, 0x80, 0x01], 0x0c, b"b"),
+            attribute(KEYWORDS[0].0, 0x0c, b"a"),
+        ];
+        assert_eq!(
+            distinguished_name(&name(&[unsorted.concat()])).as_deref(),
+            Ok("1.3.16385=#0c0162+CN=a")
+        );
+    }
+
+    #[test]
+    fn a_length_that_overflows_is_an_error() {
+        let value = [vec![0x0c, 0x88], vec![0xff; 8]].concat();
+        let attribute = [tlv(OBJECT_ID, KEYWORDS[0].0), value.clone()].concat();
+        let name = name(&[tlv(SEQUENCE, &attribute)]);
+        assert_eq!(distinguished_name(&name), Err(NameError::Malformed));
+        let certificate = tlv(SEQUENCE, &tlv(SEQUENCE, &value));
+        assert_eq!(subject(&certificate), Err(NameError::Malformed));
     }
 
     #[test]
