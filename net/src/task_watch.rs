@@ -141,7 +141,7 @@ impl TaskWatch {
         self.stalls.load(Relaxed)
     }
 
-    fn set(&self, shown: Shown) {
+    fn set(&self, shown: EncodedActivity) {
         self.work.store(shown.work, Relaxed);
         self.partition.store(shown.partition, Relaxed);
         if shown.partition != NO_PARTITION {
@@ -150,15 +150,15 @@ impl TaskWatch {
         }
     }
 
-    fn shown(&self) -> Shown {
-        Shown {
+    fn shown(&self) -> EncodedActivity {
+        EncodedActivity {
             work: self.work.load(Relaxed),
             partition: self.partition.load(Relaxed),
             topic: [self.topic[0].load(Relaxed), self.topic[1].load(Relaxed)],
         }
     }
 
-    fn enter(&self, shown: Shown) -> Entered {
+    fn enter(&self, shown: EncodedActivity) -> Entered {
         let turn = self.turn.load(Relaxed);
         if turn % 2 == 1 {
             let outer = self.shown();
@@ -183,18 +183,18 @@ enum Entered {
     /// A top-level poll, with the turn to store afterwards.
     First(u64),
     /// A nested poll, with the outer task's activity.
-    Inside(Shown),
+    Inside(EncodedActivity),
 }
 
 /// [`Doing`] in the form that the task watch stores.
 #[derive(Clone, Copy, Debug)]
-struct Shown {
+struct EncodedActivity {
     work: u8,
     partition: u32,
     topic: [u64; 2],
 }
 
-impl From<Doing> for Shown {
+impl From<Doing> for EncodedActivity {
     fn from(Doing { work, log }: Doing) -> Self {
         let log = log.unwrap_or(LogId {
             topic: TopicId([0; 16]),
@@ -210,8 +210,8 @@ impl From<Doing> for Shown {
     }
 }
 
-impl From<Shown> for Doing {
-    fn from(shown: Shown) -> Self {
+impl From<EncodedActivity> for Doing {
+    fn from(shown: EncodedActivity) -> Self {
         let log = (shown.partition != NO_PARTITION).then(|| {
             let mut topic = [0; 16];
             topic[..8].copy_from_slice(&shown.topic[0].to_le_bytes());
@@ -240,7 +240,7 @@ pub fn install(task_watch: Arc<TaskWatch>) {
 pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
     Named {
         task_watch: TASK_WATCH.with_borrow(Option::clone),
-        shown: Shown::from(doing.into()),
+        shown: EncodedActivity::from(doing.into()),
         task,
     }
 }
@@ -250,7 +250,7 @@ pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
 #[must_use = "a future does nothing unless it is polled"]
 pub struct Named<F> {
     task_watch: Option<Arc<TaskWatch>>,
-    shown: Shown,
+    shown: EncodedActivity,
     task: F,
 }
 

@@ -1,14 +1,15 @@
 //! Decodes text files that have a byte order mark, as some editors write, or are in UTF-16, as
 //! Windows shell redirection writes.
 
-const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
+use millrace_model::text::without_bom;
 
 /// Converts a file's content to UTF-8 without a byte order mark. Content that is neither UTF-16 nor
 /// marked is returned unchanged, even if invalid.
 #[must_use]
 pub fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
-    if bytes.starts_with(UTF8_MARK) {
-        bytes.drain(..UTF8_MARK.len());
+    let mark_len = bytes.len() - without_bom(&bytes).len();
+    if mark_len > 0 {
+        bytes.drain(..mark_len);
         return bytes;
     }
     let unit = match bytes[..] {
@@ -38,7 +39,7 @@ mod tests {
             let text = format!("{mark}{text}");
             text.encode_utf16().flat_map(bytes).collect()
         };
-        let marked = [UTF8_MARK, text.as_bytes()].concat();
+        let marked = format!("\u{feff}{text}").into_bytes();
         for bytes in [
             text.as_bytes().to_vec(),
             marked,

@@ -23,7 +23,7 @@ use millrace_replication::partition::Acks;
 use millrace_storage::Guard;
 
 use super::connection::Memory;
-use super::produce::BatchFates;
+use super::produce::AppendResults;
 use crate::budget::{MemoryBudget, Permit};
 use crate::coordinator::transactions::{InTransaction, admit, refusal_of};
 use crate::lane::Place;
@@ -57,7 +57,7 @@ pub(super) struct Append {
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
     /// Collects the results of the request's batches.
-    pub(super) batch_fates: Rc<BatchFates>,
+    pub(super) batch_fates: Rc<AppendResults>,
     pub(super) place: Place,
     /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,

@@ -12,7 +12,7 @@ use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Rules};
 
 use super::charge::Charge;
-use super::connection::Behind;
+use super::connection::LaterRequests;
 use crate::audit::Audit;
 use crate::operations::{Caller, Intent, Protocol, Rights, Who};
 use crate::partition::Acquaintance;
@@ -49,7 +49,7 @@ pub(crate) struct RequestContext {
     /// Whether the client tolerates held heartbeats.
     pub(crate) is_patient: bool,
     /// Watches for later requests on the same connection.
-    pub(crate) behind: Behind,
+    pub(crate) behind: LaterRequests,
     /// Decides which of the client's batches are fully validated.
     pub(crate) acquaintance: Rc<Acquaintance>,
 }

@@ -142,9 +142,7 @@ mod tests {
     use super::*;
 
     fn bytes(hex: &str) -> Vec<u8> {
-        let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16);
-        let digits = (0..hex.len()).step_by(2).map(digit);
-        digits.map(|byte| byte.expect("they are digits")).collect()
+        millrace_model::text::unhex(hex).expect("the text is hexadecimal")
     }
 
     #[test]

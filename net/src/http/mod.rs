@@ -91,7 +91,7 @@ const BUSY: &[u8] =
 
 /// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct HttpRequest {
     /// `GET`, `HEAD`, or what [`HttpLimits::changing`] allows.
     pub method: Method,
     /// The raw path.
@@ -106,11 +106,11 @@ pub struct Asked {
     pub authorization: Option<Secret>,
     /// The body; empty if there is none.
     pub body: Bytes,
-    /// The headers, for [`Asked::header`].
+    /// The headers, for [`HttpRequest::header`].
     headers: HeaderMap,
 }
 
-impl Asked {
+impl HttpRequest {
     /// Returns a header's value if it occurs exactly once and is text. `name` must be lower case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -136,7 +136,7 @@ impl Asked {
 /// If called outside a runtime.
 pub async fn serve<H>(listener: TcpListener, limits: HttpLimits, handler: H) -> io::Result<()>
 where
-    H: AsyncFn(Asked) -> Reply + 'static,
+    H: AsyncFn(HttpRequest) -> Reply + 'static,
 {
     listener.set_nonblocking(true)?;
     let server = Rc::new(Server {
@@ -164,7 +164,7 @@ struct Server<H> {
     connections: Cell<usize>,
 }
 
-impl<H: AsyncFn(Asked) -> Reply + 'static> Server<H> {
+impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     fn admit(self: Rc<Self>, stream: TcpStream) {
         if self.connections.get() >= self.limits.connections {
             return turn_away(stream);
@@ -224,7 +224,7 @@ impl<H: AsyncFn(Asked) -> Reply + 'static> Server<H> {
         if let Some(cookie) = head.headers.get_mut(COOKIE) {
             cookie.set_sensitive(true);
         }
-        let asked = Asked {
+        let asked = HttpRequest {
             method: head.method,
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),

@@ -19,7 +19,7 @@ use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, WriteTraff
 use super::connection::Room;
 use super::rope::{NO_SLICES, Rope};
 use super::socket::TcpSocket;
-use crate::tls::{Called, TcpIdentity, is_brokers};
+use crate::tls::{ServerNameCell, TcpIdentity, is_brokers};
 
 /// Bytes read from the socket at a time.
 const READ_LEN: usize = 64 << 10;
@@ -48,7 +48,7 @@ struct Workspace {
 /// The TLS state and buffers of one connection.
 pub struct TlsLayer {
     connection: Box<UnbufferedServerConnection>,
-    called: Called,
+    called: ServerNameCell,
     /// Received records that are not decrypted yet.
     arrived: BytesMut,
     /// Plaintext that did not fit in the caller's buffers.

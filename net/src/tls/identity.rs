@@ -16,7 +16,7 @@ use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
 use rustls_pki_types::{PrivateKeyDer, UnixTime};
 
 use super::pem::Credentials;
-use super::shown::{Credential, Shown};
+use super::shown::{Credential, CurrentCredential};
 use super::validity::check_time;
 use super::{Fingerprint, TlsError, generated};
 
@@ -31,7 +31,7 @@ pub struct ServerIdentity {
     crypto: Arc<QuicServerConfig>,
     reset_key: Arc<hmac::Key>,
     token_key: Arc<hkdf::Prk>,
-    shown: Arc<Shown>,
+    shown: Arc<CurrentCredential>,
 }
 
 impl ServerIdentity {
@@ -67,7 +67,7 @@ impl ServerIdentity {
             clients,
             key: Arc::new(credentials.certified_key()?),
         };
-        let shown = Arc::new(Shown::new(credential));
+        let shown = Arc::new(CurrentCredential::new(credential));
         let unusable = credentials.unusable();
         Ok(Self {
             crypto: Arc::new(quic_config(&shown).map_err(unusable)?),
@@ -108,7 +108,7 @@ impl ServerIdentity {
 
     /// Returns the resolver that supplies the current certificate to each handshake.
     pub(super) fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
-        Arc::<Shown>::clone(&self.shown)
+        Arc::<CurrentCredential>::clone(&self.shown)
     }
 
     pub(crate) fn crypto(&self) -> Arc<QuicServerConfig> {
@@ -139,11 +139,11 @@ fn derive(key: &PrivateKeyDer<'_>, label: &[u8]) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.secret_der()), label)
 }
 
-fn quic_config(shown: &Arc<Shown>) -> Result<QuicServerConfig, rustls::Error> {
+fn quic_config(shown: &Arc<CurrentCredential>) -> Result<QuicServerConfig, rustls::Error> {
     let mut config = rustls::ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::<Shown>::clone(shown))
-        .with_cert_resolver(Arc::<Shown>::clone(shown));
+        .with_client_cert_verifier(Arc::<CurrentCredential>::clone(shown))
+        .with_cert_resolver(Arc::<CurrentCredential>::clone(shown));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;

@@ -24,12 +24,13 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use millrace_model::text::hex;
 use millrace_wire::PeerName;
 
 pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
 pub use over_tcp::TcpIdentity;
-pub(crate) use over_tcp::{Called, is_brokers};
+pub(crate) use over_tcp::{ServerNameCell, is_brokers};
 pub use peers::{PeerFault, PeerFiles, PeerIdentity, proven_peer};
 pub use validity::certificate_ends;
 
@@ -39,7 +40,7 @@ pub struct Fingerprint(pub [u8; 32]);
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex(&self.0))
     }
 }
 

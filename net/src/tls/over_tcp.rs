@@ -20,9 +20,9 @@ pub struct TcpIdentity(Arc<ServerConfig>);
 
 /// The server name (SNI) that a client requested, set during the handshake.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Called(Arc<OnceLock<String>>);
+pub(crate) struct ServerNameCell(Arc<OnceLock<String>>);
 
-impl Called {
+impl ServerNameCell {
     pub(crate) fn name(&self) -> Option<&str> {
         self.0.get().map(String::as_str)
     }
@@ -30,12 +30,12 @@ impl Called {
 
 /// Records the client's SNI and delegates the choice of certificate.
 #[derive(Debug)]
-struct Hearing {
+struct SniRecorder {
     chooser: Arc<dyn ResolvesServerCert>,
-    called: Called,
+    called: ServerNameCell,
 }
 
-impl ResolvesServerCert for Hearing {
+impl ResolvesServerCert for SniRecorder {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(name) = hello.server_name() {
             // A retried hello repeats the same name.
@@ -86,10 +86,10 @@ impl TcpIdentity {
     }
 
     /// Returns the configuration for one connection, and the cell that will receive its SNI.
-    pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, Called) {
-        let called = Called::default();
+    pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, ServerNameCell) {
+        let called = ServerNameCell::default();
         let mut config = ServerConfig::clone(&self.0);
-        config.cert_resolver = Arc::new(Hearing {
+        config.cert_resolver = Arc::new(SniRecorder {
             chooser: Arc::clone(&self.0.cert_resolver),
             called: called.clone(),
         });

@@ -27,9 +27,9 @@ pub(super) struct Credential {
 
 /// The current credential.
 #[derive(Debug)]
-pub(super) struct Shown(RwLock<Arc<Credential>>);
+pub(super) struct CurrentCredential(RwLock<Arc<Credential>>);
 
-impl Shown {
+impl CurrentCredential {
     pub(super) fn new(credential: Credential) -> Self {
         Self(RwLock::new(Arc::new(credential)))
     }
@@ -45,13 +45,13 @@ impl Shown {
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CurrentCredential {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.now().key))
     }
 }
 
-impl ClientCertVerifier for Shown {
+impl ClientCertVerifier for CurrentCredential {
     fn offer_client_auth(&self) -> bool {
         self.now().clients.offer_client_auth()
     }

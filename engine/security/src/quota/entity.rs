@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 
-use millrace_kafka::{AlterQuotaEntry, QuotaEntity as Asked};
+use millrace_kafka::{AlterQuotaEntry, QuotaEntity as EntityPart};
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{EntityName, QuotaAmount, QuotaChange, QuotaEntity};
@@ -23,9 +23,9 @@ pub(super) const IP: &str = "ip";
 /// # Errors
 /// `INVALID_REQUEST` for an empty entity, an unknown or repeated type, an empty name, an invalid
 /// address, or an address combined with other types.
-pub fn quota_entity(asked: &[Asked]) -> Result<QuotaEntity, Refusal> {
+pub fn quota_entity(asked: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
     let (mut user, mut client, mut ip) = (None, None, None);
-    for Asked {
+    for EntityPart {
         entity_type,
         entity_name,
     } in asked
@@ -79,8 +79,8 @@ pub(super) fn parts(entity: &QuotaEntity) -> Vec<(&'static str, &EntityName)> {
 
 /// Converts an entity to its form in a response.
 #[must_use]
-pub fn told_entity(entity: &QuotaEntity) -> Vec<Asked> {
-    let part = |(entity_type, name): (&str, &EntityName)| Asked {
+pub fn told_entity(entity: &QuotaEntity) -> Vec<EntityPart> {
+    let part = |(entity_type, name): (&str, &EntityName)| EntityPart {
         entity_type: entity_type.to_owned(),
         entity_name: match name {
             EntityName::Default => None,
@@ -146,8 +146,8 @@ mod tests {
 
     use super::*;
 
-    fn entity(parts: &[(&str, Option<&str>)]) -> Vec<Asked> {
-        let part = |(kind, name): &(&str, Option<&str>)| Asked {
+    fn entity(parts: &[(&str, Option<&str>)]) -> Vec<EntityPart> {
+        let part = |(kind, name): &(&str, Option<&str>)| EntityPart {
             entity_type: (*kind).to_owned(),
             entity_name: name.map(str::to_owned),
         };

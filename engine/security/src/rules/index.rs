@@ -9,12 +9,12 @@ use millrace_replication::cluster::{
 };
 
 use super::operations::{is_about, operations_of};
-use super::patterns::{Gathered, Patterns};
+use super::patterns::{Patterns, PatternsBuilder};
 use super::{Host, Resource, Subject};
 use crate::{Principal, PrincipalError};
 
 /// The wildcard principal, which matches all users.
-const EVERYBODY: &str = "User:*";
+const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// The broker settings that affect authorization.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -105,8 +105,9 @@ impl Rules {
     /// change.
     #[must_use]
     pub fn new(cluster: &Cluster, policy: Policy) -> Self {
-        let mut by_principal: HashMap<Box<str>, [Gathered<Vec<Rule>>; KINDS]> = HashMap::new();
-        let mut anybodys: [Gathered<()>; KINDS] = Default::default();
+        let mut by_principal: HashMap<Box<str>, [PatternsBuilder<Vec<Rule>>; KINDS]> =
+            HashMap::new();
+        let mut anybodys: [PatternsBuilder<()>; KINDS] = Default::default();
         for acl in cluster.acls() {
             let kind = kind_index(acl.resource);
             let of_kind = &mut by_principal
@@ -128,9 +129,9 @@ impl Rules {
             },
             policy,
             by_principal: by_principal
-                .map(|(principal, kinds)| (principal, kinds.map(Gathered::sorted)))
+                .map(|(principal, kinds)| (principal, kinds.map(PatternsBuilder::sorted)))
                 .collect(),
-            anybodys: anybodys.map(Gathered::sorted),
+            anybodys: anybodys.map(PatternsBuilder::sorted),
         }
     }
 
@@ -230,10 +231,10 @@ impl Rules {
 
     fn of(&self, who: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
         let own = who.principal.as_str();
-        let own = (own != EVERYBODY).then(|| self.by_principal.get(own));
+        let own = (own != WILDCARD_PRINCIPAL).then(|| self.by_principal.get(own));
         own.flatten()
             .into_iter()
-            .chain(self.by_principal.get(EVERYBODY))
+            .chain(self.by_principal.get(WILDCARD_PRINCIPAL))
     }
 
     fn has_rules_for(&self, with: Resource<'_>) -> bool {

@@ -28,12 +28,12 @@ struct Prefix<T> {
 
 /// A builder for `Patterns`.
 #[derive(Debug)]
-pub(super) struct Gathered<T> {
+pub(super) struct PatternsBuilder<T> {
     literals: HashMap<Box<str>, T>,
     prefixes: BTreeMap<Box<str>, T>,
 }
 
-impl<T> Default for Gathered<T> {
+impl<T> Default for PatternsBuilder<T> {
     fn default() -> Self {
         Self {
             literals: HashMap::new(),
@@ -42,7 +42,7 @@ impl<T> Default for Gathered<T> {
     }
 }
 
-impl<T: Default> Gathered<T> {
+impl<T: Default> PatternsBuilder<T> {
     /// Returns the value of a pattern, inserting a default if needed.
     pub(super) fn of(&mut self, pattern: PatternType, name: &str) -> &mut T {
         match pattern {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn found(prefixes: &[&str], name: &str) -> Vec<String> {
-        let mut gathered = Gathered::<String>::default();
+        let mut gathered = PatternsBuilder::<String>::default();
         for prefix in prefixes {
             *gathered.of(PatternType::Prefixed, prefix) = (*prefix).to_owned();
         }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn names_and_the_wildcard_count_once() {
-        let mut gathered = Gathered::<u8>::default();
+        let mut gathered = PatternsBuilder::<u8>::default();
         *gathered.of(PatternType::Literal, "a") = 1;
         *gathered.of(PatternType::Literal, "*") = 2;
         *gathered.of(PatternType::Prefixed, "*") = 3;

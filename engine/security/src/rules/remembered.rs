@@ -17,12 +17,12 @@ const MAX_TOPICS: usize = 1_000;
 #[derive(Debug, Default)]
 pub struct Remembered {
     version: Option<RulesVersion>,
-    topics: HashMap<TopicId, Known>,
+    topics: HashMap<TopicId, CachedOperations>,
 }
 
 /// Bit sets of the operations that were checked and of those that are allowed.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct CachedOperations {
     asked: u16,
     allowed: u16,
 }
@@ -34,7 +34,8 @@ impl Remembered {
         rules: &Rules,
         who: Subject<'_>,
         operation: Operation,
-        (id, name): (TopicId, &str),
+        id: TopicId,
+        name: &str,
     ) -> bool {
         if self.version != Some(rules.version()) {
             self.version = Some(rules.version());

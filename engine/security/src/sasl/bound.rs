@@ -38,7 +38,8 @@ impl BoundLogin {
     pub fn begin(
         message: &[u8],
         key: &[u8; LOGIN_KEY_LEN],
-        (users, decoy): (&Cluster, &Decoy),
+        users: &Cluster,
+        decoy: &Decoy,
         nonce: [u8; NONCE_LEN],
     ) -> Result<Self, LoginFailure> {
         let bare = message.strip_prefix(LOGIN_HEADER.as_bytes());
@@ -104,8 +105,7 @@ mod tests {
     fn a_login_of_another_connection_is_refused() {
         let (users, decoy) = (Cluster::default(), Decoy::new(&Secret::default()));
         let begin = |message: &str, key| {
-            let by = (&users, &decoy);
-            BoundLogin::begin(message.as_bytes(), key, by, [0; NONCE_LEN])
+            BoundLogin::begin(message.as_bytes(), key, &users, &decoy, [0; NONCE_LEN])
         };
         let login = begin("p=tls-exporter,,n=alice,r=abc", &[1; LOGIN_KEY_LEN]).unwrap();
         assert_eq!(login.claimed(), "alice");

@@ -69,12 +69,12 @@ pub(super) enum Outcome {
     /// A password must be checked first.
     Check(PasswordCheck),
     /// The client is authenticated.
-    Proven(Proven),
+    Authenticated(Authenticated),
 }
 
 /// An authenticated user.
 #[derive(Debug)]
-pub(super) struct Proven {
+pub(super) struct Authenticated {
     pub(super) user: String,
     pub(super) answer: Vec<u8>,
     /// The credential's remaining lifetime, if it expires.
@@ -91,7 +91,7 @@ impl LoginFailure {
     }
 }
 
-impl Proven {
+impl Authenticated {
     fn by_password(user: String) -> Self {
         Self {
             user,
@@ -116,7 +116,9 @@ impl Exchange {
                 let message = PlainMessage::parse(message)?;
                 let check = PasswordCheck::new(message, by.users, by.decoy);
                 Ok(match check.is_remembered(by.passwords) {
-                    true => Outcome::Proven(Proven::by_password(check.user().to_owned())),
+                    true => {
+                        Outcome::Authenticated(Authenticated::by_password(check.user().to_owned()))
+                    }
                     false => Outcome::Check(check),
                 })
             }
@@ -128,13 +130,13 @@ impl Exchange {
                 Ok(Outcome::Continue(Self::Scram(Box::new(awaits)), challenge))
             }
             (Self::Fresh, Mechanism::OauthBearer) => Ok(match token(now, message, by) {
-                Ok(proven) => Outcome::Proven(proven),
+                Ok(proven) => Outcome::Authenticated(proven),
                 Err(failure) => Outcome::Continue(Self::TokenRefused(failure), REFUSAL.to_vec()),
             }),
             (Self::Scram(awaits), _) => {
                 let answer = awaits.finish(message)?;
                 awaits.check_still_known(by.users)?;
-                Ok(Outcome::Proven(Proven {
+                Ok(Outcome::Authenticated(Authenticated {
                     answer,
                     user: awaits.user().to_owned(),
                     left_ms: None,
@@ -151,19 +153,19 @@ impl Exchange {
 pub(super) fn checked(
     password: CheckedPassword,
     by: &mut Verifiers<'_>,
-) -> Result<Proven, LoginFailure> {
+) -> Result<Authenticated, LoginFailure> {
     let verdict = password.verdict(by.users, by.passwords);
-    verdict.map(Proven::by_password)
+    verdict.map(Authenticated::by_password)
 }
 
-fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Proven, LoginFailure> {
+fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Authenticated, LoginFailure> {
     let BearerMessage { authorized, token } = BearerMessage::parse(message)?;
     let verifier = by.tokens.ok_or(LoginFailure::NoIssuer)?;
     let verified = verifier.verify(&token, now.unix_ms)?;
     if authorized.is_some_and(|named| named != verified.subject) {
         return Err(LoginFailure::OtherAuthorized);
     }
-    Ok(Proven {
+    Ok(Authenticated {
         user: verified.subject,
         answer: Vec::new(),
         left_ms: Some(verified.left_ms),

@@ -164,7 +164,7 @@ mod tests {
     use crate::credentials::from_password;
 
     /// A test vector from an RFC or another implementation.
-    struct Stated {
+    struct TestVector {
         mechanism: ScramMechanism,
         first: &'static str,
         salt: &'static str,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     /// RFC 7677, section 3.
-    const SHA_256: Stated = Stated {
+    const SHA_256: TestVector = TestVector {
         mechanism: ScramMechanism::Sha256,
         first: "n,,n=user,r=rOprNGfwEbeRWgbNEkqO",
         salt: "W22ZaJ0SNY7soEsUEjb6gQ==",
@@ -184,14 +184,14 @@ mod tests {
     };
 
     /// The same exchange with SHA-512, computed with Python's `hashlib`.
-    const SHA_512: Stated = Stated {
+    const SHA_512: TestVector = TestVector {
         mechanism: ScramMechanism::Sha512,
         last: "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
         answer: "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
         ..SHA_256
     };
 
-    fn awaits(stated: &Stated, exists: bool) -> AwaitsProof {
+    fn awaits(stated: &TestVector, exists: bool) -> AwaitsProof {
         let salt = BASE64_STANDARD.decode(stated.salt).unwrap();
         let rounds = NonZeroU32::new(4_096).unwrap();
         let password = Secret::from("pencil".to_owned());
@@ -286,10 +286,10 @@ mod tests {
         let decoy = Decoy::new(&Secret::from("of the cluster".to_owned()));
         let again = Decoy::new(&Secret::from("of the cluster".to_owned()));
         let (short, long) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
-        let made_up = decoy.credential("nobody", short);
-        assert_eq!(made_up, again.credential("nobody", short));
+        let made_up = decoy.credential("unknown", short);
+        assert_eq!(made_up, again.credential("unknown", short));
         assert_ne!(made_up.salt, decoy.credential("nobodz", short).salt);
-        assert_ne!(made_up.salt, decoy.credential("nobody", long).salt);
-        assert_eq!(decoy.credential("nobody", long).stored_key.len(), 64);
+        assert_ne!(made_up.salt, decoy.credential("unknown", long).salt);
+        assert_eq!(decoy.credential("unknown", long).stored_key.len(), 64);
     }
 }

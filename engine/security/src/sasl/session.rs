@@ -12,7 +12,7 @@ use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::Cluster;
 
-use super::exchange::{Exchange, Outcome, Proven, checked};
+use super::exchange::{Authenticated, Exchange, Outcome, checked};
 use super::{
     CheckedPassword, ClientFirst, Decoy, GoodPasswords, LoginFailure, Mechanism, NONCE_LEN,
     PasswordCheck, PlainMessage, SaslSettings,
@@ -285,7 +285,7 @@ impl Session {
             Err(failure) => {
                 return Progress::Answer(AuthenticateAnswer::refusal(mechanism, failure));
             }
-            Ok(Outcome::Proven(proven)) => {
+            Ok(Outcome::Authenticated(proven)) => {
                 let answer = self.open(now, mechanism, former, proven, by.settings);
                 return Progress::Answer(answer);
             }
@@ -360,7 +360,7 @@ impl Session {
         now: Now,
         mechanism: Mechanism,
         former: Option<Login>,
-        proven: Proven,
+        proven: Authenticated,
         settings: &SaslSettings,
     ) -> AuthenticateAnswer {
         let principal = Principal::user(&proven.user);

@@ -44,8 +44,8 @@ pub(in crate::kafka) async fn alter_configs(
         let result = match doubles.contains(&named((kind, name))) {
             true => Err(twice()),
             false => {
-                let wanted = (kind, name.as_str(), configs.collect());
-                replace(shard, context, wanted, request.validate_only).await
+                let configs = configs.collect();
+                replace(shard, context, kind, name, configs, request.validate_only).await
             }
         };
         let (error_code, error_message) = told(result);
@@ -83,8 +83,8 @@ pub(in crate::kafka) async fn incremental_alter_configs(
         let result = match doubles.contains(&named((kind, name))) {
             true => Err(twice()),
             false => {
-                let wanted = (kind, name.as_str(), configs.collect());
-                alter(shard, context, wanted, request.validate_only).await
+                let configs = configs.collect();
+                alter(shard, context, kind, name, configs, request.validate_only).await
             }
         };
         let (error_code, error_message) = told(result);
@@ -104,7 +104,7 @@ pub(in crate::kafka) async fn incremental_alter_configs(
 }
 
 /// A requested change to one setting: name, operation and value.
-type Asked<'a> = (&'a str, i8, Option<&'a str>);
+type ConfigChange<'a> = (&'a str, i8, Option<&'a str>);
 
 /// The operation codes of IncrementalAlterConfigs.
 const SET: i8 = 0;
@@ -115,7 +115,9 @@ const SUBTRACT: i8 = 3;
 async fn replace(
     shard: &Shard,
     context: &RequestContext,
-    (kind, name, asked): (i8, &str, Vec<Asked<'_>>),
+    kind: i8,
+    name: &str,
+    asked: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     check_form(&asked)?;
@@ -138,7 +140,9 @@ async fn replace(
 async fn alter(
     shard: &Shard,
     context: &RequestContext,
-    (kind, name, asked): (i8, &str, Vec<Asked<'_>>),
+    kind: i8,
+    name: &str,
+    asked: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     check_form(&asked)?;
@@ -188,7 +192,7 @@ async fn change(
 }
 
 /// Changes log levels of this process only. They are neither persisted nor sent to other brokers.
-fn alter_loggers(asked: &[Asked<'_>], validate_only: bool) -> Result<(), Refusal> {
+fn alter_loggers(asked: &[ConfigChange<'_>], validate_only: bool) -> Result<(), Refusal> {
     let mut changes = Vec::with_capacity(asked.len());
     for &(name, operation, value) in asked {
         changes.push(match operation {
@@ -211,7 +215,7 @@ fn alter_loggers(asked: &[Asked<'_>], validate_only: bool) -> Result<(), Refusal
 }
 
 /// Rejects duplicate names and null values, which Kafka rejects for every resource type.
-fn check_form(asked: &[Asked<'_>]) -> Result<(), Refusal> {
+fn check_form(asked: &[ConfigChange<'_>]) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
     if let Some((name, ..)) = asked.iter().find(|(name, ..)| !names.insert(*name)) {

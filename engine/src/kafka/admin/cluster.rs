@@ -99,7 +99,7 @@ pub(in crate::kafka) async fn describe_topic_partitions(
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let caller = context.caller();
-    let mut answer = Answer {
+    let mut answer = TopicPage {
         shard,
         caller: &caller,
         room: limit.clamp(1, MAX_PARTITIONS_AN_ANSWER),
@@ -162,7 +162,7 @@ fn refused_pages(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
     }
 }
 
-struct Answer<'a> {
+struct TopicPage<'a> {
     shard: &'a Shard,
     caller: &'a Caller<'a>,
     room: usize,
@@ -170,7 +170,7 @@ struct Answer<'a> {
     next: Option<Cursor>,
 }
 
-impl Answer<'_> {
+impl TopicPage<'_> {
     /// Adds the partitions of a topic starting at `first`. Sets the next cursor if they do not all
     /// fit.
     fn topic(&mut self, name: String, first: u32) {

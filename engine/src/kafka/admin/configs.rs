@@ -153,7 +153,7 @@ pub(in crate::kafka) async fn describe_configs(
     let (caller, layers) = (context.caller(), Layers::of(shard));
     let describe = |resource: DescribeConfigsResource| {
         let keys = resource.configuration_keys.iter().flatten();
-        let wants = Wants {
+        let wants = DescribeOptions {
             keys: keys.map(String::as_str).collect(),
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
@@ -197,14 +197,14 @@ pub(in crate::kafka) async fn describe_configs(
 }
 
 /// The options of a DescribeConfigs request for one resource.
-struct Wants<'a> {
+struct DescribeOptions<'a> {
     /// The settings to return. As in Kafka, an empty list means all.
     keys: HashSet<&'a str>,
     synonyms: bool,
     documentation: bool,
 }
 
-impl Wants<'_> {
+impl DescribeOptions<'_> {
     fn key(&self, name: &str) -> bool {
         self.keys.is_empty() || self.keys.contains(name)
     }
@@ -249,7 +249,7 @@ struct Described {
 }
 
 impl Described {
-    fn of(setting: Setting, wants: &Wants<'_>) -> Self {
+    fn of(setting: Setting, wants: &DescribeOptions<'_>) -> Self {
         Self {
             name: setting.row.name.to_owned(),
             kind: setting.row.kind,
@@ -263,7 +263,7 @@ fn topic_configs(
     shard: &Shard,
     layers: &Layers,
     name: &str,
-    wants: &Wants<'_>,
+    wants: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     TopicName::parse(name)
         .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
@@ -286,7 +286,7 @@ fn broker_configs(
     shard: &Shard,
     layers: &Layers,
     name: &str,
-    wants: &Wants<'_>,
+    wants: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     let of_all = name.is_empty();
     if !of_all {
@@ -320,7 +320,7 @@ fn broker_configs(
 }
 
 /// Returns the broker's log levels by module.
-fn loggers(wants: &Wants<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn loggers(wants: &DescribeOptions<'_>) -> Vec<DescribeConfigsResourceResult> {
     let loggers = logging::loggers().into_iter();
     let wanted = loggers.filter(|(name, _)| wants.key(name));
     let described = wanted.map(|(name, level)| DescribeConfigsResourceResult {
@@ -342,7 +342,7 @@ fn named_configs(
     layers: &Layers,
     kind: NamedKind,
     name: &str,
-    wants: &Wants<'_>,
+    wants: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     if name.is_empty() {
         let message = "the resource has no name";

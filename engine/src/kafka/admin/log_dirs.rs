@@ -48,12 +48,12 @@ pub(in crate::kafka) async fn describe_log_dirs(
 }
 
 /// Partitions by topic, sorted and without duplicates.
-type Wanted = BTreeMap<Arc<str>, BTreeSet<LogId>>;
+type PartitionsByTopic = BTreeMap<Arc<str>, BTreeSet<LogId>>;
 
 /// Returns the requested partitions that have a replica on this broker.
-async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> Wanted {
+async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsByTopic {
     let cluster = shard.metadata().cluster().clone();
-    let (mut wanted, mut pace) = (Wanted::new(), shard.pace());
+    let (mut wanted, mut pace) = (PartitionsByTopic::new(), shard.pace());
     let mut add = |topic: &ClusterTopic, partition: u32| {
         let log = LogId {
             topic: topic.id,
@@ -90,7 +90,7 @@ async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> Wanted {
 /// Collects the size of each log from the shard that owns it.
 async fn described(
     shard: &Rc<Shard>,
-    wanted: Wanted,
+    wanted: PartitionsByTopic,
 ) -> Result<Vec<DescribeLogDirsTopic>, Refusal> {
     let mut pace = shard.pace();
     let questions = pace.map(wanted.values().flatten(), |log| (*log, ())).await;

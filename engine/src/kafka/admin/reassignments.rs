@@ -41,7 +41,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     let topics = pace.map(request.topics, with_name).await;
     let changes = topics.iter().flat_map(|(topic, named)| {
         let partitions = topic.partitions.iter();
-        partitions.map(move |partition| reassign((shard, context), named, partition, may_resize))
+        partitions.map(move |partition| reassign(shard, context, named, partition, may_resize))
     });
     let (mut changes, mut results) = (changes.peekable(), Vec::new());
     while changes.peek().is_some() {
@@ -80,7 +80,8 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
 }
 
 async fn reassign(
-    (shard, context): (&Shard, &RequestContext),
+    shard: &Shard,
+    context: &RequestContext,
     named: &Result<Named, Refusal>,
     partition: &ReassignablePartition,
     may_resize: bool,

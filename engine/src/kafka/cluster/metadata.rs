@@ -105,7 +105,7 @@ async fn named(
     for topic in distinct(asked, |topic| (topic.name.clone(), topic.topic_id)) {
         let topic = match topic.name {
             Some(name) if topic.topic_id == TopicId::default() => {
-                by_name((shard, context), name, may_create, &mut left_to_create).await
+                by_name(shard, context, name, may_create, &mut left_to_create).await
             }
             _ => by_id(shard, context, topic.topic_id),
         };
@@ -135,7 +135,8 @@ fn by_id(shard: &Shard, context: &RequestContext, id: TopicId) -> MetadataRespon
 }
 
 async fn by_name(
-    (shard, context): (&Rc<Shard>, &RequestContext),
+    shard: &Rc<Shard>,
+    context: &RequestContext,
     name: String,
     may_create: bool,
     left_to_create: &mut usize,

@@ -115,11 +115,13 @@ pub(crate) fn node_id(shard: &Shard) -> i32 {
 
 /// Converts a broker id to wire format; `None` becomes -1.
 pub(crate) fn signed_id(broker: Option<BrokerId>) -> i32 {
-    broker.map_or(NOBODY, |broker| i32::try_from(broker.0).unwrap_or(i32::MAX))
+    broker.map_or(NO_BROKER, |broker| {
+        i32::try_from(broker.0).unwrap_or(i32::MAX)
+    })
 }
 
 /// Wire value for "no broker".
-const NOBODY: i32 = -1;
+const NO_BROKER: i32 = -1;
 
 /// Returns the error code of a partition: `LEADER_NOT_AVAILABLE` if it has no leader.
 pub(crate) fn leader_error(partition: &Partition) -> i16 {
@@ -284,7 +286,7 @@ async fn coordinator(
         },
         Err(refusal) => Coordinator {
             key,
-            node_id: NOBODY,
+            node_id: NO_BROKER,
             host: String::new(),
             port: -1,
             error_code: refusal.code as i16,

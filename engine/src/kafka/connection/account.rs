@@ -21,7 +21,7 @@ use crate::shard::services::Connected;
 const MAX_NAME_CHARS: usize = 256;
 
 /// The statistics and client identity of one connection.
-pub(super) struct Account {
+pub(super) struct ConnectionStats {
     since: Timestamp,
     begun: Instant,
     /// When the last request was fully received.
@@ -35,7 +35,7 @@ pub(super) struct Account {
     elsewhere: (u64, u64),
 }
 
-impl Default for Account {
+impl Default for ConnectionStats {
     fn default() -> Self {
         let now = millrace_runtime::now();
         Self {
@@ -51,7 +51,7 @@ impl Default for Account {
     }
 }
 
-impl Account {
+impl ConnectionStats {
     /// Records a request that was fully received at `whole`.
     pub(super) fn note(&mut self, client_id: Option<&str>, request: &Request, whole: Instant) {
         self.requests += 1;
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_group_is_told_for_as_long_as_its_member_speaks_for_it() {
-        let mut account = Account::default();
+        let mut account = ConnectionStats::default();
         let mut after = |request: Request| {
             account.note(Some("c"), &request, Instant::now());
             account.group.clone()
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn names_are_kept_up_to_a_length() {
         let long = "\u{e9}".repeat(10_000);
-        let mut account = Account::default();
+        let mut account = ConnectionStats::default();
         let request = ApiVersionsRequest {
             client_software_name: long.clone(),
             client_software_version: long.clone(),

@@ -37,8 +37,8 @@ impl Arrivals {
     }
 
     /// Returns a handle that watches for requests after the latest one.
-    pub(super) fn behind(self: &Rc<Self>) -> Behind {
-        Behind {
+    pub(super) fn behind(self: &Rc<Self>) -> LaterRequests {
+        LaterRequests {
             arrivals: Rc::clone(self),
             seen: self.count.get(),
             seen_others: self.others.get(),
@@ -48,13 +48,13 @@ impl Arrivals {
 
 /// Watches for requests that arrive after a given request.
 #[derive(Clone, Debug)]
-pub(crate) struct Behind {
+pub(crate) struct LaterRequests {
     arrivals: Rc<Arrivals>,
     seen: u64,
     seen_others: u64,
 }
 
-impl Behind {
+impl LaterRequests {
     /// Resolves once no more requests can arrive.
     pub(crate) async fn ended(self) {
         self.until(|arrivals| arrivals.has_ended.get()).await;

@@ -16,7 +16,7 @@ use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
 
 use super::super::fetch;
 use super::super::listener::ConnectionPermit;
-use super::account::Account;
+use super::account::ConnectionStats;
 use super::login::Login;
 use crate::operations::names::{self, Asked};
 use crate::shard::Shard;
@@ -40,7 +40,7 @@ pub(crate) struct Handoff {
     /// The authentication state.
     pub(super) login: Login,
     /// Statistics and client identity.
-    pub(super) account: Account,
+    pub(super) account: ConnectionStats,
 }
 
 impl Handoff {
@@ -53,7 +53,7 @@ impl Handoff {
             has_session: false,
             moves: 0,
             login: Login::default(),
-            account: Account::default(),
+            account: ConnectionStats::default(),
         }
     }
 
@@ -92,13 +92,13 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
         {
             only(produce.topic_data.iter().flat_map(|topic| {
                 let indexes = topic.partition_data.iter().map(|data| data.index);
-                owners(shard, (&topic.name, topic.topic_id), indexes)
+                owners(shard, &topic.name, topic.topic_id, indexes)
             }))
         }
         Request::Fetch(fetch) if fetch::names_all(fetch) => {
             only(fetch.topics.iter().flat_map(|topic| {
                 let indexes = topic.partitions.iter().map(|data| data.partition);
-                owners(shard, (&topic.topic, topic.topic_id), indexes)
+                owners(shard, &topic.topic, topic.topic_id, indexes)
             }))
         }
         _ => None,
@@ -115,7 +115,8 @@ fn only(mut owners: impl Iterator<Item = Option<ShardId>>) -> Option<ShardId> {
 /// Returns the owner of each partition. The topic is looked up by id if its name is empty.
 fn owners(
     shard: &Shard,
-    (name, id): (&str, TopicId),
+    name: &str,
+    id: TopicId,
     partitions: impl Iterator<Item = i32>,
 ) -> impl Iterator<Item = Option<ShardId>> {
     let asked = match name.is_empty() {

@@ -29,7 +29,7 @@ use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
 
 use super::frames::{Frame, Frames, ReadEnd, Sender};
-use super::{Break, Connection};
+use super::{Connection, StopReason};
 use crate::audit::Attempt;
 use crate::clock;
 use crate::config::Config;
@@ -105,7 +105,7 @@ impl Login {
 
     /// Decides from a request's first bytes whether it is served. `asks` is whether authentication
     /// is required; `has_users` is whether any login is possible.
-    fn admit(&mut self, frame: &[u8], at: Instant, (asks, has_users): (bool, bool)) -> Admission {
+    fn admit(&mut self, frame: &[u8], at: Instant, asks: bool, has_users: bool) -> Admission {
         let [k0, k1, v0, v1, ..] = *frame else {
             // Too short for a request: decoding rejects it.
             return Admission::Serve;
@@ -194,20 +194,24 @@ impl Connection {
                 None => {}
             }
         }
-        login.admit(frame, whole, (asks, has_users))
+        login.admit(frame, whole, asks, has_users)
     }
 
     /// Handles a request that is part of a login or precedes it.
-    pub(super) async fn log_in(&self, admission: Admission, frame: Bytes) -> ControlFlow<Break> {
+    pub(super) async fn log_in(
+        &self,
+        admission: Admission,
+        frame: Bytes,
+    ) -> ControlFlow<StopReason> {
         if let Admission::Close(why) = admission {
             let peer = self.socket.peer();
             tracing::debug!(%peer, ?why, "a Kafka connection is closed before a login");
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
-            return ControlFlow::Break(Break::Close);
+            return ControlFlow::Break(StopReason::Close);
         }
         let (header, request) = match dispatch::decode(frame) {
             Decoded::Request(header, request) => (header, request),
-            _ => return ControlFlow::Break(Break::Close),
+            _ => return ControlFlow::Break(StopReason::Close),
         };
         let (response, closes) = match request {
             Request::SaslHandshake(request) => {
@@ -222,11 +226,11 @@ impl Connection {
                 }
                 Err(error) => {
                     tracing::error!(%error, "a login cannot be judged");
-                    return ControlFlow::Break(Break::Close);
+                    return ControlFlow::Break(StopReason::Close);
                 }
             },
             // No other request is allowed during a SASL exchange.
-            _ => return ControlFlow::Break(Break::Close),
+            _ => return ControlFlow::Break(StopReason::Close),
         };
         self.arrivals.note();
         self.answer_at_once(header.version, header.correlation_id, &response)?;
@@ -235,7 +239,7 @@ impl Connection {
                 // Some clients, including kafka-python, drop a response that arrives together with
                 // the close.
                 sleep(logins::REFUSAL_DELAY).await;
-                ControlFlow::Break(Break::Leave)
+                ControlFlow::Break(StopReason::Leave)
             }
             false => ControlFlow::Continue(()),
         }

@@ -52,7 +52,7 @@ use crate::partition::Acquaintance;
 use crate::shard::Shard;
 pub(crate) use account::connected;
 use arrivals::Arrivals;
-pub(crate) use arrivals::Behind;
+pub(crate) use arrivals::LaterRequests;
 pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
 pub(crate) use home::{Handoff, MovingConnection};
@@ -83,7 +83,7 @@ const LEAVE_TIME: Duration = Duration::from_millis(200);
 pub(super) struct Connection {
     shard: Rc<Shard>,
     socket: TcpConnection,
-    answers: Lane<Answer>,
+    answers: Lane<EncodedResponse>,
     in_flight: Cell<usize>,
     /// Fetch requests whose response is not yet written.
     fetches: Cell<usize>,
@@ -113,7 +113,7 @@ pub(super) struct Connection {
 }
 
 /// The action to take after reading stops.
-enum Last {
+enum AfterReading {
     /// Close immediately.
     Close,
     /// Answer the started requests, for at most this long.
@@ -123,7 +123,7 @@ enum Last {
 }
 
 /// The reason why no more requests are started.
-enum Break {
+enum StopReason {
     /// Close the connection.
     Close,
     /// Close the connection after sending the error response.
@@ -133,7 +133,7 @@ enum Break {
 }
 
 /// An encoded response.
-struct Answer {
+struct EncodedResponse {
     chunks: Vec<Bytes>,
     is_fetch: bool,
 }
@@ -208,19 +208,21 @@ impl Connection {
                 match frame {
                     Ok(Some(frame)) => match self.begin(frame).await {
                         ControlFlow::Continue(()) => {}
-                        ControlFlow::Break(Break::Close) => return Last::Close,
-                        ControlFlow::Break(Break::Leave) => return Last::Drain(LEAVE_TIME),
-                        ControlFlow::Break(Break::Move(to, frame)) => {
-                            return Last::Move(to, frames.unserved(&frame));
+                        ControlFlow::Break(StopReason::Close) => return AfterReading::Close,
+                        ControlFlow::Break(StopReason::Leave) => {
+                            return AfterReading::Drain(LEAVE_TIME);
+                        }
+                        ControlFlow::Break(StopReason::Move(to, frame)) => {
+                            return AfterReading::Move(to, frames.unserved(&frame));
                         }
                     },
                     Ok(None) => {
                         self.arrivals.end();
-                        return Last::Drain(LEAVE_TIME);
+                        return AfterReading::Drain(LEAVE_TIME);
                     }
                     Err(end) => {
                         self.explain(&end);
-                        return Last::Close;
+                        return AfterReading::Close;
                     }
                 }
             }
@@ -228,16 +230,16 @@ impl Connection {
         let draining = async {
             self.shard.draining().wait().await;
             self.arrivals.note();
-            Last::Drain(DRAIN_TIME)
+            AfterReading::Drain(DRAIN_TIME)
         };
         match or(reading, draining).await {
-            Last::Close => {}
-            Last::Drain(time) => {
+            AfterReading::Close => {}
+            AfterReading::Drain(time) => {
                 // The writer ends after the last response.
                 self.answers.close();
                 sleep(time).await;
             }
-            Last::Move(to, unserved) => self.move_to(to, unserved).await,
+            AfterReading::Move(to, unserved) => self.move_to(to, unserved).await,
         }
     }
 
@@ -310,7 +312,7 @@ impl Connection {
     }
 
     /// Starts a request. Breaks if the connection is to be closed or moved.
-    async fn begin(self: &Rc<Self>, frame: Frame) -> ControlFlow<Break> {
+    async fn begin(self: &Rc<Self>, frame: Frame) -> ControlFlow<StopReason> {
         let Frame {
             bytes,
             memory,
@@ -319,7 +321,7 @@ impl Connection {
         } = frame;
         if self.shard.condition().outdated.is_some() {
             // No error code makes a client ask another broker for metadata; a lost connection does.
-            return ControlFlow::Break(Break::Close);
+            return ControlFlow::Break(StopReason::Close);
         }
         match self.admit(&bytes, whole) {
             Admission::Serve | Admission::IllegalState { closes: false } => {}
@@ -340,7 +342,7 @@ impl Connection {
                 let peer = self.socket.peer();
                 tracing::debug!(%peer, %error, "a Kafka connection is closed");
                 self.shard.metrics().count(Counter::KafkaConnectionsRefused);
-                return ControlFlow::Break(Break::Close);
+                return ControlFlow::Break(StopReason::Close);
             }
         };
         if let Some(frame) = whole_frame
@@ -351,7 +353,7 @@ impl Connection {
                 let sessions = self.shard.kafka().fetch_sessions();
                 sessions.close(fetch.session_id);
             }
-            return ControlFlow::Break(Break::Move(owner, frame));
+            return ControlFlow::Break(StopReason::Move(owner, frame));
         }
         let client_id = header.client_id.as_deref();
         self.handoff
@@ -376,7 +378,7 @@ impl Connection {
         let answered = matches!(&request, Request::Produce(produce) if produce.acks == 0);
         let place = (!answered).then(|| self.answers.reserve());
         let is_patient = self.handoff.borrow().is_patient;
-        let charge = self.charge(header.client_id.as_deref(), (header.api, &request), len);
+        let charge = self.charge(header.client_id.as_deref(), header.api, &request, len);
         let context = RequestContext {
             user: self.handoff.borrow().login.user().cloned(),
             called: self.handoff.borrow().login.called(),
@@ -470,7 +472,8 @@ impl Connection {
     fn put(&self, place: Place, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         self.set_unwritten(self.unwritten.get() + len);
-        self.answers.settle(place, Answer { chunks, is_fetch });
+        self.answers
+            .settle(place, EncodedResponse { chunks, is_fetch });
         len
     }
 
@@ -484,14 +487,14 @@ impl Connection {
         version: i16,
         correlation_id: i32,
         response: &Response,
-    ) -> ControlFlow<Break> {
+    ) -> ControlFlow<StopReason> {
         match dispatch::encode(version, correlation_id, response) {
             Some(chunks) => {
                 let place = self.answers.reserve();
                 self.put(place, chunks, false);
                 ControlFlow::Continue(())
             }
-            None => ControlFlow::Break(Break::Close),
+            None => ControlFlow::Break(StopReason::Close),
         }
     }
 }

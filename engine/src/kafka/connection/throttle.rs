@@ -63,7 +63,8 @@ impl Connection {
     pub(super) fn charge(
         &self,
         client_id: Option<&str>,
-        (api, request): (ApiKey, &Request),
+        api: ApiKey,
+        request: &Request,
         len: usize,
     ) -> Option<Rc<Charge>> {
         // An unauthenticated client is neither charged nor throttled.

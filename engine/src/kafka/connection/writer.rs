@@ -6,7 +6,7 @@ use std::rc::Rc;
 use futures_lite::future::or;
 use millrace_net::Rope;
 
-use super::{Answer, Connection, MAX_IN_FLIGHT, MAX_UNWRITTEN};
+use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
 use crate::metrics::Counter;
 use crate::stall::{Held, PROGRESS};
 
@@ -17,7 +17,11 @@ pub(super) async fn run(connection: &Rc<Connection>) {
     while connection.answers.settled().await {
         connection.answers.take_settled(&mut answers, MAX_IN_FLIGHT);
         let fetches = answers.iter().filter(|answer| answer.is_fetch).count();
-        rope.extend(answers.drain(..).flat_map(|Answer { chunks, .. }| chunks));
+        rope.extend(
+            answers
+                .drain(..)
+                .flat_map(|EncodedResponse { chunks, .. }| chunks),
+        );
         connection.is_writing.set(true);
         let metrics = connection.shard.metrics();
         let len = rope.len();

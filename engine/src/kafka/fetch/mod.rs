@@ -29,7 +29,7 @@ use millrace_model::{ErrorCode, ShardId};
 use millrace_runtime::sleep;
 
 use super::cluster::signed_id;
-use super::connection::Behind;
+use super::connection::LaterRequests;
 use super::context::RequestContext;
 use super::leaders::Leaders;
 use crate::budget::Permit;
@@ -43,8 +43,8 @@ use crate::operations::readers::{Isolation, ReadSource};
 use crate::partition::reader_id;
 use crate::shard::Shard;
 pub(super) use read::signed;
-use read::{Found, PartitionRead, Terms, read_changed, read_changed_for};
-use session::{Asked, Item, TopicKey};
+use read::{PartitionRead, PartitionResult, ReadOptions, read_changed, read_changed_for};
+use session::{FetchPlan, Item, TopicKey};
 pub(crate) use session::{Sessions, is_in_session, names_all};
 
 /// Maximum bytes of records per response, whatever the client requests, unless the first batch is
@@ -103,7 +103,9 @@ pub(super) async fn fetch(
     // Free these now: they are not charged to any budget while the Fetch waits.
     request.topics = Vec::new();
     request.forgotten_topics_data = Vec::new();
-    let mut found = Gathering::new(shard, context, &request, &asked).run().await;
+    let mut found = FetchState::new(shard, context, &request, &asked)
+        .run()
+        .await;
     for one in &mut found {
         one.code = known_code(one.code, context.version);
     }
@@ -132,7 +134,7 @@ pub(super) async fn fetch(
 
 /// Returns the empty response for a client that is over its fetch quota (KIP-219). If the request
 /// was to create a session, the client creates it with its next request.
-fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &Asked) -> FetchResponse {
+fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &FetchPlan) -> FetchResponse {
     if names_all(request) {
         shard.kafka().fetch_sessions().close(asked.session);
         return FetchResponse::default();
@@ -155,35 +157,35 @@ fn known_code(code: ErrorCode, version: i16) -> ErrorCode {
 }
 
 /// The state of a Fetch while it collects records.
-struct Gathering<'a> {
+struct FetchState<'a> {
     shard: &'a Rc<Shard>,
     wanted: BTreeMap<ShardId, Vec<PartitionRead>>,
-    found: Vec<Option<Found>>,
+    found: Vec<Option<PartitionResult>>,
     reads: ReadSource,
     isolation: Isolation,
     rack: Option<Arc<str>>,
     max_bytes: usize,
     min_bytes: usize,
     until: Instant,
-    behind: Behind,
+    behind: LaterRequests,
 }
 
-impl<'a> Gathering<'a> {
+impl<'a> FetchState<'a> {
     fn new(
         shard: &'a Rc<Shard>,
         context: &RequestContext,
         request: &FetchRequest,
-        asked: &Asked,
+        asked: &FetchPlan,
     ) -> Self {
         let mut wanted: BTreeMap<ShardId, Vec<PartitionRead>> = BTreeMap::new();
         let mut found = Vec::with_capacity(asked.items.len());
         let mut named = HashSet::with_capacity_and_hasher(asked.items.len(), Default::default());
         for (at, item) in asked.items.iter().enumerate() {
-            let located = locate((shard, &context.caller()), item, at).and_then(|one| match named
-                .insert(one.log)
-            {
-                true => Ok(one),
-                false => Err(ErrorCode::InvalidRequest),
+            let located = locate(shard, &context.caller(), item, at).and_then(|one| {
+                match named.insert(one.log) {
+                    true => Ok(one),
+                    false => Err(ErrorCode::InvalidRequest),
+                }
             });
             match located {
                 Ok(mut one) => {
@@ -196,7 +198,7 @@ impl<'a> Gathering<'a> {
                     wanted.entry(owner).or_default().push(one);
                     found.push(None);
                 }
-                Err(code) => found.push(Some(Found::refused(at, code))),
+                Err(code) => found.push(Some(PartitionResult::refused(at, code))),
             }
         }
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
@@ -221,7 +223,7 @@ impl<'a> Gathering<'a> {
         }
     }
 
-    async fn run(mut self) -> Vec<Found> {
+    async fn run(mut self) -> Vec<PartitionResult> {
         let Some(mut memory) = self.reserve().await else {
             return self.without_records().await;
         };
@@ -273,8 +275,8 @@ impl<'a> Gathering<'a> {
     }
 
     /// Returns only the partitions' offsets and errors, so the client has to fetch again.
-    async fn without_records(mut self) -> Vec<Found> {
-        let terms = Terms {
+    async fn without_records(mut self) -> Vec<PartitionResult> {
+        let terms = ReadOptions {
             max_bytes: 0,
             at_least_one: false,
             ..self.terms(false)
@@ -284,9 +286,9 @@ impl<'a> Gathering<'a> {
         self.trim()
     }
 
-    fn terms(&self, waits: bool) -> Terms {
+    fn terms(&self, waits: bool) -> ReadOptions {
         let held = self.bytes();
-        Terms {
+        ReadOptions {
             max_bytes: self.max_bytes.saturating_sub(held),
             min_bytes: self.min_bytes.saturating_sub(held),
             at_least_one: held == 0,
@@ -298,7 +300,7 @@ impl<'a> Gathering<'a> {
     }
 
     /// Reads the available records from all shards.
-    async fn look(&self, terms: Terms) -> Vec<Found> {
+    async fn look(&self, terms: ReadOptions) -> Vec<PartitionResult> {
         let news = RefCell::new(Vec::new());
         let looks = self.wanted.iter().map(|(owner, wanted)| {
             let look = self.ask(*owner, wanted.clone(), terms.clone());
@@ -313,7 +315,7 @@ impl<'a> Gathering<'a> {
     }
 
     /// Waits until one of the shards has new data, and returns it.
-    async fn wait(&self) -> Vec<Found> {
+    async fn wait(&self) -> Vec<PartitionResult> {
         let terms = self.terms(true);
         let waits = self.wanted.iter().map(|(owner, wanted)| {
             let seen = wanted.iter().map(|wanted| {
@@ -329,7 +331,12 @@ impl<'a> Gathering<'a> {
         First::new(waits).await
     }
 
-    async fn ask(&self, owner: ShardId, wanted: Vec<PartitionRead>, terms: Terms) -> Vec<Found> {
+    async fn ask(
+        &self,
+        owner: ShardId,
+        wanted: Vec<PartitionRead>,
+        terms: ReadOptions,
+    ) -> Vec<PartitionResult> {
         if owner == self.shard.id() {
             return read_changed(Rc::clone(self.shard), wanted, terms).await;
         }
@@ -340,12 +347,12 @@ impl<'a> Gathering<'a> {
             read_changed_for(shard, wanted, terms, asker)
         });
         found.await.unwrap_or_else(|refusal| {
-            let refused = |at| Found::refused(at, refusal.code);
+            let refused = |at| PartitionResult::refused(at, refusal.code);
             places.into_iter().map(refused).collect()
         })
     }
 
-    fn take(&mut self, news: Vec<Found>) {
+    fn take(&mut self, news: Vec<PartitionResult>) {
         for found in news {
             let before = &mut self.found[found.at];
             match before {
@@ -375,12 +382,12 @@ impl<'a> Gathering<'a> {
             0 => 0,
             held => found().fold(held, |sum, it| sum.saturating_add(it.unread)),
         };
-        found().any(Found::is_urgent) || available >= self.min_bytes
+        found().any(PartitionResult::is_urgent) || available >= self.min_bytes
     }
 
     /// Applies `max_bytes` in request order. It is enforced here because each shard knows only its
     /// own records.
-    fn trim(self) -> Vec<Found> {
+    fn trim(self) -> Vec<PartitionResult> {
         let mut left = self.max_bytes;
         let mut is_first = true;
         let found = self.found.into_iter().flatten();
@@ -412,7 +419,8 @@ fn rack(shard: &Shard, version: i16, rack: &str) -> Option<Arc<str>> {
 }
 
 fn locate(
-    (shard, caller): (&Shard, &Caller<'_>),
+    shard: &Shard,
+    caller: &Caller<'_>,
     item: &Item,
     at: usize,
 ) -> Result<PartitionRead, ErrorCode> {
@@ -437,8 +445,8 @@ fn locate(
 
 /// Groups consecutive partitions of the same topic into one response element.
 fn by_topic(
-    asked: &Asked,
-    found: Vec<Found>,
+    asked: &FetchPlan,
+    found: Vec<PartitionResult>,
     isolation: Isolation,
     leaders: &mut Leaders<'_>,
 ) -> Vec<FetchableTopicResponse> {
@@ -474,7 +482,7 @@ fn by_topic(
     topics
 }
 
-fn partition(index: i32, found: Found, isolation: Isolation) -> PartitionData {
+fn partition(index: i32, found: PartitionResult, isolation: Isolation) -> PartitionData {
     let aborted = found.aborted.iter().map(|aborted| AbortedTransaction {
         producer_id: aborted.producer.0,
         first_offset: signed(aborted.first),

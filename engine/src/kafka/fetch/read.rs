@@ -43,7 +43,7 @@ pub(super) struct PartitionRead {
 
 /// The read result for one partition.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct PartitionResult {
     pub(super) at: usize,
     pub(super) code: ErrorCode,
     pub(super) high_watermark: i64,
@@ -63,7 +63,7 @@ pub(super) struct Found {
     pub(super) seen: Offset,
 }
 
-impl Found {
+impl PartitionResult {
     fn of(at: usize, fetched: Fetched) -> Self {
         let mut found = Self {
             high_watermark: signed(fetched.high_watermark),
@@ -110,7 +110,7 @@ impl Found {
 
 /// The limits and options of a read.
 #[derive(Clone, Debug)]
-pub(super) struct Terms {
+pub(super) struct ReadOptions {
     /// Maximum bytes for all partitions together, in addition to those already held.
     pub(super) max_bytes: usize,
     /// Bytes that the request still lacks.
@@ -129,14 +129,14 @@ pub(super) struct Terms {
 pub(super) async fn read_changed(
     shard: Rc<Shard>,
     wanted: Vec<PartitionRead>,
-    terms: Terms,
-) -> Vec<Found> {
+    terms: ReadOptions,
+) -> Vec<PartitionResult> {
     let mut partitions = Vec::with_capacity(wanted.len());
     let mut found = Vec::new();
     for wanted in wanted {
         match terms.reads.replica(&shard, wanted.log).await {
             Ok(partition) => partitions.push((wanted, partition)),
-            Err(refusal) => found.push(Found::refused(wanted.at, refusal.code)),
+            Err(refusal) => found.push(PartitionResult::refused(wanted.at, refusal.code)),
         }
     }
     let mut waited = false;
@@ -151,7 +151,7 @@ pub(super) async fn read_changed(
         for (wanted, partition) in &partitions {
             // Leadership may have moved, or this replica may have fallen out of sync.
             if let Err(refusal) = terms.reads.check(&shard, wanted.log) {
-                found.push(Found::refused(wanted.at, refusal.code));
+                found.push(PartitionResult::refused(wanted.at, refusal.code));
                 continue;
             }
             let end = terms.isolation.end(partition);
@@ -174,9 +174,9 @@ pub(super) async fn read_changed(
             let (mut one, next) = match fetch(&shard, partition, one).await {
                 Ok(fetched) => {
                     let next = fetched.portion.end().or(offset);
-                    (Found::of(wanted.at, fetched), next)
+                    (PartitionResult::of(wanted.at, fetched), next)
                 }
-                Err(code) => (Found::refused(wanted.at, code), None),
+                Err(code) => (PartitionResult::refused(wanted.at, code), None),
             };
             left = left.saturating_sub(one.records.len());
             missing = missing.saturating_sub(one.records.len());
@@ -202,9 +202,9 @@ pub(super) async fn read_changed(
 pub(super) async fn read_changed_for(
     shard: Rc<Shard>,
     wanted: Vec<PartitionRead>,
-    terms: Terms,
+    terms: ReadOptions,
     asker: flume::Receiver<Infallible>,
-) -> Vec<Found> {
+) -> Vec<PartitionResult> {
     let gone = async {
         // Nothing is ever sent: this resolves when the sender is dropped.
         let _ = across(asker.recv_async()).await;

@@ -14,7 +14,7 @@ use millrace_kafka::{FetchPartition, FetchRequest};
 use millrace_model::{ErrorCode, TopicId};
 
 use super::names;
-use super::read::Found;
+use super::read::PartitionResult;
 
 /// Maximum sessions per shard; Kafka's `max.incremental.fetch.session.cache.slots` is per broker.
 /// Further consumers are served without a session.
@@ -61,7 +61,7 @@ pub(super) struct Item {
 
 impl Item {
     /// Returns whether an incremental response must include this partition.
-    fn is_news(&self, found: &Found) -> bool {
+    fn is_news(&self, found: &PartitionResult) -> bool {
         let tells = Some((found.high_watermark, found.log_start));
         !found.records.is_empty() || found.is_urgent() || self.told != tells
     }
@@ -113,7 +113,7 @@ pub(crate) struct Sessions {
 }
 
 /// The partitions to fetch: the request merged with its session.
-pub(super) struct Asked {
+pub(super) struct FetchPlan {
     /// Partitions, in the order in which they are served.
     pub(super) items: Vec<Item>,
     /// The session id for the response; 0 for none.
@@ -124,7 +124,7 @@ pub(super) struct Asked {
 
 impl Sessions {
     /// Applies `request` to its session and returns the partitions to fetch.
-    pub(super) fn open(&self, request: &FetchRequest, by_id: bool) -> Result<Asked, ErrorCode> {
+    pub(super) fn open(&self, request: &FetchRequest, by_id: bool) -> Result<FetchPlan, ErrorCode> {
         let (session, epoch) = (request.session_id, request.session_epoch);
         if names_all(request) {
             self.close(session);
@@ -133,7 +133,7 @@ impl Sessions {
                 INITIAL_EPOCH if !items.is_empty() => self.begin(&items, by_id),
                 _ => NO_SESSION,
             };
-            return Ok(Asked {
+            return Ok(FetchPlan {
                 items,
                 session,
                 is_incremental: false,
@@ -171,7 +171,7 @@ impl Sessions {
         known.used = millrace_runtime::now();
         let after = known.items.len();
         self.partitions.set(self.partitions.get() + after - before);
-        Ok(Asked {
+        Ok(FetchPlan {
             items: known.items.values().cloned().collect(),
             session,
             is_incremental: true,
@@ -179,7 +179,7 @@ impl Sessions {
     }
 
     /// Removes unchanged partitions from `found` and records the rest as reported.
-    pub(super) fn told(&self, asked: &Asked, found: &mut Vec<Found>) {
+    pub(super) fn told(&self, asked: &FetchPlan, found: &mut Vec<PartitionResult>) {
         if asked.is_incremental {
             found.retain(|found| asked.items[found.at].is_news(found));
         }
@@ -321,8 +321,8 @@ mod tests {
         }
     }
 
-    fn found(at: usize, high_watermark: i64, records: &'static str) -> Found {
-        Found {
+    fn found(at: usize, high_watermark: i64, records: &'static str) -> PartitionResult {
+        PartitionResult {
             code: ErrorCode::None,
             high_watermark,
             last_stable_offset: high_watermark,
@@ -330,11 +330,11 @@ mod tests {
             log_start: 0,
             records: RecordSet::from(bytes::Bytes::from(records)),
             seen: Offset::ZERO,
-            ..Found::refused(at, ErrorCode::None)
+            ..PartitionResult::refused(at, ErrorCode::None)
         }
     }
 
-    fn order(asked: &Asked) -> Vec<(i32, i64)> {
+    fn order(asked: &FetchPlan) -> Vec<(i32, i64)> {
         let wanted = asked.items.iter().map(|item| &item.wanted);
         wanted.map(|w| (w.partition, w.fetch_offset)).collect()
     }

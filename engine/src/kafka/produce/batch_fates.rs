@@ -14,7 +14,7 @@ use crate::trace::Trace;
 
 /// The result of appending one batch.
 #[derive(Clone, Debug)]
-pub(crate) struct Fate {
+pub(crate) struct AppendResult {
     pub(crate) code: ErrorCode,
     /// Offset of the first record, if it was stored.
     pub(crate) base_offset: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Fate {
     pub(crate) settled: Option<(Trace, Instant)>,
 }
 
-impl From<Refusal> for Fate {
+impl From<Refusal> for AppendResult {
     fn from(refusal: Refusal) -> Self {
         Self {
             code: refusal.code,
@@ -44,7 +44,7 @@ impl From<Refusal> for Fate {
     }
 }
 
-impl From<BatchRefusal> for Fate {
+impl From<BatchRefusal> for AppendResult {
     fn from(BatchRefusal { refusal, records }: BatchRefusal) -> Self {
         Self {
             records,
@@ -53,7 +53,7 @@ impl From<BatchRefusal> for Fate {
     }
 }
 
-impl From<Outcome> for Fate {
+impl From<Outcome> for AppendResult {
     fn from(outcome: Outcome) -> Self {
         let ack = outcome.ack;
         Self {
@@ -69,17 +69,17 @@ impl From<Outcome> for Fate {
 }
 
 /// The results of a request's batches, one slot per batch.
-pub(crate) struct BatchFates {
-    fates: RefCell<Vec<Option<Fate>>>,
+pub(crate) struct AppendResults {
+    fates: RefCell<Vec<Option<AppendResult>>>,
     missing: Cell<usize>,
     complete: Signal<()>,
     /// The last batch that was stored.
-    last: Cell<Option<Last>>,
+    last: Cell<Option<SlowestBatch>>,
 }
 
 /// The batch that a request waited for longest.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Last {
+pub(super) struct SlowestBatch {
     /// Its index in the request.
     pub(super) place: Place,
     /// Its stage timings until it was stored.
@@ -88,7 +88,7 @@ pub(super) struct Last {
     pub(super) due: Instant,
 }
 
-impl BatchFates {
+impl AppendResults {
     pub(crate) fn new(count: usize) -> Self {
         let complete = Signal::default();
         if count == 0 {
@@ -108,11 +108,11 @@ impl BatchFates {
     }
 
     /// Records the result of the batch at `place`.
-    pub(crate) fn set(&self, place: Place, fate: Fate) {
+    pub(crate) fn set(&self, place: Place, fate: AppendResult) {
         if let Some((trace, due)) = fate.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {
-            self.last.set(Some(Last { place, trace, due }));
+            self.last.set(Some(SlowestBatch { place, trace, due }));
         }
         let at = usize::try_from(place.0).expect("places are few");
         let before = self.fates.borrow_mut()[at].replace(fate);
@@ -129,17 +129,17 @@ impl BatchFates {
     }
 
     /// Returns the results in request order; `None` where still pending.
-    pub(crate) fn fates(&self) -> Vec<Option<Fate>> {
+    pub(crate) fn fates(&self) -> Vec<Option<AppendResult>> {
         self.fates.borrow().clone()
     }
 
     /// Returns the batch that was stored last, on any shard.
-    pub(super) fn last(&self) -> Option<Last> {
+    pub(super) fn last(&self) -> Option<SlowestBatch> {
         self.last.get()
     }
 }
 
-impl Settle for BatchFates {
+impl Settle for AppendResults {
     fn settle(&self, place: Place, outcome: Outcome) {
         self.set(place, outcome.into());
     }

@@ -51,8 +51,8 @@ use crate::operations::records;
 use crate::partition::{Scrutiny, nanos};
 use crate::shard::Shard;
 pub(super) use authorization::authorize;
-use batch_fates::Last;
-pub(crate) use batch_fates::{BatchFates, Fate};
+use batch_fates::SlowestBatch;
+pub(crate) use batch_fates::{AppendResult, AppendResults};
 
 /// The first version that supports zstd (KIP-110).
 const FIRST_WITH_ZSTD: i16 = 7;
@@ -107,7 +107,7 @@ pub(super) async fn produce(
     let transaction = transaction::of(&request, context.version);
     let refused = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
-    let batch_fates = Rc::new(BatchFates::new(count(&request)));
+    let batch_fates = Rc::new(AppendResults::new(count(&request)));
     let mut plan = Plan::default();
     let terms = match &refused {
         None => Ok(transaction.as_ref()),
@@ -145,7 +145,7 @@ pub(super) async fn produce(
     }
     match acks {
         Ok(Acks::None) => {
-            let is_stored = |fate: &Option<Fate>| {
+            let is_stored = |fate: &Option<AppendResult>| {
                 fate.as_ref()
                     .is_some_and(|fate| fate.code == ErrorCode::None)
             };
@@ -163,7 +163,7 @@ pub(super) async fn produce(
 }
 
 /// Adds a message to storage errors, which carry only a code. Clients log it.
-async fn explain(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed]) {
+async fn explain(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
     for (fate, placed) in fates.iter_mut().zip(placed) {
         let (Some(fate), Some(log)) = (fate, placed.log) else {
             continue;
@@ -179,7 +179,7 @@ async fn explain(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed
 /// Confirms leadership before reporting an error that is fatal to the producer and based on the
 /// log's state. The log of a deposed leader lacks the batches sent to the new leader, so the
 /// producer is redirected instead.
-async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<Fate>], placed: &[Placed]) {
+async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[Placed]) {
     for (fate, placed) in fates.iter_mut().zip(placed) {
         let (Some(fate), Some(log)) = (fate, placed.log) else {
             continue;
@@ -260,7 +260,7 @@ impl Plan {
         shard: &Rc<Shard>,
         context: &RequestContext,
         request: &ProduceRequest,
-        batch_fates: &BatchFates,
+        batch_fates: &AppendResults,
         terms: Result<Option<&InTransaction>, &Refusal>,
     ) {
         let caller = context.caller();
@@ -318,7 +318,7 @@ impl Plan {
     }
 
     /// Records the request's latency, using the batch that it waited for longest.
-    fn account(&self, shard: &Shard, context: &RequestContext, last: Last) {
+    fn account(&self, shard: &Shard, context: &RequestContext, last: SlowestBatch) {
         let at = usize::try_from(last.place.0).expect("places are few");
         let Some(log) = self.placed[at].log else {
             return;
@@ -345,12 +345,12 @@ impl Plan {
         &mut self,
         shard: &Rc<Shard>,
         arrival: Arrival,
-        batch_fates: &Rc<BatchFates>,
+        batch_fates: &Rc<AppendResults>,
         memory: &Rc<Memory>,
     ) -> Option<impl Future<Output = ()> + use<>> {
         for Forward { place, placed } in self.here.drain(..) {
             let memory = Some(Rc::clone(memory));
-            append_one(shard, placed, (arrival, memory), (batch_fates, place));
+            append_one(shard, placed, arrival, memory, batch_fates, place);
         }
         if self.elsewhere.is_empty() {
             return None;
@@ -374,11 +374,11 @@ async fn forward(
     owner: ShardId,
     batches: Vec<Forward>,
     arrival: Arrival,
-    batch_fates: &BatchFates,
+    batch_fates: &AppendResults,
 ) {
     let places: Vec<Place> = batches.iter().map(|batch| batch.place).collect();
     let batches: Vec<PlacedBatch> = batches.into_iter().map(|forward| forward.placed).collect();
-    let fates: Result<Vec<Fate>, Refusal> = shard
+    let fates: Result<Vec<AppendResult>, Refusal> = shard
         .on(owner, move |owner| append_all(&owner, batches, arrival))
         .await;
     match fates {
@@ -398,10 +398,10 @@ fn append_all(
     shard: &Rc<Shard>,
     batches: Vec<PlacedBatch>,
     arrival: Arrival,
-) -> impl Future<Output = Vec<Fate>> + use<> {
-    let batch_fates = Rc::new(BatchFates::new(batches.len()));
+) -> impl Future<Output = Vec<AppendResult>> + use<> {
+    let batch_fates = Rc::new(AppendResults::new(batches.len()));
     for (place, placed) in (0..).map(Place).zip(batches) {
-        append_one(shard, placed, (arrival, None), (&batch_fates, place));
+        append_one(shard, placed, arrival, None, &batch_fates, place);
     }
     async move {
         batch_fates.complete().await;
@@ -412,8 +412,10 @@ fn append_all(
 fn append_one(
     shard: &Rc<Shard>,
     placed: PlacedBatch,
-    (arrival, memory): (Arrival, Option<Rc<Memory>>),
-    (batch_fates, place): (&Rc<BatchFates>, Place),
+    arrival: Arrival,
+    memory: Option<Rc<Memory>>,
+    batch_fates: &Rc<AppendResults>,
+    place: Place,
 ) {
     let batch_fates = Rc::clone(batch_fates);
     let one = Append {
@@ -492,7 +494,7 @@ fn response(
     shard: &Shard,
     context: &RequestContext,
     request: ProduceRequest,
-    fates: Vec<Option<Fate>>,
+    fates: Vec<Option<AppendResult>>,
     placed: &[Placed],
 ) -> ProduceResponse {
     let append_times = placed.iter().map(|placed| placed.takes_append_time);
@@ -544,7 +546,7 @@ fn response(
 
 fn partition_response(
     index: i32,
-    fate: Option<Fate>,
+    fate: Option<AppendResult>,
     takes_append_time: bool,
 ) -> PartitionProduceResponse {
     let refused = |code: ErrorCode, message| PartitionProduceResponse {

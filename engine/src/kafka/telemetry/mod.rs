@@ -53,9 +53,9 @@ pub(super) fn is_wanted(cluster: &Cluster) -> bool {
 
 /// The latest metrics pushed by the clients of a shard.
 #[derive(Default)]
-pub(crate) struct Telemetry(RefCell<BTreeMap<ClientInstanceId, Told>>);
+pub(crate) struct Telemetry(RefCell<BTreeMap<ClientInstanceId, PushedMetrics>>);
 
-struct Told {
+struct PushedMetrics {
     at: Instant,
     interval: Duration,
     /// Whether the client has requested its subscription since the last push. It may then push at
@@ -94,7 +94,7 @@ impl Telemetry {
     fn keep(&self, id: ClientInstanceId, client: ClientEntry, interval: Duration) {
         let mut all = self.0.borrow_mut();
         all.retain(|_, told| elapsed(told.at) < told.interval * INTERVALS);
-        let told = Told {
+        let told = PushedMetrics {
             at: now(),
             interval,
             has_asked: false,
@@ -102,7 +102,7 @@ impl Telemetry {
         };
         all.insert(id, told);
         // An entry without metrics also takes memory.
-        let size = |told: &Told| told.client.metrics.len() + 1;
+        let size = |told: &PushedMetrics| told.client.metrics.len() + 1;
         let mut numbers: usize = all.values().map(size).sum();
         while numbers > MAX_NUMBERS {
             let oldest = all.iter().min_by_key(|(_, told)| told.at);

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use millrace_model::text::hex;
 
 use crate::table::messages;
 
@@ -13,7 +14,7 @@ pub struct ClientInstanceId(pub [u8; 16]);
 
 impl fmt::Display for ClientInstanceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex(&self.0))
     }
 }
 
