@@ -156,11 +156,14 @@ pub fn judge(
     let mut users: BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> = BTreeMap::new();
     for (name, mechanism, change) in deletions.chain(upsertions) {
         let change = match seen.insert((name, mechanism)) {
-            _ if name.is_empty() => refuse(ErrorCode::UnacceptableCredential, "a user has a name"),
+            _ if name.is_empty() => refuse(
+                ErrorCode::UnacceptableCredential,
+                "the user name must not be empty",
+            ),
             true => change,
             false => refuse(
                 ErrorCode::DuplicateResource,
-                "one request alters a password once",
+                "a request may alter each credential only once",
             ),
         };
         let changes = users.entry(name.clone()).or_insert(Ok(Vec::new()));
@@ -192,14 +195,14 @@ fn check_strength(
     let rounds = u32::try_from(iterations).ok();
     let Some(rounds) = rounds.filter(|rounds| ITERATIONS.contains(rounds)) else {
         let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
-        let message = format!("{iterations} iterations: it is {least} to {most}");
+        let message = format!("{iterations} iterations: the allowed range is {least} to {most}");
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     };
     match salted.expose().len() == mechanism.hash_len() && !salt.is_empty() {
         true => Ok(rounds),
         false => refuse(
             ErrorCode::UnacceptableCredential,
-            "a salted password has the length of its hash, and a salt",
+            "the salted password must have the length of its hash, and the salt must not be empty",
         ),
     }
 }

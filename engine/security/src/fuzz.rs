@@ -59,7 +59,10 @@ pub fn login(data: &[u8]) {
 pub fn token(data: &[u8]) {
     let token = Secret::new(data.to_vec());
     let verified = verifier(KEYS).map(|verifier| verifier.verify(&token, 0));
-    assert!(!matches!(verified, Some(Ok(_))), "nobody has the key");
+    assert!(
+        !matches!(verified, Some(Ok(_))),
+        "the fuzzer has no private key"
+    );
     if let Some(verifier) = verifier(data) {
         let _ = verifier.verify(&token, 0);
     }

@@ -33,7 +33,7 @@ pub fn told_passwords(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
 /// list or an iteration count out of range.
 pub fn asked_passwords(stored: Vec<StoredPassword>) -> Result<Vec<CredentialChange>, Refusal> {
     if stored.is_empty() {
-        let message = "a user has a password by one mechanism at least";
+        let message = "a user needs a password for at least one mechanism";
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     }
     stored.into_iter().map(asked_password).collect()
@@ -47,7 +47,10 @@ fn asked_password(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
     };
     if !ITERATIONS.contains(&stored.iterations) {
         let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
-        let message = format!("{} iterations: it is {least} to {most}", stored.iterations);
+        let message = format!(
+            "{} iterations: the allowed range is {least} to {most}",
+            stored.iterations
+        );
         return refuse(ErrorCode::UnacceptableCredential, message);
     }
     Ok(CredentialChange {

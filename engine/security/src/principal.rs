@@ -14,7 +14,7 @@ pub struct Principal(Arc<str>);
 
 /// The text is not a valid principal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no principal: it is written `User:name`")]
+#[error("`{0}` is not a valid principal: use `User:name`")]
 pub struct PrincipalError(String);
 
 impl Principal {

@@ -101,7 +101,7 @@ impl Appends {
             .lines
             .borrow_mut()
             .insert(line, VecDeque::from([first]));
-        assert!(before.is_none(), "a line is begun once");
+        assert!(before.is_none(), "a queue is created only once");
     }
 }
 
@@ -162,7 +162,9 @@ fn is_admitted(partition: &Partition, append: &Append) -> bool {
 
 /// Starts the producer's queue with this batch.
 fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
-    let line = append.line().expect("it is in a transaction, and stamped");
+    let line = append
+        .line()
+        .expect("a transactional batch has a producer ID");
     shard.kafka().appends().begin(line, append);
     let server = Rc::clone(shard);
     shard.spawn(async move { serve_producer(&server, line).await });
@@ -178,8 +180,11 @@ async fn serve_producer(shard: &Rc<Shard>, line: Line) {
                 continue;
             }
         };
-        let stamp = stamp_of(&next.batch).expect("it was looked at");
-        let transaction = next.transaction.clone().expect("others have no such line");
+        let stamp = stamp_of(&next.batch).expect("the batch was already validated");
+        let transaction = next
+            .transaction
+            .clone()
+            .expect("only transactional batches are in this queue");
         match admit(shard, &partition, &transaction, &stamp).await {
             Ok(guard) => {
                 next.guard = guard;

@@ -106,7 +106,7 @@ impl Charge {
         }
         self.waits(owed);
         let message = format!(
-            "controller_mutation_rate is used up for {} ms",
+            "controller_mutation_rate is exceeded; retry in {} ms",
             owed.as_millis()
         );
         Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))

@@ -63,7 +63,7 @@ pub(super) async fn list(
             let is_double = doubles.contains(&(topic.name.as_str(), partition.partition_index));
             questions.push(log.and_then(|log| {
                 if is_double {
-                    let message = "the partition stands in the request twice";
+                    let message = "the partition is in the request twice";
                     return Err(Refusal::new(ErrorCode::InvalidRequest, message));
                 }
                 check_timestamp(partition.timestamp, version)?;
@@ -130,7 +130,7 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
         true => Ok(()),
         false => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            "this timestamp stands for nothing in this version",
+            "this special timestamp is not supported in this API version",
         )),
     }
 }

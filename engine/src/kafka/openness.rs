@@ -18,14 +18,14 @@ pub(super) async fn tell(shard: Rc<Shard>) {
     };
     match config.security {
         Security::Auto if !kafka.ip().is_loopback() => tracing::warn!(
-            "whoever reaches {kafka} may read and delete everything: the first user closes the cluster (docs/security.md), and \
-             security = open says that this is meant"
+            "any client that can reach {kafka} may read and delete everything: create a user to require authentication (docs/security.md), and \
+             set security = open if open access is intended"
         ),
         // Clients with a token need no user.
         Security::Required if config.settings_of_kafka.contains_key(ISSUER) => {}
         Security::Required => tracing::error!(
-            "security = required, and nobody can log in, for the cluster has no user: listen on 127.0.0.1 with security = auto, make \
-             one, and change it back; or let clients in without a login, as far as access rules allow, by security = optional"
+            "security = required, but no client can log in because the cluster has no user: listen on 127.0.0.1 with security = auto, create \
+             one, and change it back; or allow unauthenticated clients, subject to ACLs, with security = optional"
         ),
         Security::Auto | Security::Open | Security::Optional => {}
     }

@@ -157,10 +157,10 @@ impl KafkaShard {
         match new {
             Ok(new) => drop(self.identity.replace(Some(new))),
             Err(error) if self.identity.borrow().is_some() => {
-                tracing::error!(%error, "the authority of clients' certificates cannot be used, and the former one counts");
+                tracing::error!(%error, "cannot load the CA for client certificates; the previous CA remains in use");
             }
             Err(error) => {
-                tracing::error!(%error, "the authority of clients' certificates cannot be used, and no client gets in by TLS");
+                tracing::error!(%error, "cannot load the CA for client certificates; TLS clients cannot connect");
             }
         }
     }

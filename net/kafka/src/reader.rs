@@ -67,7 +67,7 @@ pub enum Fault {
     #[error("an array of {0} elements is over the limit of {limit}", limit = MAX_ARRAY_LEN)]
     ArrayTooLong(usize),
     /// The message would take more memory than the length of its frame allows.
-    #[error("a message that takes more memory than a frame of its length may")]
+    #[error("the decoded message exceeds the memory limit for its frame size")]
     Memory,
     /// A structure exceeds the limit on tagged fields.
     #[error("{0} tagged fields are over the limit of {limit}", limit = MAX_TAGGED_FIELDS)]

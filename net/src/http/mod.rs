@@ -269,7 +269,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         }
         let limit = self.limits.body_bytes;
         let too_long = || {
-            let message = format!("a body has at most {limit} bytes");
+            let message = format!("the body may have at most {limit} bytes");
             self.refuse(StatusCode::PAYLOAD_TOO_LARGE, message)
         };
         if body.size_hint().lower() > limit as u64 {
@@ -305,6 +305,6 @@ fn turn_away(mut stream: TcpStream) {
         .set_nonblocking(true)
         .and_then(|()| stream.write_all(BUSY));
     if let Err(error) = told {
-        tracing::debug!(%error, "an HTTP client over the limit was not told");
+        tracing::debug!(%error, "cannot send 503 to an HTTP client over the connection limit");
     }
 }

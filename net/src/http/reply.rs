@@ -91,7 +91,7 @@ impl Reply {
             let name = HeaderName::from_static(name);
             match HeaderValue::try_from(value) {
                 Ok(value) => drop(headers.insert(name, value)),
-                Err(_) => tracing::debug!(%name, "a header is left out, for it cannot be sent"),
+                Err(_) => tracing::debug!(%name, "omitted an invalid response header"),
             }
         }
         response

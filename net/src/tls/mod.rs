@@ -85,7 +85,7 @@ pub enum TlsError {
     },
     /// The key belongs to a different certificate.
     #[error(
-        "{key} is not the key of the certificate {certificate}: one of the two files was exchanged without the other",
+        "{key} is not the key of the certificate {certificate}: one of the two files was replaced without the other",
         certificate = certificate.display(), key = key.display()
     )]
     Mismatch {
@@ -109,7 +109,7 @@ pub enum TlsError {
     },
     /// The other brokers would reject the certificate.
     #[error(
-        "{path} would be refused by the other brokers, who trust {authority}: {source}; make one with `millctl certs`",
+        "{path} would be refused by the other brokers, which trust {authority}: {source}; make one with `millctl certs`",
         path = path.display(), authority = authority.display()
     )]
     Refused {

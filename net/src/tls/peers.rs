@@ -115,7 +115,7 @@ impl PeerIdentity {
     /// # Panics
     /// If `other` is another broker's identity.
     pub fn exchange(&self, other: &Self) {
-        assert_eq!(self.name, other.name, "a broker stays who it is");
+        assert_eq!(self.name, other.name, "a broker's identity cannot change");
         let client = other.client();
         *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
         self.server.exchange(&other.server);
@@ -151,7 +151,7 @@ pub fn proven_peer(connection: &Connection) -> Option<PeerName> {
 pub enum PeerFault {
     /// The peer's certificate is signed by a different CA.
     #[error(
-        "its certificate is not signed by our authority (tls.ca.file); is it a broker of this cluster?"
+        "its certificate is not signed by this broker's CA (tls.ca.file); is it a broker of this cluster?"
     )]
     UnknownAuthority,
     /// The peer is not the expected broker.
@@ -164,7 +164,7 @@ pub enum PeerFault {
     Expired,
     /// The peer rejected this broker's certificate with this TLS alert.
     #[error(
-        "it refuses our certificate ({0}): its authority (tls.ca.file) is another, or the certificate has expired"
+        "it refuses our certificate ({0}): it trusts a different CA (tls.ca.file), or the certificate has expired"
     )]
     Refused(u8),
     /// Another TLS failure, with its alert.

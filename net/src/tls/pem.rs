@@ -90,8 +90,8 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(&pem).map_err(|error| TlsError::Content {
         path: path.to_owned(),
         what: match is_encrypted(&pem) {
-            true => "the private key is encrypted, and a broker has nobody to ask for the password; `openssl pkey -in \
-                     ENCRYPTED -out PLAIN` takes it off"
+            true => "the private key is encrypted, and the broker cannot prompt for a password; `openssl pkey -in \
+                     ENCRYPTED -out PLAIN` decrypts it"
                 .to_owned(),
             false => format!("no private key (BEGIN PRIVATE KEY) in it: {error}"),
         },

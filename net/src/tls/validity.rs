@@ -31,7 +31,7 @@ pub(super) fn check_time(
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let what = match now {
         _ if now > period.not_after => "the certificate has expired",
-        _ if now < period.not_before => "the certificate is not good yet; is the clock right?",
+        _ if now < period.not_before => "the certificate is not valid yet; check the system clock",
         _ => return Ok(()),
     };
     Err(TlsError::Content {
@@ -88,7 +88,7 @@ mod tests {
         assert!(
             at(begin - 1)
                 .unwrap_err()
-                .contains("cert.pem: the certificate is not good yet")
+                .contains("cert.pem: the certificate is not valid yet")
         );
         assert!(at(end + 1).unwrap_err().contains("has expired"));
     }

@@ -41,7 +41,7 @@ enum Case {
 pub enum MappingError {
     /// A rule has invalid syntax.
     #[error(
-        "`{0}` is no rule: it is DEFAULT or RULE:pattern/replacement/, with L or U behind for the case"
+        "`{0}` is not a valid rule: use DEFAULT or RULE:pattern/replacement/, optionally followed by L or U to change the case"
     )]
     Malformed(String),
     /// A pattern is invalid, unsupported or too large.
@@ -53,7 +53,7 @@ pub enum MappingError {
         why: String,
     },
     /// There are too many rules.
-    #[error("there are up to {MAX_RULES} rules")]
+    #[error("at most {MAX_RULES} rules are allowed")]
     TooMany,
 }
 

@@ -36,17 +36,17 @@ pub fn quota_entity(asked: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
             IP => &mut ip,
             other => {
                 return refuse(format!(
-                    "`{other}` has no quotas: user, client-id and ip have"
+                    "`{other}` is not a quota entity type: use user, client-id or ip"
                 ));
             }
         };
         let name = match entity_name.as_deref() {
             None => EntityName::Default,
-            Some("") => return refuse(format!("a {entity_type} has a name")),
+            Some("") => return refuse(format!("the {entity_type} name must not be empty")),
             Some(name) => EntityName::Named(name.to_owned()),
         };
         if place.replace(name).is_some() {
-            return refuse(format!("{entity_type} stands there twice"));
+            return refuse(format!("{entity_type} is given twice"));
         }
     }
     match (user, client, ip) {
@@ -60,10 +60,12 @@ pub fn quota_entity(asked: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
                 let text = address.to_canonical().to_string();
                 Ok(QuotaEntity::Ip(EntityName::Named(text)))
             }
-            Err(_) => refuse(format!("`{text}` is no address; names are not looked up")),
+            Err(_) => refuse(format!(
+                "`{text}` is not an IP address; host names are not resolved"
+            )),
         },
-        (None, None, None) => refuse("a quota is for somebody".to_owned()),
-        _ => refuse("an address has its quotas alone".to_owned()),
+        (None, None, None) => refuse("a quota needs a user, client-id or ip".to_owned()),
+        _ => refuse("ip cannot be combined with user or client-id".to_owned()),
     }
 }
 
@@ -103,10 +105,10 @@ pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<Quota
         let key = change.key.as_str();
         let quota = Quota::from_name(key).filter(|quota| quota.is_for(&entity));
         let Some(quota) = quota else {
-            return refuse(format!("`{key}` is no quota of this"));
+            return refuse(format!("`{key}` is not a quota of this entity type"));
         };
         if !seen.insert(key) {
-            return refuse(format!("`{key}` stands there twice"));
+            return refuse(format!("`{key}` is given twice"));
         }
         let amount = match change.remove {
             true => None,
@@ -123,7 +125,7 @@ pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<Quota
 fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Refusal> {
     let name = quota.name();
     if quota.is_whole() && (value - value.round()).abs() > WHOLE {
-        return refuse(format!("{name}={value}: it is a whole number"));
+        return refuse(format!("{name}={value}: must be a whole number"));
     }
     let value = if quota.is_whole() {
         value.round()
@@ -132,7 +134,7 @@ fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Refusal> {
     };
     match QuotaAmount::new(value) {
         Some(amount) => Ok(amount),
-        None => refuse(format!("{name}={value}: it is above zero")),
+        None => refuse(format!("{name}={value}: must be above zero")),
     }
 }
 

@@ -36,21 +36,25 @@ impl QuotaFilter {
             let known = [USER, CLIENT, IP].into_iter().find(|known| *known == said);
             let Some(entity_type) = known else {
                 return refuse(format!(
-                    "`{said}` has no quotas: user, client-id and ip have"
+                    "`{said}` is not a quota entity type: use user, client-id or ip"
                 ));
             };
             let name = match (component.match_type, &component._match) {
                 (EXACT, Some(name)) => Some(EntityName::Named(name.clone())),
                 (DEFAULT, None) => Some(EntityName::Default),
                 (ANY, None) => None,
-                _ => return refuse(format!("how {said} is to match is not said clearly")),
+                _ => {
+                    return refuse(format!(
+                        "the match type for {said} is invalid or conflicts with the name"
+                    ));
+                }
             };
             if wanted.insert(entity_type, name).is_some() {
-                return refuse(format!("{said} stands there twice"));
+                return refuse(format!("{said} is given twice"));
             }
         }
         match wanted.contains_key(IP) && wanted.len() > 1 {
-            true => refuse("an address has its quotas alone".to_owned()),
+            true => refuse("ip cannot be combined with user or client-id".to_owned()),
             false => Ok(Self {
                 wanted,
                 is_strict: request.strict,

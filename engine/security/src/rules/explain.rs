@@ -92,10 +92,10 @@ impl Rules {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SuperUser => f.write_str("super.users has the caller"),
+            Self::SuperUser => f.write_str("the principal is in super.users"),
             Self::Rule(acl) => write!(f, "the rule {}", Flags(acl)),
             Self::NotAllowed => f.write_str("no rule for the resource allows it"),
-            Self::NoRules => f.write_str("nobody has a rule for the resource"),
+            Self::NoRules => f.write_str("the resource has no ACLs"),
         }
     }
 }

@@ -19,7 +19,7 @@ pub enum Host {
 /// The text is not a valid host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is no host: it is an address, a range such as 10.0.0.0/8, or `*` for all; names are not looked up"
+    "`{0}` is not a valid host: use an IP address, a range such as 10.0.0.0/8, or `*` for all; host names are not resolved"
 )]
 pub struct HostError(String);
 

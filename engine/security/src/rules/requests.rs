@@ -116,7 +116,7 @@ fn known<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<T, Refusa
     let unknown = || {
         Refusal::new(
             ErrorCode::InvalidRequest,
-            format!("{number} is no {what} here"),
+            format!("{number} is not a valid {what} here"),
         )
     };
     of(number).ok_or_else(unknown)

@@ -24,15 +24,15 @@ pub enum LoginFailure {
     #[error("the password is wrong")]
     WrongPassword,
     /// The nonce of the final message does not match.
-    #[error("the nonce is another")]
+    #[error("the nonce does not match")]
     Nonce,
     /// The final message is bound to another connection.
     #[error(
-        "the login is bound to another TLS connection: somebody may stand between the client and this broker"
+        "the login is bound to another TLS connection: the connection to this broker may have been intercepted"
     )]
     OtherConnection,
     /// Delegation tokens are not supported.
-    #[error("the client comes with a delegation token")]
+    #[error("delegation tokens are not supported")]
     DelegationToken,
     /// The token was rejected.
     #[error("the token is refused: {0}")]
@@ -41,10 +41,10 @@ pub enum LoginFailure {
     #[error("no issuer of tokens is configured")]
     NoIssuer,
     /// Re-authentication must not change the user.
-    #[error("the client logs in again as another user")]
+    #[error("the client re-authenticated as another user")]
     OtherUser,
     /// Re-authentication must not change the mechanism.
-    #[error("the client logs in again by another mechanism")]
+    #[error("the client re-authenticated with another mechanism")]
     OtherMechanism,
 }
 
@@ -144,7 +144,7 @@ impl Exchange {
             }
             (Self::TokenRefused(failure), _) if message == [SEPARATOR] => Err(failure),
             (Self::TokenRefused(_), _) => Err(LoginFailure::Malformed("one ^A")),
-            (Self::Password, _) => Err(LoginFailure::Malformed("patience: a password is checked")),
+            (Self::Password, _) => Err(LoginFailure::Malformed("waited for the password check")),
         }
     }
 }

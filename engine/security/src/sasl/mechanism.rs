@@ -30,10 +30,10 @@ pub struct SaslSettings {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
     /// No mechanism is enabled.
-    #[error("no mechanism is offered, so nobody could log in")]
+    #[error("at least one SASL mechanism must be enabled")]
     NoMechanism,
     /// The session lifetime is so short that clients would re-authenticate constantly.
-    #[error("connections.max.reauth.ms={0}: it is 0 for ever, or {LEAST_LIFETIME_MS} and more")]
+    #[error("connections.max.reauth.ms={0}: must be 0 (no limit) or at least {LEAST_LIFETIME_MS}")]
     ShortLifetime(u64),
 }
 

@@ -34,10 +34,10 @@ pub struct KeySet(Vec<Key>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
     /// The text is not JSON with a `keys` list.
-    #[error("a set of keys is JSON with a list `keys`")]
+    #[error("a key set must be JSON with a list `keys`")]
     Malformed,
     /// The set has too many keys.
-    #[error("a set of keys has up to {MAX_KEYS} of them")]
+    #[error("a key set may have at most {MAX_KEYS} keys")]
     TooMany,
     /// No key can verify a token.
     #[error("there is no key for RS256, PS256, ES256 or EdDSA among them")]

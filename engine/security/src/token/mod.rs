@@ -54,10 +54,10 @@ pub struct VerifiedToken {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The token is not a signed JWT.
-    #[error("it is no signed JWT")]
+    #[error("it is not a signed JWT")]
     Malformed,
     /// The token is unsigned or uses an unsupported algorithm.
-    #[error("it is signed by an algorithm that is not taken")]
+    #[error("its signature algorithm is not supported")]
     Algorithm,
     /// The key is unknown. The issuer may have newer keys.
     #[error("its key {0:?} is not known")]
@@ -69,7 +69,7 @@ pub enum TokenError {
     #[error("it has no usable claim `{0}`")]
     Claim(&'static str),
     /// The issuer does not match.
-    #[error("it is of another issuer")]
+    #[error("it is from another issuer")]
     Issuer,
     /// No audience matches.
     #[error("it is for another audience")]
@@ -78,7 +78,7 @@ pub enum TokenError {
     #[error("it has expired")]
     Expired,
     /// The token is not valid yet.
-    #[error("it is from the future")]
+    #[error("it is not valid yet")]
     Future,
 }
 

@@ -122,7 +122,7 @@ async fn replace(
 ) -> Result<(), Refusal> {
     check_form(&asked)?;
     if kind == ResourceType::BrokerLogger as i8 {
-        let message = "levels of loggers are changed one by one, not replaced";
+        let message = "logger levels can only be changed with IncrementalAlterConfigs";
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
@@ -166,7 +166,8 @@ async fn alter(
                 Some(list_with(present, value, operation == APPEND))
             }
             (APPEND | SUBTRACT, _) => {
-                let message = format!("`{name}` is no list to add to or take from");
+                let message =
+                    format!("`{name}` is not a list, so APPEND and SUBTRACT do not apply");
                 return Err(Refusal::new(ErrorCode::InvalidConfig, message));
             }
             _ => {
@@ -199,8 +200,7 @@ fn alter_loggers(asked: &[ConfigChange<'_>], validate_only: bool) -> Result<(), 
             SET => (name, value),
             DELETE => (name, None),
             _ => {
-                let message =
-                    format!("the level of `{name}` can be set or deleted, and nothing else");
+                let message = format!("the level of `{name}` can only be set or deleted");
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
         });
@@ -219,7 +219,7 @@ fn check_form(asked: &[ConfigChange<'_>]) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
     if let Some((name, ..)) = asked.iter().find(|(name, ..)| !names.insert(*name)) {
-        return refuse(format!("`{name}` stands in the request twice"));
+        return refuse(format!("`{name}` is in the request twice"));
     }
     let without = asked
         .iter()
@@ -232,7 +232,7 @@ fn check_form(asked: &[ConfigChange<'_>]) -> Result<(), Refusal> {
 }
 
 fn twice() -> Refusal {
-    let message = "the resource stands in the request twice";
+    let message = "the resource is in the request twice";
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 

@@ -84,7 +84,7 @@ pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<S
     match kind {
         _ if name.is_empty() && kind.needs_name() => refuse("the resource has no name"),
         ResourceType::Topic if !is_legal(name) => {
-            let message = format!("`{name}` is no name of a topic");
+            let message = format!("`{name}` is not a valid topic name");
             Err(Refusal::new(ErrorCode::InvalidTopicException, message))
         }
         ResourceType::Topic => Ok(Subject::Topic(name.to_owned())),
@@ -94,7 +94,7 @@ pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<S
             }
             named(NamedKind::Broker)
         }
-        ResourceType::BrokerLogger => refuse("loggers have levels, and no settings that are kept"),
+        ResourceType::BrokerLogger => refuse("loggers have levels but no stored settings"),
         ResourceType::ClientMetrics => named(NamedKind::ClientMetrics),
         ResourceType::Group => named(NamedKind::Group),
     }

@@ -158,14 +158,14 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
 fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Refusal> {
     if update.feature != FEATURE {
         let message = format!(
-            "`{}` is no feature of this cluster; there are `{FEATURE}` and `{TRANSACTION_VERSION}`",
+            "`{}` is not a feature of this cluster; the features are `{FEATURE}` and `{TRANSACTION_VERSION}`",
             update.feature
         );
         return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
     }
     let level = u16::try_from(update.max_version_level).ok();
     let level = level.filter(|level| *level > 0).ok_or_else(|| {
-        let message = format!("`{FEATURE}` cannot be taken back");
+        let message = format!("`{FEATURE}` cannot be disabled");
         Refusal::new(ErrorCode::InvalidUpdateVersion, message)
     })?;
     cluster.check_feature_level(level)?;

@@ -31,7 +31,7 @@ pub(in crate::kafka) async fn create_partitions(
         let result = match doubles.contains(topic.name.as_str()) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                "the topic stands in the request twice",
+                "the topic is in the request twice",
             )),
             false => grow(shard, context, topic, request.validate_only).await,
         };

@@ -47,7 +47,7 @@ pub(in crate::kafka) async fn create_topics(
         let created = match doubles.contains(topic.name.as_str()) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                format!("topic `{}` stands in the request twice", topic.name),
+                format!("topic `{}` is in the request twice", topic.name),
             )),
             false => {
                 create(
@@ -142,7 +142,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
         if topic.num_partitions != BROKER_DEFAULT
             || i32::from(topic.replication_factor) != BROKER_DEFAULT
         {
-            let message = "both an assignment and numbers are given".to_owned();
+            let message = "a replica assignment cannot be combined with a partition count or replication factor".to_owned();
             return refuse(ErrorCode::InvalidRequest, message);
         }
         let mut indexes: Vec<i32> = topic
@@ -152,7 +152,8 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
             .collect();
         indexes.sort_unstable();
         if !(0..).zip(&indexes).all(|(at, index)| at == *index) {
-            let message = "the partitions of an assignment are 0, 1, 2 and so on".to_owned();
+            let message =
+                "the partitions of an assignment must be numbered 0, 1, 2 and so on".to_owned();
             return refuse(ErrorCode::InvalidReplicaAssignment, message);
         }
         let mut chosen: Vec<_> = topic.assignments.iter().collect();
@@ -165,7 +166,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
         wanted => {
             let number = usize::try_from(wanted).ok().filter(|wanted| *wanted > 0);
             Some(number.ok_or_else(|| {
-                let message = format!("a partition has at least 1 replica, not {wanted}");
+                let message = format!("a partition must have at least 1 replica, not {wanted}");
                 Refusal::new(ErrorCode::InvalidReplicationFactor, message)
             })?)
         }
@@ -175,7 +176,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
         wanted => {
             let number = u32::try_from(wanted).ok().filter(|wanted| *wanted > 0);
             Some(number.ok_or_else(|| {
-                let message = format!("a topic has at least 1 partition, not {wanted}");
+                let message = format!("a topic must have at least 1 partition, not {wanted}");
                 Refusal::new(ErrorCode::InvalidPartitions, message)
             })?)
         }
@@ -225,7 +226,7 @@ pub(in crate::kafka) async fn delete_topics(
         let result = match doubles.contains(&meant(&topic)) {
             true => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                "the topic stands in the request twice",
+                "the topic is in the request twice",
             )),
             false => match asked(&topic) {
                 Ok(asked) => delete(shard, context, asked, partitions).await,
@@ -273,10 +274,12 @@ fn asked(topic: &DeleteTopicState) -> Result<Asked<'_>, Refusal> {
     let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     match &topic.name {
         Some(_) if topic.topic_id != TopicId::default() => {
-            refuse("a topic is named or identified, not both")
+            refuse("specify a topic name or a topic ID, not both")
         }
         Some(name) => Ok(Asked::Name(name)),
-        None if topic.topic_id == TopicId::default() => refuse("a topic is named or identified"),
+        None if topic.topic_id == TopicId::default() => {
+            refuse("specify a topic name or a topic ID")
+        }
         None => Ok(Asked::Id(topic.topic_id)),
     }
 }

@@ -49,7 +49,7 @@ pub(in crate::kafka) async fn describe_users(
         let (code, why) = match (doubles.contains(&user), logins.is_empty()) {
             (true, _) => (
                 ErrorCode::DuplicateResource,
-                Some("it stands in the request twice"),
+                Some("it is in the request twice"),
             ),
             (false, true) => (ErrorCode::ResourceNotFound, Some("there is no such user")),
             (false, false) => (ErrorCode::None, None),

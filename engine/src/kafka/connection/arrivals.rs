@@ -99,7 +99,7 @@ mod tests {
         arrivals.note();
         assert!(block_on(poll_once(&mut came)).is_some());
         let late = block_on(poll_once(behind.came()));
-        assert!(late.is_some(), "who asks late is told at once");
+        assert!(late.is_some(), "a late waiter is woken immediately");
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub(super) enum ReadEnd {
     #[error("a frame of {0} bytes is not between 0 and socket.request.max.bytes")]
     Length(i32),
     /// The frame exceeds the size limit of its API.
-    #[error("a request for the API {api} of {len} bytes")]
+    #[error("a request of {len} bytes is too large for API {api}")]
     TooLong {
         /// The API key.
         api: i16,
@@ -115,10 +115,10 @@ pub(super) enum ReadEnd {
     #[error(transparent)]
     Memory(#[from] BudgetError),
     /// The client did not authenticate in time.
-    #[error("the client does not log in")]
+    #[error("the client did not authenticate in time")]
     NoLogin,
     /// The client is slow, and other requests need the memory that it holds.
-    #[error("others need the memory of a frame that the client does not finish")]
+    #[error("the client stalled during a request whose memory other clients need")]
     Stalled,
 }
 

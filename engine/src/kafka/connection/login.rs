@@ -205,7 +205,7 @@ impl Connection {
     ) -> ControlFlow<StopReason> {
         if let Admission::Close(why) = admission {
             let peer = self.socket.peer();
-            tracing::debug!(%peer, ?why, "a Kafka connection is closed before a login");
+            tracing::debug!(%peer, ?why, "closed a Kafka connection before authentication");
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
             return ControlFlow::Break(StopReason::Close);
         }
@@ -225,7 +225,7 @@ impl Connection {
                     (authenticate_response(answer).into(), closes)
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a login cannot be judged");
+                    tracing::error!(%error, "cannot process an authentication request");
                     return ControlFlow::Break(StopReason::Close);
                 }
             },
@@ -331,7 +331,7 @@ fn user_of(certificate: &[u8], config: &Config) -> Result<Principal, String> {
     subject.and_then(|subject| {
         let mapping = PrincipalMapping::parse(rules).map_err(|error| error.to_string())?;
         let user = mapping.principal(&subject);
-        user.ok_or_else(|| format!("no rule for names of certificates is for `{subject}`"))
+        user.ok_or_else(|| format!("no rule in ssl.principal.mapping.rules matches `{subject}`"))
     })
 }
 
@@ -373,7 +373,7 @@ pub(in crate::kafka) async fn authentication_out_of_turn(
 ) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
-        error_message: Some("nobody is asked to log in here, or the client has".to_owned()),
+        error_message: Some("authentication is not required or is already complete".to_owned()),
         ..SaslAuthenticateResponse::default()
     }
 }

@@ -70,7 +70,7 @@ fn failure(response: Response) -> Failure {
     match response {
         Response::Failed(failure) => failure,
         other => {
-            tracing::error!(?other, "a coordinator gave an answer to another question");
+            tracing::error!(?other, "a coordinator returned an unexpected response type");
             Failure {
                 code: ErrorCode::UnknownServerError,
                 message: None,

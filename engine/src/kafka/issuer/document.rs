@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
     /// The URL scheme is not supported.
-    #[error("an address begins with https://, http:// or file:///")]
+    #[error("the URL must begin with https://, http:// or file:///")]
     Scheme,
     /// The file cannot be read.
     #[error(transparent)]

@@ -94,18 +94,14 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
         match keys {
             Ok(keys) => {
                 refresh.succeeded(now());
-                tracing::debug!(url, "the keys of the issuer of tokens are read");
+                tracing::debug!(url, "loaded the token issuer's keys");
                 let verifier = TokenVerifier::new(settings.rules.clone(), keys);
                 let verifier = verifier.expect("the settings name an issuer and an audience");
                 hand_over(shard, Some(Arc::new(verifier))).await;
             }
             Err(error) => {
                 refresh.failed(now());
-                tracing::warn!(
-                    url,
-                    error,
-                    "the keys of the issuer of tokens cannot be read"
-                );
+                tracing::warn!(url, error, "cannot load the token issuer's keys");
             }
         }
     }

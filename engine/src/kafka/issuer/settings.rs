@@ -32,8 +32,8 @@ impl IssuerSettings {
             .collect();
         let Some(issuer) = issuer.filter(|_| !audiences.is_empty()) else {
             tracing::warn!(
-                "nobody logs in by OAUTHBEARER: sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience say whose tokens are \
-                 meant, and for whom"
+                "OAUTHBEARER is disabled: sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience must both be \
+                 set"
             );
             return None;
         };

@@ -114,9 +114,9 @@ impl AppendResults {
         {
             self.last.set(Some(SlowestBatch { place, trace, due }));
         }
-        let at = usize::try_from(place.0).expect("places are few");
+        let at = usize::try_from(place.0).expect("the batch index is small");
         let before = self.fates.borrow_mut()[at].replace(fate);
-        assert!(before.is_none(), "a place is settled once");
+        assert!(before.is_none(), "each batch has only one result");
         self.missing.set(self.missing.get() - 1);
         if self.missing.get() == 0 {
             self.complete.raise(());

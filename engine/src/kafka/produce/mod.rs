@@ -100,7 +100,7 @@ pub(super) async fn produce(
         0 => Ok(Acks::None),
         -1 | 1 => Ok(Acks::Stored),
         other => {
-            let message = format!("acks is 0, 1 or -1, not {other}");
+            let message = format!("acks must be 0, 1 or -1, not {other}");
             Err(Refusal::new(ErrorCode::InvalidRequiredAcks, message))
         }
     };
@@ -153,7 +153,7 @@ pub(super) async fn produce(
                 true => ProduceReply::Silence,
                 false => {
                     let (peer, client) = (context.peer, context.client_id.as_deref());
-                    tracing::debug!(%peer, client, "batches without acknowledgement were refused");
+                    tracing::debug!(%peer, client, "rejected batches sent with acks=0");
                     ProduceReply::Close
                 }
             }
@@ -192,7 +192,7 @@ async fn doubt(shard: &Rc<Shard>, fates: &mut [Option<AppendResult>], placed: &[
             Err(_) => false,
         };
         if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
-            let message = "another broker leads the partition by now";
+            let message = "another broker now leads the partition";
             *fate = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
         }
     }
@@ -319,7 +319,7 @@ impl Plan {
 
     /// Records the request's latency, using the batch that it waited for longest.
     fn account(&self, shard: &Shard, context: &RequestContext, last: SlowestBatch) {
-        let at = usize::try_from(last.place.0).expect("places are few");
+        let at = usize::try_from(last.place.0).expect("the batch index is small");
         let Some(log) = self.placed[at].log else {
             return;
         };
@@ -460,7 +460,7 @@ fn check(
     match header.len.cmp(&records.len()) {
         Ordering::Equal => {}
         Ordering::Less => {
-            let message = "a request has exactly one record batch for a partition";
+            let message = "a request must have exactly one record batch for a partition";
             return refuse(ErrorCode::InvalidRecord, message);
         }
         Ordering::Greater => {
@@ -468,12 +468,12 @@ fn check(
         }
     }
     if header.base_offset != Offset::ZERO {
-        let message = "the base offset of a producer's batch is 0";
+        let message = "the base offset of a producer's batch must be 0";
         return refuse(ErrorCode::InvalidRecord, message);
     }
     records::check_batch_len(header.len, limit)?;
     if header.compression == Compression::Zstd && version < FIRST_WITH_ZSTD {
-        let message = "zstd is for Produce from version 7 on";
+        let message = "zstd requires Produce version 7 or later";
         return refuse(ErrorCode::UnsupportedCompressionType, message);
     }
     Ok((records.clone(), header.compression))

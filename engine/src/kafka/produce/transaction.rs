@@ -32,7 +32,7 @@ pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTran
     };
     if producers.any(|producer| producer != first) {
         let code = ErrorCode::InvalidProducerIdMapping;
-        let message = "the batches of a transaction are of one producer";
+        let message = "the batches of a transaction must be from one producer";
         return Err(Refusal::new(code, message));
     }
     Ok(Some(InTransaction {
