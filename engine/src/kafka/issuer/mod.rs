@@ -101,7 +101,7 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
             }
             Err(error) => {
                 refresh.failed(now());
-                tracing::warn!(url, error, "cannot load the token issuer's keys");
+                tracing::warn!(url, error, "the token issuer's keys cannot be read");
             }
         }
     }
