@@ -24,12 +24,13 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use millrace_model::text::hex;
 use millrace_wire::PeerName;
 
 pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
 pub use over_tcp::TcpIdentity;
-pub(crate) use over_tcp::{Called, is_brokers};
+pub(crate) use over_tcp::{ServerNameCell, is_brokers};
 pub use peers::{PeerFault, PeerFiles, PeerIdentity, proven_peer};
 pub use validity::certificate_ends;
 
@@ -39,7 +40,7 @@ pub struct Fingerprint(pub [u8; 32]);
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex(&self.0))
     }
 }
 
@@ -84,7 +85,7 @@ pub enum TlsError {
     },
     /// The key belongs to a different certificate.
     #[error(
-        "{key} is not the key of the certificate {certificate}: one of the two files was exchanged without the other",
+        "{key} is not the key of the certificate {certificate}: one of the two files was replaced without the other",
         certificate = certificate.display(), key = key.display()
     )]
     Mismatch {
@@ -108,7 +109,7 @@ pub enum TlsError {
     },
     /// The other brokers would reject the certificate.
     #[error(
-        "{path} would be refused by the other brokers, who trust {authority}: {source}; make one with `millctl certs`",
+        "{path} would be refused by the other brokers, which trust {authority}: {source}; make one with `millctl certs`",
         path = path.display(), authority = authority.display()
     )]
     Refused {

@@ -9,6 +9,7 @@ use millrace_kafka::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult, ScramCredentialInfo,
 };
 use millrace_model::ErrorCode;
+use millrace_replication::Refusal;
 use millrace_security::credentials::judge;
 
 use super::{doubles, told};
@@ -48,7 +49,7 @@ pub(in crate::kafka) async fn describe_users(
         let (code, why) = match (doubles.contains(&user), logins.is_empty()) {
             (true, _) => (
                 ErrorCode::DuplicateResource,
-                Some("it stands in the request twice"),
+                Some("it is in the request twice"),
             ),
             (false, true) => (ErrorCode::ResourceNotFound, Some("there is no such user")),
             (false, false) => (ErrorCode::None, None),
@@ -97,5 +98,24 @@ pub(in crate::kafka) async fn alter_users(
     AlterUserScramCredentialsResponse {
         results,
         ..AlterUserScramCredentialsResponse::default()
+    }
+}
+
+/// Builds the response to an unauthorized AlterUserScramCredentials request.
+pub(in crate::kafka) fn deny_alter_users(
+    request: &AlterUserScramCredentialsRequest,
+    refusal: &Refusal,
+) -> AlterUserScramCredentialsResponse {
+    let upserted = request.upsertions.iter().map(|user| &user.name);
+    let deleted = request.deletions.iter().map(|user| &user.name);
+    let users = distinct(upserted.chain(deleted), |name| *name);
+    let result = |user: &String| AlterUserScramCredentialsResult {
+        user: user.clone(),
+        error_code: refusal.code as i16,
+        error_message: Some(refusal.message.clone()),
+    };
+    AlterUserScramCredentialsResponse {
+        results: users.map(result).collect(),
+        ..Default::default()
     }
 }

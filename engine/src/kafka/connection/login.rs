@@ -7,6 +7,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,14 +29,16 @@ use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
 
 use super::frames::{Frame, Frames, ReadEnd, Sender};
-use super::{Break, Connection};
+use super::{Connection, StopReason};
 use crate::audit::Attempt;
 use crate::clock;
 use crate::config::Config;
+use crate::kafka::context::RequestContext;
 use crate::kafka::dispatch::{self, Decoded};
 use crate::kafka::{issuer, logins};
 use crate::metrics::Counter;
 use crate::operations::Protocol;
+use crate::shard::Shard;
 
 /// Time allowed from a client's first byte to the end of its login.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -102,7 +105,7 @@ impl Login {
 
     /// Decides from a request's first bytes whether it is served. `asks` is whether authentication
     /// is required; `has_users` is whether any login is possible.
-    fn admit(&mut self, frame: &[u8], at: Instant, (asks, has_users): (bool, bool)) -> Admission {
+    fn admit(&mut self, frame: &[u8], at: Instant, asks: bool, has_users: bool) -> Admission {
         let [k0, k1, v0, v1, ..] = *frame else {
             // Too short for a request: decoding rejects it.
             return Admission::Serve;
@@ -191,20 +194,24 @@ impl Connection {
                 None => {}
             }
         }
-        login.admit(frame, whole, (asks, has_users))
+        login.admit(frame, whole, asks, has_users)
     }
 
     /// Handles a request that is part of a login or precedes it.
-    pub(super) async fn log_in(&self, admission: Admission, frame: Bytes) -> ControlFlow<Break> {
+    pub(super) async fn log_in(
+        &self,
+        admission: Admission,
+        frame: Bytes,
+    ) -> ControlFlow<StopReason> {
         if let Admission::Close(why) = admission {
             let peer = self.socket.peer();
-            tracing::debug!(%peer, ?why, "a Kafka connection is closed before a login");
+            tracing::debug!(%peer, ?why, "closed a Kafka connection before authentication");
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
-            return ControlFlow::Break(Break::Close);
+            return ControlFlow::Break(StopReason::Close);
         }
         let (header, request) = match dispatch::decode(frame) {
             Decoded::Request(header, request) => (header, request),
-            _ => return ControlFlow::Break(Break::Close),
+            _ => return ControlFlow::Break(StopReason::Close),
         };
         let (response, closes) = match request {
             Request::SaslHandshake(request) => {
@@ -218,12 +225,12 @@ impl Connection {
                     (authenticate_response(answer).into(), closes)
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a login cannot be judged");
-                    return ControlFlow::Break(Break::Close);
+                    tracing::error!(%error, "cannot process an authentication request");
+                    return ControlFlow::Break(StopReason::Close);
                 }
             },
             // No other request is allowed during a SASL exchange.
-            _ => return ControlFlow::Break(Break::Close),
+            _ => return ControlFlow::Break(StopReason::Close),
         };
         self.arrivals.note();
         self.answer_at_once(header.version, header.correlation_id, &response)?;
@@ -232,7 +239,7 @@ impl Connection {
                 // Some clients, including kafka-python, drop a response that arrives together with
                 // the close.
                 sleep(logins::REFUSAL_DELAY).await;
-                ControlFlow::Break(Break::Leave)
+                ControlFlow::Break(StopReason::Leave)
             }
             false => ControlFlow::Continue(()),
         }
@@ -324,7 +331,7 @@ fn user_of(certificate: &[u8], config: &Config) -> Result<Principal, String> {
     subject.and_then(|subject| {
         let mapping = PrincipalMapping::parse(rules).map_err(|error| error.to_string())?;
         let user = mapping.principal(&subject);
-        user.ok_or_else(|| format!("no rule for names of certificates is for `{subject}`"))
+        user.ok_or_else(|| format!("no rule in ssl.principal.mapping.rules matches `{subject}`"))
     })
 }
 
@@ -347,7 +354,11 @@ fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse
 
 /// Returns the response to an unexpected SaslHandshake: no login is required, or it is already
 /// complete.
-pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
+pub(in crate::kafka) async fn handshake_out_of_turn(
+    _: &Rc<Shard>,
+    _: &RequestContext,
+    _: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
     SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
         mechanisms: Vec::new(),
@@ -355,10 +366,14 @@ pub(in crate::kafka) fn handshake_out_of_turn() -> SaslHandshakeResponse {
 }
 
 /// Returns the response to an unexpected SaslAuthenticate.
-pub(in crate::kafka) fn authentication_out_of_turn() -> SaslAuthenticateResponse {
+pub(in crate::kafka) async fn authentication_out_of_turn(
+    _: &Rc<Shard>,
+    _: &RequestContext,
+    _: SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState as i16,
-        error_message: Some("nobody is asked to log in here, or the client has".to_owned()),
+        error_message: Some("authentication is not required or is already complete".to_owned()),
         ..SaslAuthenticateResponse::default()
     }
 }
