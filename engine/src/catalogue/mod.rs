@@ -10,7 +10,7 @@
 //! - AlterConfigs, which rejects the same values as Kafka ([`Row::canonical`]).
 //!
 //! Names, types, defaults and ranges are Kafka's. Where Millrace has a different default, the
-//! configuration defines it.
+//! configuration defines it. Topic settings are derived from [`millrace_model::TOPIC_SETTINGS`].
 
 mod brokers;
 mod client_metrics;
@@ -28,7 +28,7 @@ pub fn broker(name: &str) -> Option<Setting> {
 
 /// Returns all broker settings.
 pub fn brokers() -> impl Iterator<Item = Setting> {
-    of(brokers::FAMILIES)
+    of(brokers::FAMILIES).chain(topics::BROKER_DEFAULTS.iter().flat_map(settings_of))
 }
 
 /// Looks up a topic setting by name.
@@ -53,7 +53,7 @@ pub fn group(name: &str) -> Option<Setting> {
 
 /// Returns all topic settings, including those specific to Millrace.
 pub fn topics() -> impl Iterator<Item = Setting> {
-    of(&[topics::FAMILIES])
+    topics::SETTINGS.iter().flat_map(settings_of)
 }
 
 /// Returns all per-group settings.
@@ -85,7 +85,11 @@ impl Setting {
 
 fn of(files: &'static [&'static [Family]]) -> impl Iterator<Item = Setting> {
     let families = files.iter().flat_map(|families| families.iter());
-    families.flat_map(|family| family.rows.iter().map(move |row| Setting { row, family }))
+    families.flat_map(settings_of)
+}
+
+fn settings_of(family: &'static Family) -> impl Iterator<Item = Setting> {
+    family.rows.iter().map(move |row| Setting { row, family })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ impl Setting {
         let help = match (self.row.help, self.row.heeded_as) {
             ("", Some((key, Unit::Same))) => format!("Here: {key}. {}", help_of(key)),
             ("", Some((key, unit))) => format!("The same as {key}, in {}.", unit.name()),
-            ("", None) if self.family.help.is_empty() => help_of(self.row.name).to_owned(),
+            ("", None) if self.uses_key_help() => help_of(self.row.name).to_owned(),
             ("", None) => self.family.help.to_owned(),
             (help, _) => help.to_owned(),
         };
@@ -19,6 +19,13 @@ impl Setting {
             Some(why) => format!("{help} Kept without effect: {why}."),
             None => help,
         }
+    }
+
+    /// Returns whether this is an implemented broker setting that is also a configuration key.
+    fn uses_key_help(&self) -> bool {
+        // A topic setting can have the same name as the key that provides its default.
+        let is_of_topics = !self.row.defaults_from.is_empty();
+        !is_of_topics && self.without_effect().is_none() && !help_of(self.row.name).is_empty()
     }
 }
 

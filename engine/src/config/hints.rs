@@ -26,7 +26,7 @@ pub(crate) fn closest_key(written: &str) -> Option<&'static str> {
     let written = written.to_lowercase().replace(['_', '-'], ".");
     // For a topic setting, suggest the broker key that provides its default.
     if let Some(key) = topic_default_of(&written) {
-        return Some(key);
+        return Some(key.name);
     }
     let known = known_words();
     let distances = KEYS

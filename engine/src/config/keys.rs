@@ -1,6 +1,8 @@
-//! The table of configuration keys. Each row has a field, a type, a key, a default as text and a
-//! help text. The `Config` struct, the flags, the printed configuration and the errors are
-//! generated from it.
+//! The table of configuration keys. Each row has a field, a type, a key, a default as text, an
+//! update mode and a help text. The `Config` struct, the flags, the printed configuration, the
+//! errors and the reference page are generated from it.
+//!
+//! A key provides the default of the topic setting that names it as its broker setting.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +10,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use millrace_groups::MigrationPolicy;
-use millrace_model::{ClusterId, SettingError, TopicSettings};
+use millrace_model::{ClusterId, SettingDefinition, SettingError, TopicSettings};
 use millrace_replication::Override;
 
 use super::addresses::{Advertised, Listener};
@@ -34,10 +36,24 @@ pub struct Key {
     pub default: &'static str,
     /// The help text.
     pub help: &'static str,
+    /// When a changed value takes effect.
+    pub update: UpdateMode,
+    /// Formats the key's value in a configuration.
+    value: fn(&Config) -> String,
+}
+
+/// When a changed value of a key takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateMode {
+    /// When the configuration is reloaded. The value is read on each use or pushed to its users.
+    Live,
+    /// After a restart. The value determines what is bound, opened, announced to other brokers or
+    /// allocated at startup.
+    Restart,
 }
 
 macro_rules! settings {
-    ($($(#[doc = $doc:literal])+ $field:ident: $type:ty = $name:literal, $default:literal;)*) => {
+    ($($(#[doc = $doc:literal])+ $field:ident: $type:ty = $name:literal, $default:literal, $update:ident;)*) => {
         /// The effective configuration. Each setting field corresponds to a [`Key`] in [`KEYS`].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Config {
@@ -51,7 +67,13 @@ macro_rules! settings {
 
         /// All keys, in the order in which they are printed.
         pub const KEYS: &[Key] = &[
-            $(Key { name: $name, default: $default, help: concat!($($doc),+) },)*
+            $(Key {
+                name: $name,
+                default: $default,
+                help: concat!($($doc),+),
+                update: UpdateMode::$update,
+                value: |config| config.$field.text(),
+            },)*
         ];
 
         impl Config {
@@ -66,6 +88,20 @@ macro_rules! settings {
                     settings_of_kafka: layer.settings_of_kafka(),
                     budgets: Budgets::default(),
                 })
+            }
+
+            /// Returns this configuration with the values of `next` for the keys that are
+            /// [`UpdateMode::Live`] and for the Kafka-only settings.
+            pub(super) fn with_live_settings_of(&self, next: &Self) -> Self {
+                let source = |update: UpdateMode| match update {
+                    UpdateMode::Live => next,
+                    UpdateMode::Restart => self,
+                };
+                Self {
+                    $($field: Clone::clone(&source(UpdateMode::$update).$field),)*
+                    settings_of_kafka: next.settings_of_kafka.clone(),
+                    ..self.clone()
+                }
             }
 
             /// Returns every key with its effective value, formatted as Kafka tools show it.
@@ -95,72 +131,19 @@ pub struct Entry {
     pub help: &'static str,
 }
 
-/// Pairs of a broker key and the topic setting whose default it provides.
-pub(super) const TOPIC_DEFAULTS: [(&str, &str); 18] = [
-    ("log.retention.ms", "retention.ms"),
-    ("log.retention.bytes", "retention.bytes"),
-    ("log.segment.bytes", "segment.bytes"),
-    ("log.roll.ms", "segment.ms"),
-    ("message.max.bytes", "max.message.bytes"),
-    ("log.message.timestamp.type", "message.timestamp.type"),
-    (
-        "log.message.timestamp.before.max.ms",
-        "message.timestamp.before.max.ms",
-    ),
-    (
-        "log.message.timestamp.after.max.ms",
-        "message.timestamp.after.max.ms",
-    ),
-    ("min.insync.replicas", "min.insync.replicas"),
-    (
-        "unclean.leader.election.enable",
-        "unclean.leader.election.enable",
-    ),
-    ("log.write.caching", "write.caching"),
-    ("log.flush.interval.ms", "flush.ms"),
-    ("log.flush.interval.bytes", "flush.bytes"),
-    ("log.cleanup.policy", "cleanup.policy"),
-    (
-        "log.cleaner.min.cleanable.ratio",
-        "min.cleanable.dirty.ratio",
-    ),
-    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
-    ("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms"),
-    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
-];
+/// Returns each key that provides a topic default, with the name of the topic setting.
+pub(super) fn topic_default_keys() -> impl Iterator<Item = (&'static Key, &'static str)> {
+    let keys = KEYS.iter();
+    keys.filter_map(|key| Some((key, SettingDefinition::with_broker_name(key.name)?.name)))
+}
 
-/// Returns the broker key that provides the default of a topic setting.
-pub(crate) fn topic_default_of(setting: &str) -> Option<&'static str> {
-    let mut rows = TOPIC_DEFAULTS.iter();
-    rows.find_map(|(key, name)| (*name == setting).then_some(*key))
+/// Returns the key that provides the default of a topic setting.
+pub(super) fn topic_default_of(setting: &str) -> Option<&'static Key> {
+    let name = SettingDefinition::find(setting)?.broker_name()?;
+    KEYS.iter().find(|key| key.name == name)
 }
 
 impl Config {
-    /// Returns the value of a key in [`TOPIC_DEFAULTS`], formatted for the topic setting.
-    fn topic_default(&self, key: &str) -> String {
-        match key {
-            "log.retention.ms" => self.log_retention.text(),
-            "log.retention.bytes" => self.log_retention_bytes.text(),
-            "log.segment.bytes" => self.log_segment_bytes.0.to_string(),
-            "log.roll.ms" => self.log_roll.text(),
-            "message.max.bytes" => self.message_max_bytes.0.to_string(),
-            "log.message.timestamp.type" => self.log_message_timestamp_type.clone(),
-            "log.message.timestamp.before.max.ms" => self.log_message_timestamp_before_max.text(),
-            "log.message.timestamp.after.max.ms" => self.log_message_timestamp_after_max.text(),
-            "min.insync.replicas" => self.min_insync_replicas.to_string(),
-            "unclean.leader.election.enable" => self.unclean_leader_election.to_string(),
-            "log.write.caching" => self.log_write_caching.to_string(),
-            "log.flush.interval.ms" => self.log_flush_interval.text(),
-            "log.flush.interval.bytes" => self.log_flush_bytes.0.to_string(),
-            "log.cleanup.policy" => self.log_cleanup_policy.clone(),
-            "log.cleaner.min.cleanable.ratio" => self.log_cleaner_ratio.clone(),
-            "log.cleaner.min.compaction.lag.ms" => self.log_cleaner_min_lag.text(),
-            "log.cleaner.max.compaction.lag.ms" => self.log_cleaner_max_lag.text(),
-            "log.cleaner.delete.retention.ms" => self.log_cleaner_delete_retention.text(),
-            _ => unreachable!("each row of TOPIC_DEFAULTS has an arm; a test sets them all"),
-        }
-    }
-
     /// Returns the topic defaults that affect decisions in the cluster metadata.
     pub(crate) fn defaults_of_the_metadata(&self) -> Vec<Override> {
         let acts_on = [
@@ -168,13 +151,14 @@ impl Config {
             "unclean.leader.election.enable",
             "write.caching",
         ];
-        let defaults = TOPIC_DEFAULTS.into_iter();
-        let defaults = defaults.filter(|(_, setting)| acts_on.contains(setting));
-        let default = |(key, setting): (&str, &str)| Override {
-            name: setting.to_owned(),
-            value: self.topic_default(key),
+        let default = |setting: &str| {
+            let key = topic_default_of(setting).expect("these topic settings have a key");
+            Override {
+                name: setting.to_owned(),
+                value: (key.value)(self),
+            }
         };
-        defaults.map(default).collect()
+        acts_on.into_iter().map(default).collect()
     }
 
     /// Returns the settings of a topic that has no overrides.
@@ -186,10 +170,10 @@ impl Config {
         &self,
     ) -> Result<TopicSettings, (&'static str, SettingError)> {
         let mut settings = TopicSettings::default();
-        for (key, setting) in TOPIC_DEFAULTS {
+        for (key, setting) in topic_default_keys() {
             settings
-                .set(setting, &self.topic_default(key))
-                .map_err(|error| (key, error))?;
+                .set(setting, &(key.value)(self))
+                .map_err(|error| (key.name, error))?;
         }
         Ok(settings)
     }
@@ -204,289 +188,289 @@ impl Config {
 
 settings! {
     /// Directory in which the broker stores all its data.
-    data_dir: PathBuf = "data.dir", "./data";
+    data_dir: PathBuf = "data.dir", "./data", Restart;
     /// Listen address of the native protocol (QUIC over UDP). 0.0.0.0 listens on all IPv4 and IPv6
     /// addresses. Port 0 selects a free port.
-    quic: SocketAddr = "quic", "0.0.0.0:9644";
+    quic: SocketAddr = "quic", "0.0.0.0:9644", Restart;
     /// Listen address of the Kafka protocol (TCP), or none. 0.0.0.0 listens on all IPv4 and IPv6
     /// addresses. Port 0 selects a free port.
-    kafka: Listener = "kafka", "0.0.0.0:9092";
+    kafka: Listener = "kafka", "0.0.0.0:9092", Restart;
     /// Host and port advertised to Kafka clients, or none to advertise the address that each client
     /// connected to.
-    advertised_listeners: Advertised = "advertised.listeners", "none";
+    advertised_listeners: Advertised = "advertised.listeners", "none", Restart;
     /// HTTP listen address for the console, metrics and health checks, or none. The default is
     /// localhost because HTTP is not encrypted.
-    http: Listener = "http", "127.0.0.1:9645";
+    http: Listener = "http", "127.0.0.1:9645", Restart;
     /// Comma-separated host names that browsers use to reach the console, for example
     /// console.example.com behind a proxy. IP addresses and localhost are always allowed.
-    http_hosts: Hosts = "console.hosts", "none";
+    http_hosts: Hosts = "console.hosts", "none", Live;
     /// Number of shards, one per core: 1 to 255, or all for as many as the process's CPU set, CPU
     /// quota and memory limit allow.
-    cores: Cores = "cores", "all";
+    cores: Cores = "cores", "all", Restart;
     /// The ID of this broker.
-    node_id: u32 = "node.id", "0";
+    node_id: u32 = "node.id", "0", Restart;
 
     /// Initial voters of the metadata quorum, with their QUIC addresses:
     /// 1@host:9644,2@host:9644,3@host:9644. A broker that joins later can list any brokers of the
     /// cluster. Use none for a standalone broker.
-    controller_quorum_voters: Voters = "controller.quorum.voters", "none";
+    controller_quorum_voters: Voters = "controller.quorum.voters", "none", Restart;
     /// Target number of voters in the metadata quorum: an odd number, which the cluster maintains
     /// as brokers are added and decommissioned, or 0 to manage the voters manually.
-    controller_quorum_voter_target: VoterTarget = "controller.quorum.voter.target", "3";
+    controller_quorum_voter_target: VoterTarget = "controller.quorum.voter.target", "3", Live;
     /// Time after which an unresponsive voter is replaced by another broker, if one is available. 0
     /// disables replacement.
-    controller_quorum_voter_replace: Period = "controller.quorum.voter.replace.ms", "300000";
+    controller_quorum_voter_replace: Period = "controller.quorum.voter.replace.ms", "300000", Live;
     /// The cluster ID, as 32 hexadecimal digits. Use none for a standalone broker, which generates
     /// its own.
-    cluster_id: Option<ClusterId> = "cluster.id", "none";
+    cluster_id: Option<ClusterId> = "cluster.id", "none", Restart;
     /// Host and port advertised to other brokers and native clients. With none, the broker uses its
     /// entry in controller.quorum.voters, or else its listen address.
-    advertised_quic: Advertised = "advertised.quic", "none";
-    /// Rack that this broker stands in, or none. The replicas of a partition are spread across
+    advertised_quic: Advertised = "advertised.quic", "none", Restart;
+    /// Rack of this broker, or none. The replicas of a partition are spread across
     /// racks, and consumers can fetch from their own rack.
-    broker_rack: Rack = "broker.rack", "none";
+    broker_rack: Rack = "broker.rack", "none", Restart;
     /// Replica that serves consumers that specify a rack: `rack` (an in-sync replica in the same
     /// rack) or `leader`. Kafka's class names are also accepted.
-    replica_selector: ReplicaSelector = "replica.selector.class", "rack";
+    replica_selector: ReplicaSelector = "replica.selector.class", "rack", Live;
     /// Time without a heartbeat after which the controller fences a broker and moves the leadership
     /// of its partitions to other brokers.
-    broker_session_timeout: Period = "broker.session.timeout.ms", "900";
+    broker_session_timeout: Period = "broker.session.timeout.ms", "900", Restart;
     /// Interval between a broker's heartbeats to the controller. At most half of
     /// broker.session.timeout.ms.
-    broker_heartbeat_interval: Period = "broker.heartbeat.interval.ms", "200";
+    broker_heartbeat_interval: Period = "broker.heartbeat.interval.ms", "200", Restart;
     /// Time after which a broker with an expired lease that cannot reach a majority of the voters
     /// disconnects its clients, so that they use other brokers. With -1 it keeps serving them.
-    broker_isolation_timeout: Unlimited<Period> = "broker.isolation.timeout.ms", "1s";
+    broker_isolation_timeout: Unlimited<Period> = "broker.isolation.timeout.ms", "1s", Live;
 
     /// Maximum bytes of produced data that a shard buffers before it stops reading from producers.
     /// A shard buffers up to the same amount again for the replicas that it follows. The default is
     /// lowered to fit the memory limit.
-    shard_memory_bytes: ByteSize = "shard.memory.bytes", "128MiB";
+    shard_memory_bytes: ByteSize = "shard.memory.bytes", "128MiB", Restart;
     /// Size of each shard's cache for reads of older data, or auto for 32 MiB (less under a low
     /// memory limit) plus a share of reader.memory.bytes.
-    shard_cache_bytes: MemorySize = "shard.cache.bytes", "auto";
+    shard_cache_bytes: MemorySize = "shard.cache.bytes", "auto", Restart;
     /// Size of each shard's cache of recent writes, which serves consumers at the end of the log,
     /// or auto for 32 MiB (less under a low memory limit) plus a share of reader.memory.bytes.
-    shard_tail_bytes: MemorySize = "shard.tail.bytes", "auto";
+    shard_tail_bytes: MemorySize = "shard.tail.bytes", "auto", Restart;
     /// Additional free memory that the broker may use to cache recently written and read data, and
     /// that it releases when other processes need it: 0 to disable, a maximum size, or auto for up
     /// to half of the free memory of the host or container.
-    reader_memory_bytes: MemorySize = "reader.memory.bytes", "auto";
+    reader_memory_bytes: MemorySize = "reader.memory.bytes", "auto", Restart;
     /// Maximum number of segment files that each shard keeps open.
-    shard_open_files: NonZeroU32 = "shard.open.files", "2048";
+    shard_open_files: NonZeroU32 = "shard.open.files", "2048", Restart;
     /// Bytes of deleted segment files that each shard keeps for reuse, because overwriting a file
     /// is cheaper than growing a new one.
-    shard_recycle_bytes: ByteSize = "shard.recycle.bytes", "2GiB";
+    shard_recycle_bytes: ByteSize = "shard.recycle.bytes", "2GiB", Restart;
     /// Whether each shard is pinned to its own core. Set it to false if the host is shared with
     /// other brokers or workloads. The default is false if a CPU quota or the memory limit leaves
     /// cores unused.
-    shard_pinned: bool = "shard.pinned", "true";
+    shard_pinned: bool = "shard.pinned", "true", Restart;
     /// Time that an active shard polls for work before it sleeps, or up to four times as long for
     /// events that usually arrive soon. An idle shard always sleeps.
-    shard_spin: Period = "shard.spin", "0s";
+    shard_spin: Period = "shard.spin", "0s", Restart;
     /// Time after which a task that blocks its shard is logged by name. 0 disables the check.
-    shard_stall: Period = "shard.stall.ms", "500";
+    shard_stall: Period = "shard.stall.ms", "500", Restart;
     /// I/O backend: uring (io_uring), portable (epoll and threads, which uses more CPU), or auto
     /// for io_uring if the host or container allows it.
-    io: Io = "io", "auto";
+    io: Io = "io", "auto", Restart;
     /// How files are written: direct (O_DIRECT), or buffered (through the page cache, for
     /// development on file systems without O_DIRECT).
-    disk_mode: DiskMode = "disk.mode", "direct";
+    disk_mode: DiskMode = "disk.mode", "direct", Restart;
     /// Whether small batches of many partitions are made durable by one write to a shared journal
     /// and written to their logs later: auto (when the device is short of IOPS), on, or off. Each
     /// shard allocates 64 MiB of disk for its journal on first use.
-    journal: JournalUse = "journal", "auto";
+    journal: JournalUse = "journal", "auto", Restart;
 
     /// Maximum number of connections to the broker. Further connections are rejected. The default
     /// is lowered to fit a container's memory limit.
-    max_connections: NonZeroU32 = "max.connections", "10000";
+    max_connections: NonZeroU32 = "max.connections", "10000", Live;
     /// Idle time after which a connection is closed. QUIC connections are closed after at most 60s,
     /// because native clients send keep-alives.
-    connections_max_idle: Period = "connections.max.idle.ms", "10m";
+    connections_max_idle: Period = "connections.max.idle.ms", "10m", Live;
     /// Maximum size of a Kafka request. A connection that announces a larger request is closed. The
     /// default is lowered to fit the memory limit.
-    socket_request_max_bytes: ByteSize = "socket.request.max.bytes", "100MiB";
+    socket_request_max_bytes: ByteSize = "socket.request.max.bytes", "100MiB", Live;
     /// Maximum time that a clean shutdown waits for requests in flight.
-    shutdown_timeout: Period = "shutdown.timeout.ms", "10s";
+    shutdown_timeout: Period = "shutdown.timeout.ms", "10s", Live;
     /// PEM file of the certificate chain, or none to generate a self-signed certificate on first
     /// start.
-    tls_certificate: OptionalPath = "tls.certificate.file", "none";
+    tls_certificate: OptionalPath = "tls.certificate.file", "none", Live;
     /// PEM file of the certificate's private key.
-    tls_key: OptionalPath = "tls.key.file", "none";
+    tls_key: OptionalPath = "tls.key.file", "none", Live;
     /// PEM file of the CA that signs the certificates with which a cluster's brokers authenticate
     /// each other.
-    tls_ca: OptionalPath = "tls.ca.file", "none";
+    tls_ca: OptionalPath = "tls.ca.file", "none", Live;
 
     /// PEM file of the CA that verifies client certificates on the Kafka listener, or none to not
     /// use client certificates.
-    tls_client_ca: OptionalPath = "tls.client.ca.file", "none";
+    tls_client_ca: OptionalPath = "tls.client.ca.file", "none", Live;
     /// Authentication mode: auto (required once the cluster has its first user), required (always
     /// required), optional (not required, but access rules apply to all clients), or open (not
     /// required, and access rules do not apply).
-    security: Security = "security", "auto";
+    security: Security = "security", "auto", Live;
     /// File with the name:password of a user with full access, who is created when a cluster
     /// without users starts, or none.
-    bootstrap_user: OptionalPath = "bootstrap.user.file", "none";
+    bootstrap_user: OptionalPath = "bootstrap.user.file", "none", Restart;
     /// Semicolon-separated users that are exempt from access rules, for example
     /// User:alice;User:bob, or none.
-    super_users: SuperUsers = "super.users", "none";
+    super_users: SuperUsers = "super.users", "none", Live;
     /// Whether all users may access resources that no access rule matches.
-    allow_everyone: bool = "allow.everyone.if.no.acl.found", "false";
+    allow_everyone: bool = "allow.everyone.if.no.acl.found", "false", Live;
     /// File to which logins, denied operations and changes are written as JSON lines, or none.
     /// SIGHUP reopens it.
-    audit_file: OptionalPath = "audit.file", "none";
+    audit_file: OptionalPath = "audit.file", "none", Live;
     /// URL of an OpenTelemetry collector that receives metrics and the slowest batches over HTTP,
     /// for example http://localhost:4318, or none.
-    otlp_endpoint: OptionalUrl = "otlp.endpoint", "none";
+    otlp_endpoint: OptionalUrl = "otlp.endpoint", "none", Restart;
     /// Interval between exports to the OpenTelemetry collector.
-    otlp_interval: Period = "otlp.interval.ms", "15s";
+    otlp_interval: Period = "otlp.interval.ms", "15s", Restart;
 
     /// Default number of partitions of a new topic.
-    num_partitions: NonZeroU32 = "num.partitions", "1";
+    num_partitions: NonZeroU32 = "num.partitions", "1", Live;
     /// Default replication factor of a new topic.
-    default_replication_factor: NonZeroU32 = "default.replication.factor", "1";
+    default_replication_factor: NonZeroU32 = "default.replication.factor", "1", Live;
     /// Whether a topic is created automatically when a Kafka client requests one that does not
     /// exist.
-    auto_create_topics: bool = "auto.create.topics.enable", "true";
+    auto_create_topics: bool = "auto.create.topics.enable", "true", Live;
     /// Default of retention.ms: the age at which segments are deleted, or -1 for no limit.
-    log_retention: Unlimited<Age> = "log.retention.ms", "7d";
+    log_retention: Unlimited<Age> = "log.retention.ms", "7d", Live;
     /// Default of retention.bytes: the partition size above which the oldest segments are deleted,
     /// or -1 for no limit.
-    log_retention_bytes: Unlimited<ByteSize> = "log.retention.bytes", "-1";
+    log_retention_bytes: Unlimited<ByteSize> = "log.retention.bytes", "-1", Live;
     /// Default of segment.bytes: the size at which a new segment is started.
-    log_segment_bytes: ByteSize = "log.segment.bytes", "128MiB";
+    log_segment_bytes: ByteSize = "log.segment.bytes", "128MiB", Live;
     /// Default of segment.ms: the age at which a new segment is started.
-    log_roll: Age = "log.roll.ms", "7d";
+    log_roll: Age = "log.roll.ms", "7d", Live;
     /// Default of max.message.bytes: the maximum size of a record batch.
-    message_max_bytes: ByteSize = "message.max.bytes", "1048588";
+    message_max_bytes: ByteSize = "message.max.bytes", "1048588", Live;
     /// Default of message.timestamp.type: CreateTime (set by the producer) or LogAppendTime (set by
     /// the broker).
-    log_message_timestamp_type: String = "log.message.timestamp.type", "CreateTime";
+    log_message_timestamp_type: String = "log.message.timestamp.type", "CreateTime", Live;
     /// Default of message.timestamp.before.max.ms: how far a record's timestamp may be behind the
     /// broker's clock.
-    log_message_timestamp_before_max: Age = "log.message.timestamp.before.max.ms", "9223372036854775807";
+    log_message_timestamp_before_max: Age = "log.message.timestamp.before.max.ms", "9223372036854775807", Live;
     /// Default of message.timestamp.after.max.ms: how far a record's timestamp may be ahead of the
     /// broker's clock.
-    log_message_timestamp_after_max: Age = "log.message.timestamp.after.max.ms", "1h";
+    log_message_timestamp_after_max: Age = "log.message.timestamp.after.max.ms", "1h", Live;
     /// Default of min.insync.replicas: the minimum number of in-sync replicas for a write with
     /// acks=all. A cluster uses the value of the broker that leads the metadata quorum.
-    min_insync_replicas: u32 = "min.insync.replicas", "1";
+    min_insync_replicas: u32 = "min.insync.replicas", "1", Live;
     /// Default of write.caching: whether writes are acknowledged from memory, before they are on
     /// disk.
-    log_write_caching: bool = "log.write.caching", "false";
+    log_write_caching: bool = "log.write.caching", "false", Live;
     /// Default of flush.ms: with write.caching, the maximum time before acknowledged data is
     /// flushed to disk.
-    log_flush_interval: Age = "log.flush.interval.ms", "100";
+    log_flush_interval: Age = "log.flush.interval.ms", "100", Live;
     /// Default of flush.bytes: with write.caching, the maximum amount of acknowledged data that is
     /// not yet flushed to disk.
-    log_flush_bytes: ByteSize = "log.flush.interval.bytes", "256KiB";
+    log_flush_bytes: ByteSize = "log.flush.interval.bytes", "256KiB", Live;
     /// Interval at which each shard checks for segments to delete under the retention settings.
-    log_retention_check: Period = "log.retention.check.interval.ms", "5m";
+    log_retention_check: Period = "log.retention.check.interval.ms", "5m", Live;
 
     /// Default of cleanup.policy: delete (old segments are deleted), compact (the latest record of
     /// each key is kept), or compact,delete.
-    log_cleanup_policy: String = "log.cleanup.policy", "delete";
+    log_cleanup_policy: String = "log.cleanup.policy", "delete", Live;
     /// Whether log compaction runs. Without it, compacted topics grow without limit.
-    log_cleaner: bool = "log.cleaner.enable", "true";
+    log_cleaner: bool = "log.cleaner.enable", "true", Restart;
     /// Memory for tracking keys during compaction, divided evenly among the shards. Each key takes
     /// 24 bytes. A log whose keys do not fit is compacted in several passes. The default is lowered
     /// to fit the memory limit.
-    log_cleaner_buffer: ByteSize = "log.cleaner.dedupe.buffer.size", "128MiB";
+    log_cleaner_buffer: ByteSize = "log.cleaner.dedupe.buffer.size", "128MiB", Live;
     /// Default of min.cleanable.dirty.ratio: compaction starts when this fraction of a log has not
     /// been compacted.
-    log_cleaner_ratio: String = "log.cleaner.min.cleanable.ratio", "0.5";
+    log_cleaner_ratio: String = "log.cleaner.min.cleanable.ratio", "0.5", Live;
     /// Default of min.compaction.lag.ms: the minimum age of a record before it can be compacted.
-    log_cleaner_min_lag: Age = "log.cleaner.min.compaction.lag.ms", "0";
+    log_cleaner_min_lag: Age = "log.cleaner.min.compaction.lag.ms", "0", Live;
     /// Default of max.compaction.lag.ms: the maximum time that a record remains uncompacted.
-    log_cleaner_max_lag: Age = "log.cleaner.max.compaction.lag.ms", "9223372036854775807";
+    log_cleaner_max_lag: Age = "log.cleaner.max.compaction.lag.ms", "9223372036854775807", Live;
     /// Default of delete.retention.ms: how long a tombstone (a record without a value, which
     /// deletes its key) is kept after it is first compacted.
-    log_cleaner_delete_retention: Age = "log.cleaner.delete.retention.ms", "1d";
+    log_cleaner_delete_retention: Age = "log.cleaner.delete.retention.ms", "1d", Live;
 
     /// Time after which a follower that has not caught up with its leader is removed from the
     /// in-sync replicas.
-    replica_lag_time_max: Period = "replica.lag.time.max.ms", "30s";
+    replica_lag_time_max: Period = "replica.lag.time.max.ms", "30s", Restart;
     /// Time after which a follower that is disconnected from its leader and is missing a record is
     /// removed from the in-sync replicas, provided that at least min.insync.replicas remain.
-    replica_disconnect_timeout: Period = "replica.disconnect.timeout.ms", "1s";
+    replica_disconnect_timeout: Period = "replica.disconnect.timeout.ms", "1s", Restart;
     /// Default of unclean.leader.election.enable: whether an out-of-sync replica may become leader
     /// as a last resort, which loses the records that it does not have. A cluster uses the value of
     /// the broker that leads the metadata quorum.
-    unclean_leader_election: bool = "unclean.leader.election.enable", "false";
+    unclean_leader_election: bool = "unclean.leader.election.enable", "false", Live;
     /// Maximum bytes per second sent to replicas that are far behind, or -1 for no limit.
-    replica_catch_up_bytes: Unlimited<ByteSize> = "replica.catch.up.bytes.per.second", "-1";
+    replica_catch_up_bytes: Unlimited<ByteSize> = "replica.catch.up.bytes.per.second", "-1", Live;
     /// Maximum factor by which replicas that are catching up may increase the 99th percentile disk
     /// latency of produced batches, or -1 for no limit. Catch-up traffic is throttled to stay
     /// within it.
-    replica_catch_up_slowdown: Unlimited<NonZeroU32> = "replica.catch.up.max.slowdown", "2";
+    replica_catch_up_slowdown: Unlimited<NonZeroU32> = "replica.catch.up.max.slowdown", "2", Live;
     /// Whether leadership automatically returns to the preferred replica, which keeps brokers
     /// balanced.
-    auto_leader_rebalance: bool = "auto.leader.rebalance.enable", "true";
+    auto_leader_rebalance: bool = "auto.leader.rebalance.enable", "true", Live;
     /// Whether replicas are automatically moved to brokers that hold much less than their share,
     /// such as newly added brokers.
-    auto_replica_rebalance: bool = "auto.replica.rebalance.enable", "true";
+    auto_replica_rebalance: bool = "auto.replica.rebalance.enable", "true", Live;
 
     /// Replication factor with which the consumer offsets topic is created, capped at the number of
     /// brokers.
-    offsets_topic_replication_factor: NonZeroU32 = "offsets.topic.replication.factor", "3";
+    offsets_topic_replication_factor: NonZeroU32 = "offsets.topic.replication.factor", "3", Live;
     /// Number of partitions with which the consumer offsets topic is created. Each partition has
     /// its own group coordinator.
-    offsets_topic_num_partitions: NonZeroU32 = "offsets.topic.num.partitions", "50";
+    offsets_topic_num_partitions: NonZeroU32 = "offsets.topic.num.partitions", "50", Live;
     /// Segment size of the consumer offsets topic. It is small because the topic is read when
     /// groups are loaded.
-    offsets_topic_segment_bytes: ByteSize = "offsets.topic.segment.bytes", "16MiB";
+    offsets_topic_segment_bytes: ByteSize = "offsets.topic.segment.bytes", "16MiB", Live;
     /// Replication factor with which the transaction state topic is created, capped at the number
     /// of brokers.
-    transaction_state_log_replication_factor: NonZeroU32 = "transaction.state.log.replication.factor", "3";
+    transaction_state_log_replication_factor: NonZeroU32 = "transaction.state.log.replication.factor", "3", Live;
     /// Number of partitions with which the transaction state topic is created. Each partition has
     /// its own transaction coordinator.
-    transaction_state_log_num_partitions: NonZeroU32 = "transaction.state.log.num.partitions", "50";
+    transaction_state_log_num_partitions: NonZeroU32 = "transaction.state.log.num.partitions", "50", Live;
     /// Segment size of the transaction state topic. It is small because the topic is read when
     /// transactions are loaded.
-    transaction_state_log_segment_bytes: ByteSize = "transaction.state.log.segment.bytes", "16MiB";
+    transaction_state_log_segment_bytes: ByteSize = "transaction.state.log.segment.bytes", "16MiB", Live;
     /// Maximum transaction timeout that a producer may request.
-    transaction_max_timeout: Period = "transaction.max.timeout.ms", "15m";
+    transaction_max_timeout: Period = "transaction.max.timeout.ms", "15m", Live;
     /// Maximum time that a request to add a partition to a transaction, or to reinitialize a
     /// producer, waits for the previous transaction to complete. With 0, the request is rejected
     /// immediately and the client retries.
-    add_partitions_to_txn_retry_backoff_max: Period = "add.partitions.to.txn.retry.backoff.max.ms", "100";
+    add_partitions_to_txn_retry_backoff_max: Period = "add.partitions.to.txn.retry.backoff.max.ms", "100", Live;
     /// Time for which a partition keeps an idempotent producer's state after its last batch, in
     /// order to detect retries.
-    producer_id_expiration: Period = "producer.id.expiration.ms", "1d";
+    producer_id_expiration: Period = "producer.id.expiration.ms", "1d", Live;
     /// Time after which an unused transactional ID expires.
-    transactional_id_expiration: Period = "transactional.id.expiration.ms", "7d";
+    transactional_id_expiration: Period = "transactional.id.expiration.ms", "7d", Live;
     /// Minutes for which the committed offsets of an empty group are retained.
-    offsets_retention_minutes: Minutes = "offsets.retention.minutes", "10080";
+    offsets_retention_minutes: Minutes = "offsets.retention.minutes", "10080", Live;
     /// Maximum size of the metadata that a client may commit with an offset.
-    offset_metadata_max_bytes: ByteSize = "offset.metadata.max.bytes", "4096";
+    offset_metadata_max_bytes: ByteSize = "offset.metadata.max.bytes", "4096", Live;
     /// Minimum session timeout that a member of a classic group may request.
-    group_min_session_timeout: Period = "group.min.session.timeout.ms", "6s";
+    group_min_session_timeout: Period = "group.min.session.timeout.ms", "6s", Live;
     /// Maximum session timeout that a member of a classic group may request.
-    group_max_session_timeout: Period = "group.max.session.timeout.ms", "30m";
+    group_max_session_timeout: Period = "group.max.session.timeout.ms", "30m", Live;
     /// Time that an empty classic group waits for more members after the first one joins.
-    group_initial_rebalance_delay: Period = "group.initial.rebalance.delay.ms", "100";
+    group_initial_rebalance_delay: Period = "group.initial.rebalance.delay.ms", "100", Live;
     /// Maximum time that the heartbeat response to a classic group member is held, so that the
     /// member learns of a rebalance immediately, or 0 to disable. It applies only to clients known
     /// to keep consuming meanwhile, and is limited to a fraction of the session timeout.
-    group_heartbeat_hold_max: Period = "group.heartbeat.hold.max.ms", "5s";
+    group_heartbeat_hold_max: Period = "group.heartbeat.hold.max.ms", "5s", Live;
     /// Maximum number of members of a classic group.
-    group_max_size: NonZeroU32 = "group.max.size", "10000";
+    group_max_size: NonZeroU32 = "group.max.size", "10000", Live;
     /// Session timeout for members that use the consumer group protocol (KIP-848).
-    group_consumer_session_timeout: Period = "group.consumer.session.timeout.ms", "45s";
+    group_consumer_session_timeout: Period = "group.consumer.session.timeout.ms", "45s", Live;
     /// Heartbeat interval for members that use the consumer group protocol (KIP-848).
-    group_consumer_heartbeat_interval: Period = "group.consumer.heartbeat.interval.ms", "1s";
+    group_consumer_heartbeat_interval: Period = "group.consumer.heartbeat.interval.ms", "1s", Live;
     /// Maximum number of members of a group that uses the consumer group protocol (KIP-848).
-    group_consumer_max_size: NonZeroU32 = "group.consumer.max.size", "10000";
+    group_consumer_max_size: NonZeroU32 = "group.consumer.max.size", "10000", Live;
     /// Server-side assignors for the consumer group protocol (KIP-848): uniform, range. The first
     /// is the default.
-    group_consumer_assignors: Assignors = "group.consumer.assignors", "uniform,range";
+    group_consumer_assignors: Assignors = "group.consumer.assignors", "uniform,range", Live;
     /// Allowed migrations of a non-empty group between the classic and consumer protocols:
     /// bidirectional, upgrade, downgrade or disabled.
-    group_consumer_migration_policy: MigrationPolicy = "group.consumer.migration.policy", "bidirectional";
+    group_consumer_migration_policy: MigrationPolicy = "group.consumer.migration.policy", "bidirectional", Live;
 
     /// Log level: error, warn, info, debug, trace or off, or directives in RUST_LOG syntax. If this
     /// setting is not set, RUST_LOG overrides the default.
-    log_level: LogLevel = "log.level", "info";
+    log_level: LogLevel = "log.level", "info", Live;
     /// Format of the log on standard error: text or json.
-    log_format: LogFormat = "log.format", "text";
+    log_format: LogFormat = "log.format", "text", Restart;
 }

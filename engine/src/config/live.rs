@@ -2,50 +2,19 @@
 
 use super::keys::Config;
 
-macro_rules! live {
-    ($($field:ident)*) => {
-        impl Config {
-            /// Returns this configuration with all reloadable settings taken from `next`.
-            ///
-            /// The result is always valid: a new value that conflicts with a non-reloadable setting
-            /// is not applied.
-            #[must_use]
-            pub fn updated(&self, next: &Self) -> Self {
-                let mut updated = Self {
-                    $($field: next.$field.clone(),)*
-                    settings_of_kafka: next.settings_of_kafka.clone(),
-                    ..self.clone()
-                };
-                if updated.shard_memory_bytes.0 < updated.message_max_bytes.0 {
-                    updated.message_max_bytes = self.message_max_bytes;
-                }
-                updated
-            }
+impl Config {
+    /// Returns this configuration with all reloadable settings taken from `next`.
+    ///
+    /// The result is always valid: a new value that conflicts with a non-reloadable setting is not
+    /// applied.
+    #[must_use]
+    pub fn updated(&self, next: &Self) -> Self {
+        let mut updated = self.with_live_settings_of(next);
+        if updated.shard_memory_bytes.0 < updated.message_max_bytes.0 {
+            updated.message_max_bytes = self.message_max_bytes;
         }
-    };
-}
-
-// These settings are read on each use or pushed to their users. All others are read once, because
-// they determine what is bound, opened, announced to other brokers or allocated at startup.
-live! {
-    tls_certificate tls_key tls_ca tls_client_ca log_level
-    security super_users allow_everyone audit_file
-    http_hosts max_connections connections_max_idle socket_request_max_bytes shutdown_timeout
-    controller_quorum_voter_target controller_quorum_voter_replace broker_isolation_timeout replica_selector
-    auto_leader_rebalance auto_replica_rebalance replica_catch_up_bytes replica_catch_up_slowdown
-    num_partitions default_replication_factor auto_create_topics
-    log_retention log_retention_bytes log_retention_check log_segment_bytes log_roll message_max_bytes
-    log_message_timestamp_type log_message_timestamp_before_max log_message_timestamp_after_max
-    min_insync_replicas unclean_leader_election log_write_caching log_flush_interval log_flush_bytes
-    log_cleanup_policy log_cleaner_buffer log_cleaner_ratio log_cleaner_min_lag log_cleaner_max_lag
-    log_cleaner_delete_retention
-    offsets_topic_replication_factor offsets_topic_num_partitions offsets_topic_segment_bytes
-    transaction_state_log_replication_factor transaction_state_log_num_partitions transaction_state_log_segment_bytes
-    transaction_max_timeout add_partitions_to_txn_retry_backoff_max transactional_id_expiration producer_id_expiration
-    offsets_retention_minutes offset_metadata_max_bytes
-    group_min_session_timeout group_max_session_timeout group_initial_rebalance_delay group_heartbeat_hold_max
-    group_max_size group_consumer_session_timeout group_consumer_heartbeat_interval group_consumer_max_size
-    group_consumer_assignors group_consumer_migration_policy
+        updated
+    }
 }
 
 /// Returns the names of the keys and Kafka-only settings that differ between two configurations.

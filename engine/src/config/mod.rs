@@ -48,7 +48,7 @@ pub use error::{ConfigError, Source};
 pub use groups::Assignors;
 pub(crate) use hints::closest_key;
 pub use hosts::Hosts;
-pub use keys::{Config, Entry, KEYS, Key};
+pub use keys::{Config, Entry, KEYS, Key, UpdateMode};
 pub use layers::{Effective, Layers};
 pub(crate) use live::differences;
 pub use log_level::{KAFKAS_LEVELS, LogLevel, ROOT_LOGGER};

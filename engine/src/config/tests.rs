@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millrace_model::TopicSettings;
 
-use super::keys::TOPIC_DEFAULTS;
+use super::keys::topic_default_keys;
 use super::*;
 
 fn toml(text: &str) -> Result<Layers, ConfigError> {
@@ -44,7 +44,9 @@ fn no_limit_is_named_where_there_can_be_none() {
 
 #[test]
 fn every_topic_default_reaches_its_setting() {
-    for (key, setting) in TOPIC_DEFAULTS {
+    assert!(topic_default_keys().count() >= 18);
+    for (key, setting) in topic_default_keys() {
+        let key = key.name;
         let value = match setting {
             "message.timestamp.type" => "LogAppendTime",
             "write.caching" | "unclean.leader.election.enable" => "true",

@@ -46,19 +46,19 @@ impl CleanupPolicy {
 
     /// Parses a comma-separated list of Kafka's policy names, in any order. An empty list keeps all
     /// records.
-    pub(crate) fn from_names(value: &str) -> Result<Self, String> {
+    pub(crate) fn from_names(value: &str) -> Option<Self> {
         if value.is_empty() {
-            return Ok(Self::Keep);
+            return Some(Self::Keep);
         }
         let (mut compacts, mut deletes) = (false, false);
         for name in value.split(',').map(str::trim) {
             match name {
                 "compact" => compacts = true,
                 "delete" => deletes = true,
-                _ => return Err("it is delete, compact, or compact,delete".to_owned()),
+                _ => return None,
             }
         }
-        Ok(match (compacts, deletes) {
+        Some(match (compacts, deletes) {
             (true, true) => Self::CompactDelete,
             (true, false) => Self::Compact,
             (false, _) => Self::Delete,
@@ -123,11 +123,11 @@ mod tests {
     fn policies_are_read_in_any_order() {
         let read = CleanupPolicy::from_names;
         for policy in CleanupPolicy::ALL {
-            assert_eq!(read(policy.name()), Ok(policy));
+            assert_eq!(read(policy.name()), Some(policy));
         }
-        assert_eq!(read("delete,compact"), Ok(CleanupPolicy::CompactDelete));
-        assert_eq!(read("delete, compact"), Ok(CleanupPolicy::CompactDelete));
-        assert!(read("compact,").is_err() && read("Compact").is_err());
+        assert_eq!(read("delete,compact"), Some(CleanupPolicy::CompactDelete));
+        assert_eq!(read("delete, compact"), Some(CleanupPolicy::CompactDelete));
+        assert!(read("compact,").is_none() && read("Compact").is_none());
     }
 
     #[test]

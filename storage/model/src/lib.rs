@@ -45,8 +45,8 @@ pub use ids::{
 pub use key_hash::{murmur2, partition_of_key};
 pub use secret::Secret;
 pub use settings::{
-    CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, SettingError, ThrottledReplicas,
-    TopicSettings,
+    CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, Quantity, SettingDefinition,
+    SettingError, TOPIC_SETTINGS, ThrottledReplicas, TopicSettings, ValidValues,
 };
 pub use shared_map::SharedMap;
 pub use topic_name::{

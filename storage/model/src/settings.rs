@@ -9,12 +9,13 @@
 mod names;
 mod table;
 mod throttled;
+mod values;
 
-use std::collections::BTreeMap;
-
+pub use table::{SettingDefinition, TOPIC_SETTINGS, TopicSettings};
 pub use throttled::ThrottledReplicas;
+pub use values::{Quantity, ValidValues};
 
-use crate::{CleanupPolicy, Compression, DirtyRatio, ProduceLimits, TimestampType};
+use crate::{Compression, ProduceLimits};
 
 /// `compression.type` of a topic: how its batches are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -35,14 +36,6 @@ impl CompressionType {
             Self::Codec(Compression::None) => "uncompressed",
             Self::Codec(codec) => codec.name(),
         }
-    }
-
-    pub(crate) fn from_name(name: &str) -> Result<Self, String> {
-        let known = Compression::ALL.into_iter().map(Self::Codec);
-        let mut known = std::iter::once(Self::Producer).chain(known);
-        known.find(|known| known.name() == name).ok_or_else(|| {
-            "it is one of producer, uncompressed, gzip, snappy, lz4 and zstd".to_owned()
-        })
     }
 }
 
@@ -80,71 +73,6 @@ impl Default for CompressionLevels {
     }
 }
 
-/// The settings of one topic. `Default` gives every setting its default value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicSettings {
-    /// `cleanup.policy`.
-    pub cleanup_policy: CleanupPolicy,
-    /// `compression.type`.
-    pub compression_type: CompressionType,
-    /// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level`.
-    pub compression_levels: CompressionLevels,
-    /// `delete.retention.ms`: how long a tombstone is kept after it is first compacted, so that
-    /// consumers can see it.
-    pub delete_retention_ms: u64,
-    /// `flush.bytes`: with write caching, unflushed bytes that start a flush.
-    pub flush_bytes: u64,
-    /// `flush.messages`: with write caching, unflushed records that start a flush.
-    pub flush_messages: u64,
-    /// `flush.ms`: with write caching, the age of unflushed data that starts a flush.
-    pub flush_ms: u64,
-    /// `follower.replication.throttled.replicas`: the replicas to which
-    /// `follower.replication.throttled.rate` applies.
-    pub follower_throttled: ThrottledReplicas,
-    /// `leader.replication.throttled.replicas`: the replicas to which
-    /// `leader.replication.throttled.rate` applies.
-    pub leader_throttled: ThrottledReplicas,
-    /// `max.compaction.lag.ms`: the maximum age of a record before it is compacted.
-    pub max_compaction_lag_ms: u64,
-    /// `max.message.bytes`: the maximum size of a record batch as sent. Capped at
-    /// [`crate::MAX_BATCH_LEN`].
-    pub max_message_bytes: u32,
-    /// `message.timestamp.after.max.ms`: how far ahead of the broker a record may be.
-    pub message_timestamp_after_max_ms: u64,
-    /// `message.timestamp.before.max.ms`: how far behind the broker a record may be.
-    pub message_timestamp_before_max_ms: u64,
-    /// `message.timestamp.type`.
-    pub message_timestamp_type: TimestampType,
-    /// `min.cleanable.dirty.ratio`: compaction starts when more than this fraction of the log is
-    /// uncompacted.
-    pub min_cleanable_dirty_ratio: DirtyRatio,
-    /// `min.compaction.lag.ms`: the minimum age of a record before it may be compacted.
-    pub min_compaction_lag_ms: u64,
-    /// `min.insync.replicas`: how many replicas must be in sync for an append.
-    pub min_insync_replicas: u32,
-    /// `retention.bytes`: the size to which a partition is limited; `None` (-1) means unlimited.
-    pub retention_bytes: Option<u64>,
-    /// `retention.ms`: how long data is kept; `None` (-1) means unlimited.
-    pub retention_ms: Option<u64>,
-    /// `segment.bytes`: the size at which a segment is sealed. Raised to at least
-    /// [`MIN_SEGMENT_BYTES`].
-    pub segment_bytes: u64,
-    /// `segment.jitter.ms`: how much earlier a segment may be sealed, so that segments do not all
-    /// roll at once.
-    pub segment_jitter_ms: u64,
-    /// `segment.ms`: the age at which a segment is sealed.
-    pub segment_ms: u64,
-    /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader when no
-    /// other is available.
-    pub unclean_leader_election: bool,
-    /// `write.caching`: whether to acknowledge records once they are in memory, before they are
-    /// durable.
-    pub write_caching: bool,
-    /// Configured values that differ from the effective ones: settings that Millrace ignores, and
-    /// values outside the range that the log supports.
-    pub asked: BTreeMap<&'static str, String>,
-}
-
 /// An invalid setting. The error code is [`crate::ErrorCode::InvalidConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}={value}: {why}")]
@@ -156,43 +84,6 @@ pub struct SettingError {
     /// An explanation that includes the valid values.
     pub why: String,
 }
-
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-
-impl Default for TopicSettings {
-    fn default() -> Self {
-        Self {
-            cleanup_policy: CleanupPolicy::Delete,
-            compression_type: CompressionType::Producer,
-            compression_levels: CompressionLevels::default(),
-            delete_retention_ms: DAY_MS,
-            flush_bytes: 256 << 10,
-            flush_messages: MAX_LONG,
-            flush_ms: 100,
-            follower_throttled: ThrottledReplicas::None,
-            leader_throttled: ThrottledReplicas::None,
-            max_compaction_lag_ms: MAX_LONG,
-            max_message_bytes: 1_048_588,
-            message_timestamp_after_max_ms: 3_600_000,
-            message_timestamp_before_max_ms: MAX_LONG,
-            message_timestamp_type: TimestampType::CreateTime,
-            min_cleanable_dirty_ratio: DirtyRatio::HALF,
-            min_compaction_lag_ms: 0,
-            min_insync_replicas: 1,
-            retention_bytes: None,
-            retention_ms: Some(7 * DAY_MS),
-            segment_bytes: 128 << 20,
-            segment_jitter_ms: 0,
-            segment_ms: 7 * DAY_MS,
-            unclean_leader_election: false,
-            write_caching: false,
-            asked: BTreeMap::new(),
-        }
-    }
-}
-
-/// The maximum of Kafka's `long` settings.
-const MAX_LONG: u64 = i64::MAX as u64;
 
 /// The minimum segment size. A smaller segment would consist mostly of its footer.
 pub const MIN_SEGMENT_BYTES: u64 = 64 << 10;
@@ -235,11 +126,14 @@ impl TopicSettings {
     /// [`SettingError`] if the name is unknown or the value is invalid. The settings are unchanged.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
         let error = |why| setting_error(name, value, why);
-        let setting = table::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
-        let told = (setting.read)(self, value.trim()).map_err(error)?;
-        match told == (setting.show)(self) {
+        let setting =
+            SettingDefinition::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
+        let canonical = setting.values.canonical(value.trim());
+        let canonical = canonical.ok_or_else(|| error(format!("must be {}", setting.values)))?;
+        (setting.store)(self, &canonical);
+        match canonical == (setting.show)(self) {
             true => self.asked.remove(setting.name),
-            false => self.asked.insert(setting.name, told),
+            false => self.asked.insert(setting.name, canonical),
         };
         Ok(())
     }
@@ -251,11 +145,11 @@ impl TopicSettings {
     pub fn canonical(name: &str, value: &str) -> Result<String, SettingError> {
         let mut settings = Self::default();
         settings.set(name, value)?;
-        let setting = table::find(name).expect("it was set");
-        Ok(settings.told(setting))
+        let setting = SettingDefinition::find(name).expect("`set` accepted the name");
+        Ok(settings.reported(setting))
     }
 
-    fn told(&self, setting: &table::Setting) -> String {
+    fn reported(&self, setting: &SettingDefinition) -> String {
         let asked = self.asked.get(setting.name);
         asked.cloned().unwrap_or_else(|| (setting.show)(self))
     }
@@ -263,10 +157,10 @@ impl TopicSettings {
     /// Returns the name and value of every setting, sorted by name.
     #[must_use]
     pub fn entries(&self) -> Vec<(&'static str, String)> {
-        let settings = table::SETTINGS.iter();
-        settings
-            .map(|setting| (setting.name, self.told(setting)))
-            .collect()
+        let entry = |setting: &SettingDefinition| (setting.name, self.reported(setting));
+        let mut entries: Vec<_> = TOPIC_SETTINGS.iter().map(entry).collect();
+        entries.sort_unstable();
+        entries
     }
 
     /// Returns the limits that these settings place on a batch.

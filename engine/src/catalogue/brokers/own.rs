@@ -1,7 +1,7 @@
 //! Kafka broker settings that Millrace implements. A row without a description uses that of the
-//! configuration key.
+//! configuration key. Most defaults of topic settings are not listed: `topics` derives them.
 
-use super::super::row::{Family, Unit, boolean, double, int, list, long, short, string};
+use super::super::row::{Family, Unit, boolean, int, list, long, short, string};
 
 pub(super) const FAMILIES: &[Family] = &[
     Family {
@@ -16,10 +16,6 @@ pub(super) const FAMILIES: &[Family] = &[
             int("broker.id").is("-1").heeded_as("node.id", Unit::Same),
             string("broker.rack"),
             int("broker.session.timeout.ms").is("9000"),
-            int("compression.gzip.level").is("-1").within_or_minus_one(1, 9).everywhere().says("Default gzip compression level of topics. Higher levels compress better and use more CPU."),
-            int("compression.lz4.level").is("9").within(1, 17).everywhere().says("Default lz4 compression level of topics. Kept without effect: Millrace has only one lz4 level."),
-            string("compression.type").is("producer").of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]).everywhere().says("Default compression of stored batches: producer to keep the producer's codec, or a specific codec."),
-            int("compression.zstd.level").is("3").within(-131_072, 22).everywhere().says("Default zstd compression level of topics. Higher levels compress better and use more CPU."),
             long("connections.max.idle.ms").is("600000"),
             long("connections.max.reauth.ms").is("0").from(0).says("Time after which a client must re-authenticate: at least one minute, or 0 for no re-authentication."),
             list("controller.quorum.voters").is(""),
@@ -40,20 +36,10 @@ pub(super) const FAMILIES: &[Family] = &[
             int("group.min.session.timeout.ms").is("6000"),
             list("listeners").is("PLAINTEXT://:9092").per_broker().heeded_as("kafka", Unit::Same),
             long("log.cleaner.dedupe.buffer.size").is("134217728").everywhere(),
-            long("log.cleaner.delete.retention.ms").is("86400000").from(0).everywhere(),
             boolean("log.cleaner.enable").is("true"),
-            long("log.cleaner.max.compaction.lag.ms").is("9223372036854775807").from(1).everywhere(),
-            double("log.cleaner.min.cleanable.ratio").is("0.5").within(0, 1).everywhere(),
-            long("log.cleaner.min.compaction.lag.ms").is("0").from(0).everywhere(),
-            list("log.cleanup.policy").is("delete").of(&["compact", "delete"]).everywhere(),
             list("log.dir").is("/tmp/kafka-logs").heeded_as("data.dir", Unit::Same),
             list("log.dirs").heeded_as("data.dir", Unit::Same),
-            long("log.flush.interval.messages").is("9223372036854775807").from(1).everywhere().says("Default of flush.messages: with write.caching, the number of records after which a log is flushed to disk."),
             long("log.flush.interval.ms").everywhere(),
-            long("log.message.timestamp.after.max.ms").is("3600000").from(0).everywhere(),
-            long("log.message.timestamp.before.max.ms").is("9223372036854775807").from(0).everywhere(),
-            string("log.message.timestamp.type").is("CreateTime").of(&["CreateTime", "LogAppendTime"]).everywhere(),
-            long("log.retention.bytes").is("-1").everywhere(),
             long("log.retention.check.interval.ms").is("300000").from(1),
             int("log.retention.hours").is("168").heeded_as("log.retention.ms", Unit::Hours),
             int("log.retention.minutes").heeded_as("log.retention.ms", Unit::Minutes),
@@ -64,8 +50,6 @@ pub(super) const FAMILIES: &[Family] = &[
             long("log.roll.ms").everywhere(),
             int("log.segment.bytes").is("1073741824").from(1_048_576).everywhere(),
             int("max.connections").is("2147483647").from(0).everywhere(),
-            int("message.max.bytes").is("1048588").from(0).everywhere(),
-            int("min.insync.replicas").is("1").from(1).everywhere(),
             int("node.id").from(0),
             int("num.partitions").is("1").from(1),
             int("offset.metadata.max.bytes").is("4096"),
@@ -91,7 +75,6 @@ pub(super) const FAMILIES: &[Family] = &[
             short("transaction.state.log.replication.factor").is("3").from(1),
             int("transaction.state.log.segment.bytes").is("104857600").from(1),
             int("transactional.id.expiration.ms").is("604800000").from(1),
-            boolean("unclean.leader.election.enable").is("false").everywhere(),
             long("follower.replication.throttled.rate").is("9223372036854775807").from(0).everywhere().says("Maximum bytes per second that this broker receives as a follower for the replicas listed in the topic setting follower.replication.throttled.replicas."),
             long("leader.replication.throttled.rate").is("9223372036854775807").from(0).everywhere().says("Maximum bytes per second that this broker sends as a leader for the replicas listed in the topic setting leader.replication.throttled.replicas."),
         ],

@@ -1,62 +1,17 @@
 //! Error messages and suggestions for unknown topic setting names.
 
-use super::table::{SETTINGS, find};
-use crate::TopicSettings;
+use super::{SettingDefinition, TOPIC_SETTINGS, TopicSettings};
 
-/// Kafka's broker-level names and commonly mistaken names, each with the topic setting and the
+/// Broker-level aliases and commonly mistaken names, each with the topic setting and the
 /// factor that converts to its unit.
-const OTHER_NAMES: [(&str, &str, u64); 41] = [
+const OTHER_NAMES: &[(&str, &str, u64)] = &[
     ("compression.codec", "compression.type", 1),
-    ("log.cleaner.delete.retention.ms", "delete.retention.ms", 1),
-    (
-        "log.cleaner.max.compaction.lag.ms",
-        "max.compaction.lag.ms",
-        1,
-    ),
-    (
-        "log.cleaner.min.cleanable.ratio",
-        "min.cleanable.dirty.ratio",
-        1,
-    ),
-    (
-        "log.cleaner.min.compaction.lag.ms",
-        "min.compaction.lag.ms",
-        1,
-    ),
-    ("log.cleanup.policy", "cleanup.policy", 1),
-    ("log.flush.interval.bytes", "flush.bytes", 1),
-    ("log.flush.interval.messages", "flush.messages", 1),
-    ("log.flush.interval.ms", "flush.ms", 1),
-    ("log.index.interval.bytes", "index.interval.bytes", 1),
-    ("log.index.size.max.bytes", "segment.index.bytes", 1),
-    ("log.local.retention.bytes", "local.retention.bytes", 1),
-    ("log.local.retention.ms", "local.retention.ms", 1),
-    (
-        "log.message.timestamp.after.max.ms",
-        "message.timestamp.after.max.ms",
-        1,
-    ),
-    (
-        "log.message.timestamp.before.max.ms",
-        "message.timestamp.before.max.ms",
-        1,
-    ),
-    ("log.message.timestamp.type", "message.timestamp.type", 1),
-    ("log.preallocate", "preallocate", 1),
-    ("log.retention.bytes", "retention.bytes", 1),
     ("log.retention.days", "retention.ms", DAY),
     ("log.retention.hours", "retention.ms", HOUR),
     ("log.retention.minutes", "retention.ms", MINUTE),
-    ("log.retention.ms", "retention.ms", 1),
     ("log.roll.hours", "segment.ms", HOUR),
     ("log.roll.jitter.hours", "segment.jitter.ms", HOUR),
-    ("log.roll.jitter.ms", "segment.jitter.ms", 1),
-    ("log.roll.ms", "segment.ms", 1),
-    ("log.segment.bytes", "segment.bytes", 1),
-    ("log.segment.delete.delay.ms", "file.delete.delay.ms", 1),
-    ("log.write.caching", "write.caching", 1),
     ("max.message.size", "max.message.bytes", 1),
-    ("message.max.bytes", "max.message.bytes", 1),
     ("retention", "retention.ms", 1),
     ("retention.days", "retention.ms", DAY),
     ("retention.hours", "retention.ms", HOUR),
@@ -87,11 +42,13 @@ const UNITS: [&str; 22] = [
 /// similarly spelled setting, if there is one.
 pub(super) fn unknown(name: &str, value: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
-    if let Some(setting) = find(&name) {
+    if let Some(setting) = SettingDefinition::find(&name) {
         return format!("there is no such setting; it is written {}", setting.name);
     }
-    if let Some((_, known, factor)) = OTHER_NAMES.iter().find(|(other, ..)| *other == name) {
-        return format!("of a topic this is {}", translated(known, value, *factor));
+    let of_broker = SettingDefinition::with_broker_name(&name).map(|setting| (setting.name, 1));
+    let other = OTHER_NAMES.iter().find(|(other, ..)| *other == name);
+    if let Some((known, factor)) = of_broker.or(other.map(|row| (row.1, row.2))) {
+        return format!("of a topic this is {}", translated(known, value, factor));
     }
     match closest(&name) {
         Some(closest) => format!("there is no such setting; the closest is {closest}"),
@@ -120,7 +77,7 @@ fn closest(name: &str) -> Option<&'static str> {
         let last = name.rsplit('.').next().unwrap_or_default();
         UNITS.into_iter().find(|unit| *unit == last)
     };
-    let known = SETTINGS.iter().map(|setting| setting.name);
+    let known = TOPIC_SETTINGS.iter().map(|setting| setting.name);
     let same = known.filter(|known| unit(name).is_none_or(|typed| Some(typed) == unit(known)));
     let near = same.map(|known| (edit_distance(name, known), known));
     let near = near.filter(|(distance, known)| *distance <= known.len().min(24) / 8);
@@ -212,7 +169,8 @@ mod tests {
 
     #[test]
     fn other_names_lead_to_settings() {
-        for (other, known, _) in OTHER_NAMES {
+        let find = SettingDefinition::find;
+        for &(other, known, _) in OTHER_NAMES {
             assert!(find(known).is_some() && find(other).is_none(), "{other}");
         }
     }

@@ -1,290 +1,303 @@
-//! The table of topic settings, with a parser and a formatter for each.
+//! The table of topic settings.
+//!
+//! One row declares a setting. The field of [`TopicSettings`], validation, the broker-level
+//! default, the DescribeConfigs entry and the reference page are all derived from it.
 
-use super::{CompressionType, MAX_LONG, MIN_SEGMENT_BYTES, ThrottledReplicas, TopicSettings};
-use crate::{CleanupPolicy, MAX_BATCH_LEN, TimestampType, spelling};
+use std::collections::BTreeMap;
 
-/// One setting.
-pub(super) struct Setting {
-    pub(super) name: &'static str,
+use super::values::ValidValues::{Boolean, Fraction, ListOf, OneOf, Replicas};
+use super::values::{FieldValue, ValidValues, bytes, count, millis, number};
+use super::{CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, ThrottledReplicas};
+use crate::{CleanupPolicy, DirtyRatio, MAX_BATCH_LEN, TimestampType};
+
+/// The definition of a topic setting.
+#[derive(Clone, Copy, Debug)]
+pub struct SettingDefinition {
+    /// The setting's name.
+    pub name: &'static str,
+    /// The description.
+    pub help: &'static str,
+    /// The values that are accepted.
+    pub values: ValidValues,
+    /// The broker setting that provides the default, followed by its aliases in other units.
+    pub broker_names: &'static [&'static str],
+    /// The reason the setting has no effect, or `None` if it is implemented.
+    pub without_effect: Option<&'static str>,
     /// Formats the effective value as Kafka does.
     pub(super) show: fn(&TopicSettings) -> String,
-    /// Parses and applies a trimmed value, and returns it in Kafka's canonical form.
-    pub(super) read: Read,
+    /// Applies a valid value in canonical form.
+    pub(super) store: fn(&mut TopicSettings, &str),
 }
 
-type Read = fn(&mut TopicSettings, &str) -> Result<String, String>;
+impl SettingDefinition {
+    /// Looks up a topic setting by name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<&'static Self> {
+        TOPIC_SETTINGS.iter().find(|setting| setting.name == name)
+    }
 
-pub(super) fn find(name: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.name == name)
+    /// Looks up the topic setting whose default a broker setting provides. Aliases do not match.
+    #[must_use]
+    pub fn with_broker_name(name: &str) -> Option<&'static Self> {
+        let mut settings = TOPIC_SETTINGS.iter();
+        settings.find(|setting| setting.broker_name() == Some(name))
+    }
+
+    /// Returns the broker setting that provides the default, if there is one.
+    #[must_use]
+    pub fn broker_name(&self) -> Option<&'static str> {
+        self.broker_names.first().copied()
+    }
+
+    /// Returns the built-in default in canonical form.
+    #[must_use]
+    pub fn default_value(&self) -> String {
+        (self.show)(&TopicSettings::default())
+    }
 }
 
-/// Defines a numeric setting that takes effect unchanged.
-macro_rules! number {
-    ($name:literal, $($field:ident).+: $type:ty, $least:expr, $most:expr, $what:expr) => {
-        Setting {
-            name: $name,
-            show: |settings| settings.$($field).+.to_string(),
-            read: |settings, value| {
-                let number = number(value, $least, $most, $what)?;
-                settings.$($field).+ = <$type>::try_from(number).expect("it is in its range");
-                Ok(number.to_string())
-            },
+fn parsed<T: FieldValue>(text: &str) -> T {
+    T::from_canonical(text).expect("every valid value fits the setting's field")
+}
+
+macro_rules! table {
+    (
+        implemented {$(
+            $(#[doc = $doc:literal])+
+            $name:literal => $field:ident: $type:ty = $default:expr,
+            $values:expr, $brokers:expr $(, $adjust:expr)?;
+        )*}
+        compression_levels {$(
+            $(#[doc = $level_doc:literal])+
+            $level:literal => $codec:ident, $level_values:expr;
+        )*}
+        ignored {$(
+            $ignored:literal = $ignored_default:literal,
+            $ignored_values:expr, $ignored_brokers:expr, $feature:ident;
+        )*}
+    ) => {
+        /// The settings of one topic. `Default` gives every setting its default value.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct TopicSettings {
+            $(
+                #[doc = concat!(" `", $name, "`:")]
+                $(#[doc = $doc])+
+                pub $field: $type,
+            )*
+            /// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level`.
+            pub compression_levels: CompressionLevels,
+            /// Configured values that differ from the effective ones: settings that Millrace
+            /// ignores, and values outside the range that the log supports.
+            pub asked: BTreeMap<&'static str, String>,
         }
-    };
-}
 
-macro_rules! truth {
-    ($name:literal, $field:ident) => {
-        Setting {
-            name: $name,
-            show: |settings| settings.$field.to_string(),
-            read: |settings, value| {
-                settings.$field = truth(value)?;
-                Ok(settings.$field.to_string())
-            },
+        impl Default for TopicSettings {
+            fn default() -> Self {
+                Self {
+                    $($field: $default,)*
+                    compression_levels: CompressionLevels::default(),
+                    asked: BTreeMap::new(),
+                }
+            }
         }
-    };
-}
 
-/// Defines a setting that is stored and reported but has no effect.
-macro_rules! kept {
-    ($name:literal, $default:literal, $read:expr) => {
-        Setting {
-            name: $name,
-            show: |_| $default.to_owned(),
-            read: |_, value| $read(value),
-        }
+        /// All topic settings.
+        pub const TOPIC_SETTINGS: &[SettingDefinition] = &[
+            $(SettingDefinition {
+                name: $name,
+                help: concat!($($doc),+).trim_ascii(),
+                values: $values,
+                broker_names: &$brokers,
+                without_effect: None,
+                show: |settings| settings.$field.canonical(),
+                store: |settings, text| {
+                    settings.$field = parsed(text);
+                    $(
+                        let adjust: fn($type) -> $type = $adjust;
+                        settings.$field = adjust(settings.$field);
+                    )?
+                },
+            },)*
+            $(SettingDefinition {
+                name: $level,
+                help: concat!($($level_doc),+).trim_ascii(),
+                values: $level_values,
+                broker_names: &[$level],
+                without_effect: None,
+                show: |settings| settings.compression_levels.$codec.canonical(),
+                store: |settings, text| settings.compression_levels.$codec = parsed(text),
+            },)*
+            $(SettingDefinition {
+                name: $ignored,
+                help: $feature.help,
+                values: $ignored_values,
+                broker_names: &$ignored_brokers,
+                without_effect: Some($feature.reason),
+                show: |_| $ignored_default.to_owned(),
+                store: |_, _| {},
+            },)*
+        ];
     };
 }
 
 const LONG: i64 = i64::MAX;
 const INT: i64 = i32::MAX as i64;
-const _: () = assert!(MAX_LONG == LONG as u64);
+const MAX_LONG: u64 = i64::MAX as u64;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// All settings, sorted by name.
-pub(super) const SETTINGS: [Setting; 35] = [
-    Setting {
-        name: "cleanup.policy",
-        show: |settings| settings.cleanup_policy.name().to_owned(),
-        read: |settings, value| {
-            settings.cleanup_policy = CleanupPolicy::from_names(value)?;
-            let mut names = Vec::new();
-            for name in value.split(',').map(str::trim) {
-                if !names.contains(&name) {
-                    names.push(name);
-                }
-            }
-            Ok(names.join(","))
-        },
-    },
-    Setting {
-        name: "compression.gzip.level",
-        show: |settings| settings.compression_levels.gzip.to_string(),
-        read: |settings, value| {
-            settings.compression_levels.gzip = match value {
-                "-1" => -1,
-                _ => level(value, 1, 9).map_err(|why| format!("{why}, or -1"))?,
-            };
-            Ok(settings.compression_levels.gzip.to_string())
-        },
-    },
-    number!("compression.lz4.level", compression_levels.lz4: i32, 1, 17, What::Number),
-    Setting {
-        name: "compression.type",
-        show: |settings| settings.compression_type.name().to_owned(),
-        read: |settings, value| {
-            settings.compression_type = CompressionType::from_name(value)?;
-            Ok(value.to_owned())
-        },
-    },
-    number!("compression.zstd.level", compression_levels.zstd: i32, -131_072, 22, What::Number),
-    number!("delete.retention.ms", delete_retention_ms: u64, 0, LONG, What::Time),
-    kept!("file.delete.delay.ms", "60000", |value| long(
-        value,
-        What::Time
-    )),
-    number!("flush.bytes", flush_bytes: u64, 1, LONG, What::Size),
-    number!("flush.messages", flush_messages: u64, 1, LONG, What::Records),
-    number!("flush.ms", flush_ms: u64, 0, LONG, What::Time),
-    Setting {
-        name: "follower.replication.throttled.replicas",
-        show: |settings| settings.follower_throttled.text(),
-        read: |settings, value| {
-            settings.follower_throttled = ThrottledReplicas::parse(value)?;
-            Ok(settings.follower_throttled.text())
-        },
-    },
-    kept!("index.interval.bytes", "4096", |value| int(value, 0)),
-    Setting {
-        name: "leader.replication.throttled.replicas",
-        show: |settings| settings.leader_throttled.text(),
-        read: |settings, value| {
-            settings.leader_throttled = ThrottledReplicas::parse(value)?;
-            Ok(settings.leader_throttled.text())
-        },
-    },
-    kept!("local.retention.bytes", "-2", |value| local(
-        value,
-        What::Size
-    )),
-    kept!("local.retention.ms", "-2", |value| local(value, What::Time)),
-    number!("max.compaction.lag.ms", max_compaction_lag_ms: u64, 1, LONG, What::Time),
-    Setting {
-        name: "max.message.bytes",
-        show: |settings| settings.max_message_bytes.to_string(),
-        read: |settings, value| {
-            let bytes = number(value, 0, INT, What::Size)?;
-            let most = u32::try_from(MAX_BATCH_LEN).expect("a frame is below 4 GiB");
-            settings.max_message_bytes = u32::try_from(bytes).unwrap_or(most).min(most);
-            Ok(bytes.to_string())
-        },
-    },
-    number!("message.timestamp.after.max.ms", message_timestamp_after_max_ms: u64, 0, LONG, What::Time),
-    number!("message.timestamp.before.max.ms", message_timestamp_before_max_ms: u64, 0, LONG, What::Time),
-    Setting {
-        name: "message.timestamp.type",
-        show: |settings| settings.message_timestamp_type.name().to_owned(),
-        read: |settings, value| {
-            settings.message_timestamp_type = timestamp_type(value)?;
-            Ok(value.to_owned())
-        },
-    },
-    Setting {
-        name: "min.cleanable.dirty.ratio",
-        show: |settings| settings.min_cleanable_dirty_ratio.to_string(),
-        read: |settings, value| {
-            let ratio = value.parse().map_err(|_| "it is a number from 0 to 1")?;
-            settings.min_cleanable_dirty_ratio = ratio;
-            Ok(ratio.to_string())
-        },
-    },
-    number!("min.compaction.lag.ms", min_compaction_lag_ms: u64, 0, LONG, What::Time),
-    number!("min.insync.replicas", min_insync_replicas: u32, 1, INT, What::Replicas),
-    kept!("preallocate", "false", |value| truth(value)
-        .map(|value| value.to_string())),
-    kept!("remote.log.copy.disable", "false", |value| truth(value)
-        .map(|value| value.to_string())),
-    kept!("remote.log.delete.on.disable", "false", |value| truth(
-        value
-    )
-    .map(|value| value.to_string())),
-    kept!("remote.storage.enable", "false", |value| truth(value)
-        .map(|value| value.to_string())),
-    Setting {
-        name: "retention.bytes",
-        show: |settings| or_unlimited(settings.retention_bytes),
-        read: |settings, value| {
-            let bytes = number(value, i64::MIN, LONG, What::Size)?;
-            settings.retention_bytes = u64::try_from(bytes).ok();
-            Ok(bytes.to_string())
-        },
-    },
-    Setting {
-        name: "retention.ms",
-        show: |settings| or_unlimited(settings.retention_ms),
-        read: |settings, value| {
-            let ms = match value {
-                "-1" => -1,
-                _ => number(value, 0, LONG, What::Time)
-                    .map_err(|why| why.replacen("it is ", "it is -1 for no limit, or ", 1))?,
-            };
-            settings.retention_ms = u64::try_from(ms).ok();
-            Ok(ms.to_string())
-        },
-    },
-    Setting {
-        name: "segment.bytes",
-        show: |settings| settings.segment_bytes.to_string(),
-        read: |settings, value| {
-            let bytes = number(value, LEAST_SEGMENT, INT, What::Size)?;
-            settings.segment_bytes =
-                u64::try_from(bytes).map_or(0, |bytes| bytes.max(MIN_SEGMENT_BYTES));
-            Ok(bytes.to_string())
-        },
-    },
-    kept!("segment.index.bytes", "10485760", |value| int(value, 4)),
-    number!("segment.jitter.ms", segment_jitter_ms: u64, 0, LONG, What::Time),
-    number!("segment.ms", segment_ms: u64, 1, LONG, What::Time),
-    truth!("unclean.leader.election.enable", unclean_leader_election),
-    truth!("write.caching", write_caching),
-];
+/// Kafka's minimum segment size until 4.0. Later versions require 1 MiB.
+const KAFKA_MIN_SEGMENT: i64 = 14;
 
-/// Kafka's minimum until 4.0. Later versions require 1 MiB.
-const LEAST_SEGMENT: i64 = 14;
-
-/// The kind of quantity that a number represents.
-#[derive(Clone, Copy)]
-enum What {
-    Number,
-    Records,
-    Replicas,
-    /// Bytes, optionally with a unit suffix.
-    Size,
-    /// Milliseconds, optionally with a unit suffix.
-    Time,
+/// A Kafka feature whose settings are stored and reported but have no effect.
+struct MissingFeature {
+    help: &'static str,
+    reason: &'static str,
 }
 
-impl What {
-    fn noun(self) -> &'static str {
-        match self {
-            Self::Number => "",
-            Self::Records => " records",
-            Self::Replicas => " replicas",
-            Self::Size => " bytes",
-            Self::Time => " milliseconds",
+const LOG_FILES: MissingFeature = MissingFeature {
+    help: "Log files and indexes.",
+    reason: "Millrace has its own log format, to which this does not apply",
+};
+
+const TIERED_STORAGE: MissingFeature = MissingFeature {
+    help: "Tiered storage of old segments.",
+    reason: "all data is stored on the broker's local disks",
+};
+
+table! {
+    // Each row has a description, then:
+    //     "name" => field: type = default,
+    //         valid values, [broker setting that provides the default];
+    // An optional last column limits the effective value to what the log supports.
+    implemented {
+        /// Retention policy: `delete` deletes old segments, and `compact` keeps the latest record
+        /// of each key. Both can be combined.
+        "cleanup.policy" => cleanup_policy: CleanupPolicy = CleanupPolicy::Delete,
+            ListOf(&["compact", "delete"]), ["log.cleanup.policy"];
+        /// Compression of stored batches: `producer` keeps the producer's codec, a codec name
+        /// recompresses batches that use another codec, and `uncompressed` decompresses them.
+        "compression.type" => compression_type: CompressionType = CompressionType::Producer,
+            OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), ["compression.type"];
+        /// How long a tombstone (a record without a value, which deletes its key) is kept after it
+        /// is first compacted.
+        "delete.retention.ms" => delete_retention_ms: u64 = DAY_MS,
+            millis(0), ["log.cleaner.delete.retention.ms"];
+        /// With write.caching, the maximum amount of acknowledged data that is not yet flushed to
+        /// disk. Kafka does not have this setting.
+        "flush.bytes" => flush_bytes: u64 = 256 << 10,
+            bytes(1, LONG), ["log.flush.interval.bytes"];
+        /// With write.caching, the number of records after which a log is flushed to disk. Without
+        /// it, every record is flushed before it is acknowledged.
+        "flush.messages" => flush_messages: u64 = MAX_LONG,
+            count(1, LONG, "records"), ["log.flush.interval.messages"];
+        /// With write.caching, the maximum time before acknowledged data is flushed to disk.
+        /// Without it, all data is flushed before it is acknowledged.
+        "flush.ms" => flush_ms: u64 = 100,
+            millis(0), ["log.flush.interval.ms"];
+        /// Replicas whose catch-up is throttled on the follower by
+        /// follower.replication.throttled.rate: a comma-separated list of partition:broker, or *.
+        "follower.replication.throttled.replicas" => follower_throttled: ThrottledReplicas = ThrottledReplicas::None,
+            Replicas, [];
+        /// Replicas whose catch-up is throttled on the leader by leader.replication.throttled.rate:
+        /// a comma-separated list of partition:broker, or *.
+        "leader.replication.throttled.replicas" => leader_throttled: ThrottledReplicas = ThrottledReplicas::None,
+            Replicas, [];
+        /// The maximum time that a record remains uncompacted.
+        "max.compaction.lag.ms" => max_compaction_lag_ms: u64 = MAX_LONG,
+            millis(1), ["log.cleaner.max.compaction.lag.ms"];
+        /// Maximum size of a record batch, as sent by the producer. It is capped at the maximum
+        /// size of a log frame.
+        "max.message.bytes" => max_message_bytes: u32 = 1_048_588,
+            bytes(0, INT), ["message.max.bytes"],
+            |size| size.min(MAX_BATCH_LEN as u32);
+        /// How far a record's timestamp may be ahead of the broker's clock.
+        "message.timestamp.after.max.ms" => message_timestamp_after_max_ms: u64 = 3_600_000,
+            millis(0), ["log.message.timestamp.after.max.ms"];
+        /// How far a record's timestamp may be behind the broker's clock.
+        "message.timestamp.before.max.ms" => message_timestamp_before_max_ms: u64 = MAX_LONG,
+            millis(0), ["log.message.timestamp.before.max.ms"];
+        /// Whether record timestamps are set by the producer (CreateTime) or by the broker
+        /// (LogAppendTime).
+        "message.timestamp.type" => message_timestamp_type: TimestampType = TimestampType::CreateTime,
+            OneOf(&["CreateTime", "LogAppendTime"]), ["log.message.timestamp.type"];
+        /// Compaction starts when this fraction of the log has not been compacted.
+        "min.cleanable.dirty.ratio" => min_cleanable_dirty_ratio: DirtyRatio = DirtyRatio::HALF,
+            Fraction, ["log.cleaner.min.cleanable.ratio"];
+        /// The minimum age of a record before it can be compacted.
+        "min.compaction.lag.ms" => min_compaction_lag_ms: u64 = 0,
+            millis(0), ["log.cleaner.min.compaction.lag.ms"];
+        /// Minimum number of in-sync replicas for a write with acks=all.
+        "min.insync.replicas" => min_insync_replicas: u32 = 1,
+            count(1, INT, "replicas"), ["min.insync.replicas"];
+        /// Partition size above which the oldest segments are deleted. A negative value means no
+        /// limit.
+        "retention.bytes" => retention_bytes: Option<u64> = None,
+            bytes(i64::MIN, LONG), ["log.retention.bytes"];
+        /// Age at which segments are deleted, or -1 for no limit.
+        "retention.ms" => retention_ms: Option<u64> = Some(7 * DAY_MS),
+            millis(0).or_minus_one(), ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
+        /// Size at which a new segment is started. Values below 64 KiB are treated as 64 KiB.
+        "segment.bytes" => segment_bytes: u64 = 128 << 20,
+            bytes(KAFKA_MIN_SEGMENT, INT), ["log.segment.bytes"],
+            |size| size.max(MIN_SEGMENT_BYTES);
+        /// Maximum jitter subtracted from segment.ms, so that segments do not all roll at once.
+        "segment.jitter.ms" => segment_jitter_ms: u64 = 0,
+            millis(0), ["log.roll.jitter.ms", "log.roll.jitter.hours"];
+        /// Age at which a new segment is started.
+        "segment.ms" => segment_ms: u64 = 7 * DAY_MS,
+            millis(1), ["log.roll.ms", "log.roll.hours"];
+        /// Whether an out-of-sync replica may become leader as a last resort, which loses the
+        /// records that it does not have.
+        "unclean.leader.election.enable" => unclean_leader_election: bool = false,
+            Boolean, ["unclean.leader.election.enable"];
+        /// Whether writes are acknowledged from memory, before they are on disk. Kafka does not
+        /// have this setting.
+        "write.caching" => write_caching: bool = false,
+            Boolean, ["log.write.caching"];
+    }
+    compression_levels {
+        /// Compression level used if compression.type is gzip. Higher levels compress better and
+        /// use more CPU.
+        "compression.gzip.level" => gzip, number(1, 9).or_minus_one();
+        /// It has no effect: Millrace has only one lz4 level.
+        "compression.lz4.level" => lz4, number(1, 17);
+        /// Compression level used if compression.type is zstd. Higher levels compress better and
+        /// use more CPU.
+        "compression.zstd.level" => zstd, number(-131_072, 22);
+    }
+    ignored {
+        "file.delete.delay.ms" = "60000", millis(0), ["log.segment.delete.delay.ms"], LOG_FILES;
+        "index.interval.bytes" = "4096", bytes(0, INT), ["log.index.interval.bytes"], LOG_FILES;
+        "preallocate" = "false", Boolean, ["log.preallocate"], LOG_FILES;
+        "segment.index.bytes" = "10485760", bytes(4, INT), ["log.index.size.max.bytes"], LOG_FILES;
+        "local.retention.bytes" = "-2", bytes(-2, LONG), ["log.local.retention.bytes"], TIERED_STORAGE;
+        "local.retention.ms" = "-2", millis(-2), ["log.local.retention.ms"], TIERED_STORAGE;
+        "remote.log.copy.disable" = "false", Boolean, [], TIERED_STORAGE;
+        "remote.log.delete.on.disable" = "false", Boolean, [], TIERED_STORAGE;
+        "remote.storage.enable" = "false", Boolean, [], TIERED_STORAGE;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_and_extreme_values_fit_their_fields() {
+        for setting in TOPIC_SETTINGS {
+            let mut values = vec![setting.default_value()];
+            match setting.values {
+                ValidValues::Integer { min, max, .. } => {
+                    values.extend([min.to_string(), max.to_string()]);
+                }
+                OneOf(names) | ListOf(names) => {
+                    values.extend(names.iter().copied().map(String::from))
+                }
+                Boolean | Fraction | Replicas => {}
+            }
+            for value in values {
+                assert_eq!(TopicSettings::canonical(setting.name, &value), Ok(value));
+            }
         }
     }
-
-    fn in_units(self, value: &str) -> Option<i64> {
-        let number = match self {
-            Self::Number | Self::Records | Self::Replicas => return None,
-            Self::Size => spelling::bytes(value)?,
-            Self::Time => {
-                let period = spelling::period(value)?;
-                (period.subsec_nanos() % 1_000_000 == 0).then_some(())?;
-                u64::try_from(period.as_millis()).ok()?
-            }
-        };
-        i64::try_from(number).ok()
-    }
-}
-
-fn number(value: &str, least: i64, most: i64, what: What) -> Result<i64, String> {
-    let number = value.parse().ok().or_else(|| what.in_units(value));
-    let number = number.filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| format!("it is a whole number from {least} to {most}{}", what.noun()))
-}
-
-fn level(value: &str, least: i64, most: i64) -> Result<i32, String> {
-    let level = number(value, least, most, What::Number)?;
-    Ok(i32::try_from(level).expect("levels are small"))
-}
-
-fn long(value: &str, what: What) -> Result<String, String> {
-    number(value, 0, LONG, what).map(|number| number.to_string())
-}
-
-fn int(value: &str, least: i64) -> Result<String, String> {
-    number(value, least, INT, What::Size).map(|number| number.to_string())
-}
-
-/// Parses a `local.retention.*` value: -1 means unlimited, and -2 means the topic's overall
-/// retention limit.
-fn local(value: &str, what: What) -> Result<String, String> {
-    number(value, -2, LONG, what).map(|number| number.to_string())
-}
-
-fn truth(value: &str) -> Result<bool, String> {
-    spelling::boolean(value).ok_or_else(|| "it is either true or false".to_owned())
-}
-
-fn timestamp_type(value: &str) -> Result<TimestampType, String> {
-    [TimestampType::CreateTime, TimestampType::LogAppendTime]
-        .into_iter()
-        .find(|known| known.name() == value)
-        .ok_or_else(|| "it is either CreateTime or LogAppendTime".to_owned())
-}
-
-fn or_unlimited(limit: Option<u64>) -> String {
-    limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string())
 }

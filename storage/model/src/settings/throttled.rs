@@ -33,22 +33,20 @@ impl ThrottledReplicas {
         }
     }
 
-    pub(super) fn parse(value: &str) -> Result<Self, String> {
+    pub(super) fn parse(value: &str) -> Option<Self> {
         match value {
-            "" => return Ok(Self::None),
-            "*" => return Ok(Self::All),
+            "" => return Some(Self::None),
+            "*" => return Some(Self::All),
             _ => {}
         }
         let named: Option<Vec<_>> = value.split(',').map(|one| replica(one.trim())).collect();
-        let mut named = named.ok_or_else(|| {
-            "it is *, or partition:broker with commas between, for example 0:1,1:2".to_owned()
-        })?;
+        let mut named = named?;
         let texts = named.iter();
         let texts = texts.map(|(partition, broker)| format!("{partition}:{broker}"));
         let text = texts.collect::<Vec<_>>().join(",").into();
         named.sort_unstable();
         let replicas = named.into();
-        Ok(Self::Named { replicas, text })
+        Some(Self::Named { replicas, text })
     }
 
     pub(super) fn text(&self) -> String {
@@ -79,9 +77,9 @@ mod tests {
         assert_eq!(named.text(), "3:1,1:2,0:1");
         let all = ThrottledReplicas::parse("*").unwrap();
         assert!(all.contains(PartitionId(7), BrokerId(7)) && all.text() == "*");
-        assert_eq!(ThrottledReplicas::parse(""), Ok(ThrottledReplicas::None));
+        assert_eq!(ThrottledReplicas::parse(""), Some(ThrottledReplicas::None));
         for text in ["none", "0:1:2", "*,0:1", "0:1,", "a:b", "-1:0"] {
-            assert!(ThrottledReplicas::parse(text).is_err(), "{text}");
+            assert!(ThrottledReplicas::parse(text).is_none(), "{text}");
         }
     }
 }
