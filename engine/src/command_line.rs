@@ -234,7 +234,7 @@ fn with_our_hint(mut error: clap::Error) -> clap::Error {
     let name = flag.split('=').next().unwrap_or_default().replace('-', ".");
     if let Some(why) = catalogue::broker(&name).and_then(|setting| setting.without_effect()) {
         let text =
-            format!("{name} is a setting of Kafka that has no effect here ({why}); leave it out\n");
+            format!("{name} is a Kafka setting that has no effect here ({why}); leave it out\n");
         return clap::Error::raw(ErrorKind::UnknownArgument, text);
     }
     let names_setting = |suggested: &ContextValue| {
@@ -300,8 +300,8 @@ fn command() -> Command {
         .subcommand(tune())
         .subcommand(
             Command::new("health")
-                .about("Ask the broker that runs with these settings whether it takes work")
-                .after_help("Exit codes: 0 it does, 1 it does not, or does not answer."),
+                .about("Check whether the broker that runs with these settings is ready")
+                .after_help("Exit codes: 0 ready, 1 not ready or not responding."),
         )
         .subcommand(completions_command())
         .subcommand(manual())
@@ -312,34 +312,33 @@ fn dev() -> Command {
     let topic = Arg::new("topic")
         .long("topic")
         .value_name("NAME[:PARTITIONS]")
-        .help("Make this topic; also with settings, as \"orders:3 retention.ms=1000\". May be said again")
+        .help("Create this topic, optionally with settings: \"orders:3 retention.ms=1000\". Can be repeated")
         .action(ArgAction::Append);
     let topics = Arg::new("topics")
         .long("topics")
         .value_name("FILE")
-        .help("Make the topics of this file, one a line, written as for --topic")
+        .help("Create the topics listed in this file, one per line, in the format of --topic")
         .value_parser(clap::value_parser!(PathBuf));
     let nodes = Arg::new("nodes")
         .long("nodes")
         .value_name("COUNT")
-        .help("Brokers: 1, or a cluster of up to 9")
+        .help("Number of brokers, from 1 to 9")
         .value_parser(clap::value_parser!(u32).range(1..=MAX_DEV_NODES))
         .default_value("1");
     let clock = Arg::new("clock")
         .long("clock")
         .value_name("CLOCK")
-        .help("By what records grow old: the machine's clock and what it is turned forward, or only the latter")
+        .help("The clock that ages records: the system clock plus manual advances, or only manual advances")
         .value_parser(clap::value_parser!(DevClock))
         .default_value("real");
     let keep = Arg::new("keep")
         .long("keep")
-        .help("Go on when standard input ends")
+        .help("Keep running when standard input is closed")
         .action(ArgAction::SetTrue);
     Command::new("dev")
-        .about("Serve a test: free ports, data in memory, gone when standard input ends")
+        .about("Run a test broker on free ports, with data in memory, until standard input is closed")
         .after_help(
-            "Prints one line of JSON when it serves, with its addresses, or with an error. The data are gone when it ends.\n\
-             POST {\"advance_ms\": 60000} to /dev/clock on its HTTP address turns its clock forward.",
+            "Prints one line of JSON with its addresses when it is ready, or with an error. All data is deleted on exit.\nPOST {\"advance_ms\": 60000} to /dev/clock on its HTTP address to advance its clock.",
         )
         .args([topic, topics, nodes, clock, keep])
 }
@@ -384,7 +383,7 @@ fn completions_command() -> Command {
 fn manual() -> Command {
     let into = Arg::new("into")
         .value_name("DIRECTORY")
-        .help("Where to write them")
+        .help("The output directory")
         .value_parser(clap::value_parser!(PathBuf))
         .required(true);
     Command::new("man")
@@ -397,7 +396,7 @@ fn check() -> Command {
     let seccomp = Arg::new("seccomp")
         .long("seccomp")
         .help(
-            "Print a seccomp profile for containers that lets io_uring through, and check nothing",
+            "Print a container seccomp profile that allows io_uring, without running the checks",
         )
         .action(ArgAction::SetTrue);
     Command::new("check")
@@ -408,15 +407,15 @@ fn check() -> Command {
 fn tune() -> Command {
     let check = Arg::new("check")
         .long("check")
-        .help("Look, and change nothing: what this does anyway")
+        .help("Only report, which is also the default")
         .action(ArgAction::SetTrue);
     let json = Arg::new("json")
         .long("json")
         .help("Print the findings as JSON")
         .action(ArgAction::SetTrue);
     Command::new("tune")
-        .about("Say what this machine lacks to be fast, and the commands that set it")
-        .after_help("Exit codes: 0 nothing lacks, 1 something does.")
+        .about("Report host settings that limit performance, and the commands that fix them")
+        .after_help("Exit codes: 0 no problems found, 1 problems found.")
         .arg(check)
         .arg(json)
 }

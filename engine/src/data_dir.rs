@@ -333,7 +333,7 @@ impl Meta {
             epoch: number("start.epoch")?,
         };
         if meta.to_text() != text {
-            return Err(damaged("its checksum does not hold".to_owned()));
+            return Err(damaged("its checksum does not match".to_owned()));
         }
         Ok(meta)
     }
@@ -387,7 +387,7 @@ fn next_life(
         None => {
             let draw = || {
                 random_cluster_id()
-                    .map_err(io_error("draw random bits from", Path::new("getrandom")))
+                    .map_err(io_error("read random bytes from", Path::new("getrandom")))
             };
             let cluster = cluster.map_or_else(draw, Ok)?;
             Ok(Meta {

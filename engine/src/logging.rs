@@ -132,15 +132,15 @@ fn level(effective: &Effective) -> LogLevel {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoggerError {
     /// The broker is embedded in a program that has its own logging.
-    #[error("the log of this process is not the broker's to change")]
+    #[error("the broker does not control this process's logging")]
     NotOurs,
     /// No module of the broker has this name.
     #[error(
-        "there is no logger `{0}`: they are called as the modules in the log are, with dots, as millrace_engine.kafka"
+        "there is no logger `{0}`: loggers are named after the modules in the log, with dots, such as millrace_engine.kafka"
     )]
     Unknown(String),
     /// The level is invalid.
-    #[error("{logger}={level}: a level is one of {}", KAFKAS_LEVELS.join(", "))]
+    #[error("{logger}={level}: the level must be one of {}", KAFKAS_LEVELS.join(", "))]
     Level {
         /// The logger.
         logger: String,
@@ -148,7 +148,7 @@ pub(crate) enum LoggerError {
         level: String,
     },
     /// The level of `root` cannot be removed, because all other loggers inherit it.
-    #[error("the level of `{ROOT_LOGGER}` can be changed, not taken away")]
+    #[error("the level of `{ROOT_LOGGER}` can be changed but not removed")]
     Root,
 }
 

@@ -104,7 +104,7 @@ fn write_manual(into: &Path) -> ExitCode {
 
 fn health(config: &Config) -> ExitCode {
     let Some(address) = config.http.0.filter(|address| address.port() != 0) else {
-        let text = "the setting http names no port to ask; set it as for the broker";
+        let text = "the http setting has no port to query; use the same value as the broker";
         return complain(text, MISCONFIGURED);
     };
     let address = reachable(address);

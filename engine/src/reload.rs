@@ -40,21 +40,21 @@ impl Reloader {
         let mut next = match self.invocation.configure(environment()) {
             Ok(next) => next,
             Err(error) => {
-                tracing::error!(%error, "SIGHUP: the configuration cannot be used, and all stays as it was");
+                tracing::error!(%error, "SIGHUP: the configuration cannot be used; nothing was changed");
                 return;
             }
         };
         if next.has_empty_file {
             // Falling back to the default retention could delete data.
             tracing::error!(
-                "SIGHUP: the configuration file is empty, and all stays as it was; a comment in it says that defaults are meant"
+                "SIGHUP: the configuration file is empty; nothing was changed. To use the defaults, add a comment to the file"
             );
             return;
         }
         if let Err(shortfall) = next.fit(&self.resources)
             && let MemoryLimit::Group(_) = shortfall.limit
         {
-            tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used, and all stays as it was");
+            tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used; nothing was changed");
             return;
         }
         for remark in &next.remarks {
@@ -64,10 +64,10 @@ impl Reloader {
         let mut updated = self.in_force.updated(&next.config);
         match broker.renew_certificates(&next.config) {
             Ok(certificate) => {
-                tracing::info!(certificate = %certificate.display(), "SIGHUP: the certificates are in force");
+                tracing::info!(certificate = %certificate.display(), "SIGHUP: the certificates were reloaded");
             }
             Err(error) => {
-                tracing::error!(%error, "SIGHUP: the new certificate cannot be used, and the old one stays");
+                tracing::error!(%error, "SIGHUP: the new certificate cannot be used; the old one remains in use");
                 let Config {
                     tls_certificate,
                     tls_key,
@@ -89,7 +89,7 @@ impl Reloader {
         if !left.is_empty() {
             let names = left.join(", ");
             tracing::warn!(
-                "changed in the configuration, but in force only after a restart: {names}"
+                "these changed settings take effect only after a restart: {names}"
             );
         }
     }
@@ -101,7 +101,7 @@ impl Reloader {
         broker.reopen_audit(&updated);
         self.in_force = updated;
         if changed.is_empty() {
-            tracing::info!("SIGHUP: the configuration was read again, and no setting has changed");
+            tracing::info!("SIGHUP: the configuration was reloaded, and no setting has changed");
             return;
         }
         let names = changed.join(", ");
@@ -111,18 +111,17 @@ impl Reloader {
             resource: "setting",
         };
         broker.changed_by_signal(deed, &names);
-        tracing::info!("SIGHUP: the configuration was read again; in force from now on: {names}");
+        tracing::info!("SIGHUP: the configuration was reloaded; changed settings: {names}");
         if self.in_force.cluster().is_some() && changed.iter().any(|it| OF_WHO_LEADS.contains(it)) {
             let names = OF_WHO_LEADS.join(", ");
             tracing::info!(
-                "of {names} a cluster has what the broker that leads its metadata says: change them on all brokers"
+                "a cluster uses the metadata quorum leader's values of {names}: change them on all brokers"
             );
         }
         if !outranked.is_empty() {
             let names = outranked.join(", ");
             tracing::warn!(
-                "without effect for now, because Kafka's tools have set them for this broker or for all, which goes before \
-                 the configuration: {names}"
+                "these settings have no effect for now, because dynamic broker settings override the configuration: {names}"
             );
         }
     }

@@ -129,7 +129,7 @@ impl Row {
         match self.kind {
             Kind::Boolean => match spelling::boolean(value) {
                 Some(value) => Ok(value.to_string()),
-                None => Err("it is either true or false".to_owned()),
+                None => Err("must be either true or false".to_owned()),
             },
             Kind::Int => self.number(value, i64::from(i32::MIN), i64::from(i32::MAX)),
             Kind::Short => self.number(value, i64::from(i16::MIN), i64::from(i16::MAX)),
@@ -151,9 +151,9 @@ impl Row {
             Some(-1) if may_be_minus_one => Ok("-1".to_owned()),
             Some(number) if (least..=most).contains(&number) => Ok(number.to_string()),
             _ if may_be_minus_one => Err(format!(
-                "it is -1, or a whole number from {least} to {most}"
+                "must be -1, or a whole number from {least} to {most}"
             )),
-            _ => Err(format!("it is a whole number from {least} to {most}")),
+            _ => Err(format!("must be a whole number from {least} to {most}")),
         }
     }
 
@@ -178,11 +178,11 @@ impl Row {
             (Some(number), Legal::Within(least, most))
                 if number < least as f64 || number > most as f64 =>
             {
-                Err(format!("it is a number from {least} to {most}"))
+                Err(format!("must be a number from {least} to {most}"))
             }
             // Keep the original text, because Java formats large numbers differently from Rust.
             (Some(_), _) => Ok(value.to_owned()),
-            (None, _) => Err("it is a number".to_owned()),
+            (None, _) => Err("must be a number".to_owned()),
         }
     }
 
@@ -208,9 +208,9 @@ impl Row {
         match self.legal {
             _ if is_legal => Ok(value.to_owned()),
             Legal::Of(known) | Legal::OfInAnyCase(known) => {
-                Err(format!("it is one of {}", known.join(", ")))
+                Err(format!("must be one of {}", known.join(", ")))
             }
-            _ => unreachable!("all else is legal"),
+            _ => unreachable!("the other constraints accept every string"),
         }
     }
 }

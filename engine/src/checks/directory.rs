@@ -20,7 +20,7 @@ pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>)
         let path = config.data_dir.display();
         findings.push(warning(
             format!("only {} MiB are free in {path}", free >> 20),
-            format!("make room (df -h {path}), or lower log.retention.ms or log.retention.bytes"),
+            format!("free up space (df -h {path}), or lower log.retention.ms or log.retention.bytes"),
         ));
     }
 }
@@ -30,7 +30,7 @@ fn mode(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     let path = config.data_dir.display();
     if let (DirectIo::Refused(reason), DiskMode::Direct) = (&facts.direct_io, config.disk_mode) {
         findings.push(error(
-            format!("the file system of {path} does no direct I/O (O_DIRECT): {reason}"),
+            format!("the file system of {path} does not support direct I/O (O_DIRECT): {reason}"),
             "put --data-dir on ext4 or XFS; for development: --disk-mode buffered",
         ));
     }
@@ -51,7 +51,7 @@ fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
         return Some(error(
             format!("{path} is for temporary files: this service would lose its data"),
             format!(
-                "data.dir = \"{}\", or log.dirs in a configuration of Kafka's",
+                "data.dir = \"{}\", or log.dirs in a Kafka configuration",
                 kept.display()
             ),
         ));
@@ -65,7 +65,7 @@ fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
     if facts.is_of_kafka {
         return Some(error(
             format!("{path} holds the data of Apache Kafka, which this broker does not read"),
-            "another --data-dir; MirrorMaker copies the topics while both run",
+            "choose another --data-dir; MirrorMaker copies the topics while both run",
         ));
     }
     if let Some(kept) = &facts.kept_from_us {
@@ -97,13 +97,12 @@ fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
     let is = |errno: i32| reason.contains(&format!("(os error {errno})"));
     let (user, group) = facts.user;
     if is(libc::EEXIST) || is(libc::ENOTDIR) {
-        format!("a file stands in the way: ls -ld {path}; or another --data-dir")
+        format!("a file is in the way: ls -ld {path}; or another --data-dir")
     } else if is(libc::ENOSPC) || is(libc::EDQUOT) {
-        format!("make room: df -h {path}; df -i {path}; or another --data-dir")
+        format!("free up space: df -h {path}; df -i {path}; or another --data-dir")
     } else if is(libc::EROFS) && facts.state_directory.is_some() {
         format!(
-            "a volume for {path} in a container, ReadWritePaths={path} in a unit of systemd (`systemctl edit millrace`); or another \
-             --data-dir"
+            "mount a volume for {path} in a container, or set ReadWritePaths={path} in the systemd unit (`systemctl edit millrace`); or another --data-dir"
         )
     } else if is(libc::EROFS) {
         format!(
@@ -120,7 +119,7 @@ fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
 /// Returns an extra hint for container volumes, because containers have no `sudo`.
 fn of_volume(facts: &Facts) -> &'static str {
     match facts.state_directory {
-        Some(_) => " (a container's volume: where it is on the host, or by fsGroup in Kubernetes)",
+        Some(_) => " (for a container volume, run this on the host, or set fsGroup in Kubernetes)",
         None => "",
     }
 }

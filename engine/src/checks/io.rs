@@ -41,13 +41,13 @@ pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>)
         Io::Portable => {}
         Io::Uring => findings.push(error(
             problem,
-            format!("{fix}; or io = auto, which does without"),
+            format!("{fix}; or io = auto, which runs without io_uring"),
         )),
         Io::Auto => findings.push(warning(
             format!(
-                "{problem}: the broker runs without it, on more processor time for the same load"
+                "{problem}: the broker runs without it, using more CPU for the same load"
             ),
-            format!("{fix}; io = portable says that it is meant so"),
+            format!("{fix}; set io = portable to silence this warning"),
         )),
     }
 }

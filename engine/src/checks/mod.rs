@@ -213,7 +213,7 @@ fn fix_listener(reason: &str, address: SocketAddr, show: &str, listener: &str) -
     } else {
         let port = address.port();
         format!(
-            "see who does: ss {show} 'sport = :{port}'; or another --{listener} (port 0 picks a free one)"
+            "find the process that uses the port: ss {show} 'sport = :{port}'; or another --{listener} (port 0 picks a free one)"
         )
     }
 }

@@ -57,7 +57,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, Expected> {
         None if text.is_empty() => return Err(LEGAL.into()),
         None => return Err(but(format!("`{text}` has no port"))),
         Some(_) if text.parse::<Ipv6Addr>().is_ok() => {
-            let why = format!("an address of IPv6 stands in brackets: [{text}]:{{port}}");
+            let why = format!("an IPv6 address must be in brackets: [{text}]:{{port}}");
             return Err(but(why));
         }
         Some(parts) => parts,
@@ -80,7 +80,7 @@ fn without_scheme(text: &str) -> Result<&str, String> {
     {
         true => Ok(address.trim_end_matches('/')),
         false => Err(format!(
-            "`{scheme}://` is not served: the listener of Kafka clients is PLAINTEXT, with logins or without"
+            "`{scheme}://` is not supported: the Kafka listener is PLAINTEXT, with or without authentication"
         )),
     }
 }
@@ -90,13 +90,13 @@ fn port_number(text: &str) -> Result<u16, String> {
     let port = text.parse().ok().filter(|_| digits);
     port.ok_or_else(|| match text {
         "" => "there is no port after the colon".to_owned(),
-        _ => format!("`{text}` is no port: a number from 1 to 65535, or 0 for a free one"),
+        _ => format!("`{text}` is not a port: use a number from 1 to 65535, or 0 for a free one"),
     })
 }
 
 fn look_up(host: &str, port: u16) -> Result<SocketAddr, String> {
     let found = (host, port).to_socket_addrs();
-    let unknown = |reason: String| format!("`{host}` is no host that this machine knows{reason}");
+    let unknown = |reason: String| format!("cannot resolve the host `{host}`{reason}");
     let addresses: Vec<SocketAddr> = found
         .map_err(|error| unknown(format!(" ({error})")))?
         .collect();

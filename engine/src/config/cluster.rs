@@ -85,7 +85,7 @@ impl Setting for VoterTarget {
         // more than three.
         count
             .map(Self)
-            .ok_or("an odd number from 1 to 31, or 0 to leave the voters to people".into())
+            .ok_or("an odd number from 1 to 31, or 0 to manage the voters manually".into())
     }
 
     fn text(&self) -> String {
@@ -99,7 +99,7 @@ impl Setting for Option<ClusterId> {
             return Ok(None);
         }
         text.parse().map(Some).map_err(|_| {
-            "the 32 hexadecimal digits that `millctl certs` was given or has drawn, or none".into()
+            "the 32 hexadecimal digits that `millctl certs` was given or generated, or none".into()
         })
     }
 
@@ -260,13 +260,13 @@ impl Config {
         ];
         let (key, _) = set.into_iter().find(|(_, is_set)| *is_set)?;
         Some(format!(
-            "{key} is set, but controller.quorum.voters is not: a broker alone needs neither, one of a cluster both"
+            "{key} is set, but controller.quorum.voters is not: a standalone broker needs neither, and a cluster needs both"
         ))
     }
 
     fn member_conflict(&self, node_id_is_set: bool) -> Option<String> {
         if !node_id_is_set {
-            return Some("controller.quorum.voters is set, so node.id must be too: the brokers of a cluster are told apart by it".to_owned());
+            return Some("controller.quorum.voters is set, so node.id must be too: it identifies the broker in the cluster".to_owned());
         }
         let set = [
             ("cluster.id", self.cluster_id.is_some()),
@@ -281,8 +281,7 @@ impl Config {
         if !missing.is_empty() {
             let (missing, node) = (missing.join(", "), self.node_id);
             return Some(format!(
-                "controller.quorum.voters is set, so these must be too: {missing}. Brokers of a cluster know each other by \
-                 certificates; `millctl certs --nodes {node},...` makes them and prints the settings"
+                "controller.quorum.voters is set, so these must be too: {missing}. Brokers of a cluster authenticate each other with certificates; `millctl certs --nodes {node},...` makes them and prints the settings"
             ));
         }
         if self.quic.ip().is_unspecified()
@@ -290,7 +289,7 @@ impl Config {
             && self.own_vote().is_none()
         {
             return Some(format!(
-                "broker {} is not among controller.quorum.voters and listens on {}, so advertised.quic must say where the others find it",
+                "broker {} is not among controller.quorum.voters and listens on {}, so advertised.quic must give the address at which other brokers reach it",
                 self.node_id, self.quic
             ));
         }

@@ -16,7 +16,7 @@ impl Setting {
             (help, _) => help.to_owned(),
         };
         match self.family.without_effect {
-            Some(why) => format!("{help} Kept without effect: {why}."),
+            Some(why) => format!("{help} It has no effect: {why}."),
             None => help,
         }
     }

@@ -40,7 +40,7 @@ pub enum ConfigError {
     },
     /// The file is not valid UTF-8.
     #[error(
-        "line {line} of {path} is not in UTF-8, so nobody knows which characters are meant: save the file as UTF-8"
+        "line {line} of {path} is not in UTF-8: save the file as UTF-8"
     )]
     Encoding {
         /// The file.

@@ -74,7 +74,7 @@ fn is_properties(path: &Path) -> bool {
 }
 
 /// A hint appended to syntax errors, in case the file has an entirely different format.
-const FORM: &str = "a configuration has lines as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
+const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
 
 /// Parses `text`, which was read from `path`.
 pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {

@@ -84,7 +84,7 @@ fn authorizer(name: &str) -> Result<Meaning, String> {
     match AUTHORIZERS.contains(&name) {
         true => Ok(of_key("security", "required".to_owned(), 1)),
         false => Err(format!(
-            "no Java runs here: access rules are those of {}",
+            "Java plugins are not supported: ACLs work as in {}",
             AUTHORIZERS[0]
         )),
     }
@@ -99,7 +99,7 @@ fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
     let Some((target, unit)) = setting.row.heeded_as else {
         let has_effect = setting.without_effect().is_none();
         let text = match setting.row.canonical(&text) {
-            Err(legal) if has_effect => return Err(format!("`{text}` is no legal value: {legal}")),
+            Err(legal) if has_effect => return Err(format!("`{text}` is not a valid value: {legal}")),
             canonical => canonical.unwrap_or(text),
         };
         let name = setting.row.name;
@@ -144,7 +144,7 @@ fn one_directory(text: &str) -> Result<String, String> {
     let mut directories = text.split(',').map(str::trim).filter(|one| !one.is_empty());
     match (directories.next(), directories.next()) {
         (Some(only), None) => Ok(only.to_owned()),
-        _ => Err("a broker has one data directory; several disks become one with LVM, or have a broker each".to_owned()),
+        _ => Err("a broker has one data directory; combine several disks with LVM, or run one broker per disk".to_owned()),
     }
 }
 
@@ -157,11 +157,9 @@ fn is_alone(voters: &str, beside: Beside<'_>) -> bool {
 }
 
 /// The error for a Kafka cluster configuration that would otherwise start a standalone broker.
-const CONTROLLERS: &str = "these are Kafka's controllers; brokers of a cluster have controller.quorum.voters here, with their \
-    addresses for QUIC: `millctl certs --nodes 0,1,2` makes the certificates for it and prints the settings";
+const CONTROLLERS: &str = "this setting names Kafka controllers; set controller.quorum.voters to the QUIC addresses of the brokers instead: `millctl certs --nodes 0,1,2` generates the certificates and prints the settings";
 
-const ONLY_CONTROLLER: &str = "brokers keep the metadata themselves, so a cluster needs no process for that alone: start its \
-    brokers only";
+const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a cluster has no dedicated controllers: start its brokers only";
 
 /// Returns whether the controllers belong to a multi-node Kafka cluster and no Millrace voters are
 /// configured.
@@ -200,9 +198,7 @@ fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String,
         let protocol = protocol_of(name).to_ascii_uppercase();
         if ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&protocol.as_str()) {
             return Err(format!(
-                "{name}:// is {protocol}; here the one listener serves clients with and without SASL, with and without TLS: call \
-                 it PLAINTEXT, say who has to log in with `security`, and name the certificate with tls.certificate.file and \
-                 tls.key.file"
+                "{name}:// is {protocol}; here the one listener serves clients with and without SASL, with and without TLS: call it PLAINTEXT, configure authentication with `security`, and name the certificate with tls.certificate.file and tls.key.file"
             ));
         }
         addresses.push(address);
@@ -211,8 +207,7 @@ fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String,
         [] => Ok("none".to_owned()),
         [one] => Ok(one.to_owned()),
         _ => Err(format!(
-            "a broker has one listener for Kafka clients, and {key} names {} of them: {}. Brokers speak over QUIC, so keep the one \
-             that all clients reach",
+            "a broker has one listener for Kafka clients, and {key} names {} of them: {}. Brokers communicate over QUIC, so keep the one that all clients reach",
             addresses.len(),
             addresses.join(", ")
         )),

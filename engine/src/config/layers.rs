@@ -177,7 +177,7 @@ impl Layers {
                 rank: 0,
             };
             let before = self.layer.keys.insert(key, stated);
-            assert!(before.is_some(), "{key} is no setting");
+            assert!(before.is_some(), "{key} is not a setting");
         }
         self
     }
@@ -191,7 +191,7 @@ impl Layers {
         self.has_empty_file = text.trim().is_empty();
         if self.has_empty_file {
             self.remarks.push(format!(
-                "the configuration file {} is empty, so defaults are in force",
+                "the configuration file {} is empty, so the defaults apply",
                 path.display()
             ));
         }
@@ -342,10 +342,10 @@ impl Layers {
             return Ok(());
         };
         let meant = closest.map_or_else(
-            || "`millrace config` lists all".to_owned(),
+            || "`millrace config` lists all settings".to_owned(),
             |key| format!("did you mean {}?", variable_of(key)),
         );
-        let remark = format!("the environment variable {variable} is no setting; {meant}");
+        let remark = format!("the environment variable {variable} is not a setting; {meant}");
         self.remarks.push(remark);
         Ok(())
     }
@@ -359,13 +359,13 @@ impl Layers {
         self.check(&config)?;
         if !self.passed_over.is_empty() {
             let names = self.passed_over.join(", ");
-            let remark = format!("these are no settings of the broker, and do nothing: {names}");
+            let remark = format!("these are not broker settings and are ignored: {names}");
             self.remarks.push(remark);
         }
         for (why, names) in &self.without_effect {
             let names = names.join(", ");
             self.remarks
-                .push(format!("without effect here: {names}; {why}"));
+                .push(format!("these settings have no effect: {names}; {why}"));
         }
         Ok(Effective {
             config,
@@ -387,12 +387,12 @@ impl Layers {
             });
         }
         if config.tls_certificate.0.is_some() != config.tls_key.0.is_some() {
-            let both = "tls.certificate.file and tls.key.file are set together or not at all";
+            let both = "tls.certificate.file and tls.key.file must be set together or not at all";
             return Err(ConfigError::Conflict(both.to_owned()));
         }
         if config.shard_memory_bytes.0 < config.message_max_bytes.0 {
             let one =
-                "shard.memory.bytes is below message.max.bytes: no shard could take one batch";
+                "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch";
             return Err(ConfigError::Conflict(one.to_owned()));
         }
         let defaults = config.topic_defaults();

@@ -13,19 +13,19 @@ pub fn manual() -> String {
         .text([roman("millrace.toml - settings of the Millrace broker")])
         .control("SH", ["DESCRIPTION"])
         .text([
-            roman("A line for each setting, "),
+            roman("The file has one line per setting, such as "),
             bold("log.retention.ms = \"7 days\""),
-            roman(", or the "),
+            roman(", or is the "),
             bold("server.properties"),
-            roman(" of a Kafka broker. The packages have theirs in "),
+            roman(" of a Kafka broker. The packages install it as "),
             italic("/etc/millrace/millrace.toml"),
-            roman(". Before the file go variables of the environment ("),
+            roman(". Environment variables override the file ("),
             bold("MILLRACE_LOG_RETENTION_MS"),
-            roman("), and before these flags ("),
+            roman("), and flags override both ("),
             bold("--log-retention-ms"),
             roman("). "),
             bold("millrace config"),
-            roman(" prints what is in force, and where each value comes from."),
+            roman(" prints the effective configuration and the source of each value."),
         ])
         .control("SH", ["SETTINGS"]);
     for key in KEYS {

@@ -29,18 +29,18 @@ const GONE: [Gone; 8] = [
     },
     Gone {
         names: &["quota.producer.default", "quota.consumer.default"],
-        instead: "give it to `kafka-configs.sh --entity-type clients --entity-default` as producer_byte_rate or consumer_byte_rate",
+        instead: "set it with `kafka-configs.sh --entity-type clients --entity-default` as producer_byte_rate or consumer_byte_rate",
     },
     Gone {
         names: &["inter.broker.protocol.version"],
-        instead: "`kafka-features.sh upgrade` raises the level of a cluster when all its brokers are new",
+        instead: "`kafka-features.sh upgrade` raises the feature level after all brokers are upgraded",
     },
     Gone {
         names: &[
             "log.message.format.version",
             "log.message.downconversion.enable",
         ],
-        instead: "records are stored and sent in the one format that clients since 0.11 have",
+        instead: "records are always stored and sent in message format v2 (Kafka 0.11 and later)",
     },
     Gone {
         names: &[
@@ -48,7 +48,7 @@ const GONE: [Gone; 8] = [
             "broker.id.generation.enable",
             "reserved.broker.max.id",
         ],
-        instead: "brokers speak over QUIC and are numbered by node.id",
+        instead: "brokers communicate over QUIC and are identified by node.id",
     },
 ];
 

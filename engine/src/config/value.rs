@@ -406,11 +406,11 @@ impl Setting for PathBuf {
         match text.strip_prefix('~') {
             _ if text.is_empty() => Err("a path".into()),
             _ if text.starts_with('$') => {
-                Err("a path without variables: nothing replaces them here".into())
+                Err("a path without variables, which are not expanded here".into())
             }
             Some(rest) if rest.is_empty() || rest.starts_with('/') => match home() {
                 Some(home) => Ok(home.join(rest.trim_start_matches('/'))),
-                None => Err("a whole path, for nobody says where `~` is".into()),
+                None => Err("an absolute path, because the home directory for `~` is unknown".into()),
             },
             _ => Ok(Self::from(text)),
         }
@@ -434,7 +434,7 @@ impl Setting for bool {
 impl Setting for String {
     fn parse(text: &str) -> Result<Self, Expected> {
         if text.is_empty() {
-            Err("some text".into())
+            Err("a non-empty value".into())
         } else {
             Ok(text.to_owned())
         }

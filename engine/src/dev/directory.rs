@@ -59,7 +59,7 @@ impl Directory {
     }
 
     fn make_in(place: &Path) -> io::Result<Self> {
-        let mut outcome = Err(io::Error::other("each name is taken"));
+        let mut outcome = Err(io::Error::other("all candidate names are in use"));
         for _ in 0..ATTEMPTS {
             let path = place.join(format!(
                 "{PREFIX}{}-{:08x}",
@@ -78,7 +78,7 @@ impl Directory {
                 return Ok(Self { path, _lock: lock });
             }
         }
-        outcome.and_then(|()| Err(io::Error::other("others remove it at once")))
+        outcome.and_then(|()| Err(io::Error::other("another process keeps removing it")))
     }
 
     pub(super) fn path(&self) -> &Path {

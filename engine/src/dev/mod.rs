@@ -121,7 +121,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     if !options.keep && !is_terminal {
         if std::fs::read_link("/proc/self/fd/0").is_ok_and(|input| input == Path::new("/dev/null"))
         {
-            let text = "warning: standard input is /dev/null, so the broker ends at once; --keep has it go on\n";
+            let text = "warning: standard input is /dev/null, so the broker exits immediately; use --keep to keep it running\n";
             let _ = io::stderr().write_all(text.as_bytes());
         }
         let watch = move || {
@@ -199,12 +199,12 @@ impl Brokers {
             let formed = move |shard: &Shard| active(shard) == count;
             let is_formed = broker.on_first_shard(move |shard| comes_true(shard, formed));
             if is_formed != Some(true) {
-                return Err(unfit("the brokers do not find each other"));
+                return Err(unfit("the brokers did not form a cluster"));
             }
         }
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let made = self.0[0].on_first_shard(move |shard| make(shard, topics));
-        made.unwrap_or_else(|| Err("the broker has ended".to_owned()))
+        made.unwrap_or_else(|| Err("the broker has stopped".to_owned()))
             .map_err(misconfigured)?;
         for broker in &self.0[1..] {
             let names = names.clone();
@@ -241,7 +241,7 @@ impl Brokers {
 
 /// Writes the single JSON line to standard output.
 pub(crate) fn say(line: &impl Serialize) {
-    let mut text = serde_json::to_string(line).expect("there are no maps with odd keys");
+    let mut text = serde_json::to_string(line).expect("all map keys are strings");
     text.push('\n');
     let mut output = io::stdout();
     // Ignore errors: a parent that closed the pipe does not need the line.
@@ -257,8 +257,7 @@ fn for_people(Addresses { kafka, http, quic }: Addresses) -> String {
         format!("  a week   curl -d '{{\"advance_ms\": 604800000}}' http://{http}/dev/clock\n")
     });
     format!(
-        "\nA broker for tests; all that it holds is gone when it ends. Ctrl-C ends it.\n{kafka}\
-         \x20 millctl  export MILLRACE_BROKER={quic}\n{clock}\n"
+        "\nTest broker: all data is deleted on exit. Press Ctrl-C to stop it.\n{kafka}\x20 millctl  export MILLRACE_BROKER={quic}\n{clock}\n"
     )
 }
 

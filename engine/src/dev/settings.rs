@@ -57,7 +57,7 @@ pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
     let mut its_own = ITS_OWN.iter().chain(of_several);
     if let Some(key) = its_own.find(|key| !effective.is_default(key)) {
         return Err(format!(
-            "{key} cannot be set here: `millrace dev` keeps nothing and finds its own; `millrace serve` takes it"
+            "{key} cannot be set here: `millrace dev` stores nothing and chooses this value itself; use `millrace serve`"
         ));
     }
     let Config {
@@ -67,7 +67,7 @@ pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
     for (key, address) in listeners {
         if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
             return Err(format!(
-                "{key} = {address}: `millrace dev` is reached from this machine only; take 127.0.0.1:{}",
+                "{key} = {address}: `millrace dev` listens on this machine only; use 127.0.0.1:{}",
                 address.port()
             ));
         }

@@ -8,7 +8,7 @@ use crate::operations::topics::{NewTopic, Placement};
 /// # Errors
 /// The syntax is invalid. The broker validates the name and settings later.
 pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
-    const FORM: &str = "expected a topic as orders, orders:3 or \"orders:3 retention.ms=1000\"";
+    const FORM: &str = "expected a topic such as orders, orders:3 or \"orders:3 retention.ms=1000\"";
     let mut words = text.split_whitespace();
     let named = words
         .next()
@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
         None => (named, None),
         Some((name, count)) => {
             let count: Option<u32> = count.parse().ok().filter(|count| *count > 0);
-            let refused = || format!("`{named}` has no number of partitions; {FORM}");
+            let refused = || format!("`{named}` has an invalid number of partitions; {FORM}");
             (name, Some(count.ok_or_else(refused)?))
         }
     };
@@ -26,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
         Some((key.to_owned(), value.to_owned()))
     };
     let settings = words.map(|word| {
-        setting(word).ok_or_else(|| format!("`{word}` is no setting of a topic; {FORM}"))
+        setting(word).ok_or_else(|| format!("`{word}` is not a topic setting; {FORM}"))
     });
     Ok(NewTopic {
         name: name.to_owned(),

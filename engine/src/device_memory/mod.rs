@@ -152,7 +152,7 @@ impl Chunks {
     /// Returns free chunks to the system, except for the retained ones.
     fn unmap_free(&mut self) {
         while self.occupancy.free() > self.class.kept() + self.stocked {
-            let chunk = self.occupancy.remove_free().expect("there are free ones");
+            let chunk = self.occupancy.remove_free().expect("a free buffer exists");
             unmap(ptr::with_exposed_provenance_mut(chunk), self.class.chunk());
         }
     }

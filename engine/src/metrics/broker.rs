@@ -107,7 +107,7 @@ pub struct CertificateEnd {
 
 /// Writes the report.
 pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnapshot]) {
-    let help = "Whether the broker takes work (1) or not (0), as /readyz says.";
+    let help = "Whether the broker is ready (1) or not (0), as reported by /readyz.";
     page.family("ready", Kind::Gauge, Unit::Count, help)
         .value(u8::from(report.is_ready));
     connections(page, shards);
@@ -121,7 +121,7 @@ pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnap
         let help = "Size of the file system that the data directory is on.";
         page.family("filesystem_size", Kind::Gauge, Unit::Bytes, help)
             .value(file_system.size);
-        let help = "Room on that file system that the broker may still use.";
+        let help = "Space on the data directory's file system that is available to the broker.";
         page.family("filesystem_free", Kind::Gauge, Unit::Bytes, help)
             .value(file_system.free);
     }
@@ -133,7 +133,7 @@ pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnap
         family.sample(labels, end.seconds);
     }
     if let Some(lost) = report.lost_audit_events {
-        let help = "Events that the audit file lacks, for it did not take them in time.";
+        let help = "Audit events dropped because the audit file was not written in time.";
         page.family("lost_audit_events", Kind::Counter, Unit::Count, help)
             .value(lost);
     }
@@ -152,7 +152,7 @@ fn connections(page: &mut Page, shards: &[ShardSnapshot]) {
         let all: u64 = shards.iter().map(|shard| shard.gauge(gauge)).sum();
         open.sample(format_args!("protocol=\"{protocol}\""), all);
     }
-    let help = "Connections that were refused, by protocol: at a limit, or for what they sent.";
+    let help = "Connections that were refused, by protocol: at a limit, or for invalid data.";
     let mut refused = page.family("refused_connections", Kind::Counter, Unit::Count, help);
     let counters = [
         ("native", Counter::ConnectionsRefused),
@@ -185,7 +185,7 @@ fn render_cluster(page: &mut Page, cluster: &ClusterReport) {
         (
             "cluster_leaderless_partitions",
             cluster.leaderless,
-            "Partitions of the cluster that have no leader: nobody can write or read them.",
+            "Partitions of the cluster that have no leader and are unavailable.",
         ),
         (
             "cluster_under_replicated_partitions",
@@ -220,31 +220,31 @@ fn render_metadata(page: &mut Page, metadata: &MetadataReport) {
         (
             "metadata_leader_id",
             leader,
-            "The broker that leads the metadata, as this one knows; -1 for none.",
+            "The metadata quorum leader known to this broker, or -1 for none.",
         ),
         (
             "metadata_leads",
             i64::from(metadata.is_leader),
-            "Whether this broker leads the metadata (1) or not (0).",
+            "Whether this broker leads the metadata quorum (1) or not (0).",
         ),
         (
             "metadata_failed",
             i64::from(metadata.has_failed),
-            "Whether this broker cannot write the metadata (1): it takes no part in it until it is started again.",
+            "Whether the metadata log has failed (1), which excludes this broker from the quorum until it restarts.",
         ),
     ];
     for (name, value, help) in rows {
         page.family(name, Kind::Gauge, Unit::Count, help)
             .value(value);
     }
-    let help = "Terms of the metadata's quorum: each begins with an election.";
+    let help = "The current term of the metadata quorum. Each election starts a new term.";
     page.family("metadata_term", Kind::Gauge, Unit::Count, help)
         .value(metadata.term);
     let help =
-        "Committed changes of the metadata that this broker knows of and has not carried out.";
+        "Committed metadata changes that this broker has not applied yet.";
     page.family("metadata_lag", Kind::Gauge, Unit::Count, help)
         .value(metadata.lag);
-    let help = "Changes of the metadata that another broker has not confirmed. Told by the broker that leads it.";
+    let help = "Metadata changes that another broker has not acknowledged. Reported by the quorum leader.";
     let mut lags = page.family("metadata_member_lag", Kind::Gauge, Unit::Count, help);
     for MemberLag { broker, lag } in &metadata.members {
         lags.sample(format_args!("broker=\"{broker}\""), lag);

@@ -71,15 +71,15 @@ pub(super) fn render(page: &mut Page, report: &GroupsReport) {
             }
         }
     };
-    let help = "The offset that a group reads next, as it has committed.";
+    let help = "The committed offset of a group.";
     by_partition(page, "group_committed_offset", help, |row| {
         Some(row.committed)
     });
-    let help = "Records between what a group has committed and the high watermark.";
+    let help = "Consumer lag: records between the committed offset and the high watermark.";
     by_partition(page, "group_lag", help, |row| {
         row.end.map(|end| end.saturating_sub(row.committed))
     });
-    let help = "Committed offsets that are not shown, for there are too many.";
+    let help = "Committed offsets that are not shown because there are too many.";
     page.family("group_offsets_omitted", Kind::Gauge, Unit::Count, help)
         .value(report.omitted);
 }

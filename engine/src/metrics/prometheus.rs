@@ -63,10 +63,10 @@ impl Report<'_> {
         broker::render(&mut page, self.broker, self.shards);
         groups::render(&mut page, self.groups);
         transactions::render(&mut page, self.transactions);
-        let help = "The version that runs.";
+        let help = "The Millrace version.";
         let mut build = page.family("build", Kind::Info, Unit::Count, help);
         build.sample(format_args!("version=\"{}\"", env!("CARGO_PKG_VERSION")), 1);
-        let help = "What the shards run on: uring, or portable where io_uring is refused.";
+        let help = "The I/O backend: uring, or portable if io_uring is unavailable.";
         let mut runtime = page.family("runtime", Kind::Info, Unit::Count, help);
         runtime.sample(format_args!("io=\"{}\"", self.broker.io), 1);
         page.finish()
@@ -93,7 +93,7 @@ fn counters_and_gauges(page: &mut Page, shards: &[ShardSnapshot]) {
 }
 
 fn refusals(page: &mut Page, shards: &[ShardSnapshot]) {
-    let help = "Appends that were refused, by Kafka's name of the error.";
+    let help = "Rejected appends, by Kafka error name.";
     let mut family = page.family("append_errors", Kind::Counter, Unit::Count, help);
     for shard in shards {
         for (code, count) in shard.refusals() {
@@ -115,7 +115,7 @@ fn kafka_requests(page: &mut Page, shards: &[ShardSnapshot]) {
 }
 
 fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
-    let help = "Logins of clients, by mechanism and outcome.";
+    let help = "Client authentications, by mechanism and outcome.";
     let mut family = page.family("logins", Kind::Counter, Unit::Count, help);
     for shard in shards {
         for ((mechanism, is_good), count) in shard.logins() {
@@ -127,7 +127,7 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
             family.sample(labels, count);
         }
     }
-    let help = "Operations that clients had no right to, by the kind of resource.";
+    let help = "Operations denied by authorization, by resource type.";
     let mut family = page.family("refused_operations", Kind::Counter, Unit::Count, help);
     for shard in shards {
         for (resource, count) in shard.refused_operations() {
@@ -138,7 +138,7 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
 }
 
 fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
-    let help = "Time that batches spent in each stage of their way.";
+    let help = "Time that batches spent in each processing stage.";
     let mut family = page.family("stage_duration", Kind::Histogram, Unit::Seconds, help);
     for shard in shards {
         for &stage in Stage::ALL {

@@ -30,7 +30,7 @@ pub struct TransactionsReport {
 
 /// Writes the report.
 pub(super) fn render(page: &mut Page, report: &TransactionsReport) {
-    let help = "Offsets that readers of committed records wait for, of partitions with an open transaction that this broker leads.";
+    let help = "Offsets between the last stable offset and the high watermark, for led partitions with an open transaction.";
     let mut lags = page.family("last_stable_offset_lag", Kind::Gauge, Unit::Count, help);
     for row in &report.held_back {
         let (topic, partition) = (escaped(&row.topic), row.partition);
@@ -39,11 +39,11 @@ pub(super) fn render(page: &mut Page, report: &TransactionsReport) {
             row.lag,
         );
     }
-    let help = "Partitions with an open transaction that are not shown, for there are too many.";
+    let help = "Partitions with an open transaction that are not shown because there are too many.";
     let name = "last_stable_offset_lags_omitted";
     page.family(name, Kind::Gauge, Unit::Count, help)
         .value(report.omitted);
-    let help = "Partitions whose oldest transaction has been open for longer than transaction.max.timeout.ms and five minutes.";
+    let help = "Partitions whose oldest transaction has been open for longer than transaction.max.timeout.ms plus five minutes.";
     let name = "late_transaction_partitions";
     page.family(name, Kind::Gauge, Unit::Count, help)
         .value(report.late);

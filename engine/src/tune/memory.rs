@@ -23,7 +23,7 @@ fn locked(host: &Host, config: &Config) -> Check {
         "rings and their buffers are pinned for the device",
     );
     let Some(limit) = host.limit("Max locked memory") else {
-        return Check::unknown(name, "/proc/self/limits does not say", purpose);
+        return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
     let wanted = LOCKED_A_SHARD * u64::from(config.cores.shards(cores).get());
@@ -47,7 +47,7 @@ fn huge_pages(host: &Host) -> Check {
     );
     let file = "/sys/kernel/mm/transparent_hugepage/enabled";
     match host.chosen(file) {
-        None => Check::unknown(name, "the kernel has none", purpose),
+        None => Check::unknown(name, "not supported by the kernel", purpose),
         Some(chosen) => {
             let check = Check::good(name, &chosen, purpose);
             check.unless(chosen != "always", format!("echo madvise > {file}"))
@@ -61,7 +61,7 @@ fn swap(host: &Host) -> Check {
         "a page of the broker that was swapped out costs a read from the disk",
     );
     let Some(table) = host.text("/proc/swaps") else {
-        return Check::unknown(name, "/proc/swaps is not there", purpose);
+        return Check::unknown(name, "/proc/swaps does not exist", purpose);
     };
     let spaces = table.lines().skip(1).count();
     let swappiness = host.number("/proc/sys/vm/swappiness");
@@ -69,12 +69,12 @@ fn swap(host: &Host) -> Check {
         (0, _) => Check::good(name, "none", purpose),
         (_, Some(swappiness @ 0..=1)) => Check::good(
             name,
-            format!("there is, with vm.swappiness {swappiness}"),
+            format!("swap is enabled, with vm.swappiness {swappiness}"),
             purpose,
         ),
         (_, swappiness) => {
             let swappiness = swappiness.map_or("unknown".to_owned(), |number| number.to_string());
-            let found = format!("there is, with vm.swappiness {swappiness}");
+            let found = format!("swap is enabled, with vm.swappiness {swappiness}");
             Check::good(name, found, purpose).lacking("sysctl -w vm.swappiness=1, or swapoff -a")
         }
     }
@@ -83,13 +83,13 @@ fn swap(host: &Host) -> Check {
 fn dirty(host: &Host, config: &Config) -> Check {
     let (name, purpose) = (
         "dirty-pages",
-        "others' writes that gather in the page cache reach the device all at once and hold up the log's",
+        "other processes' dirty pages are written back in bursts, which delay log writes",
     );
     let bytes = host
         .number("/proc/sys/vm/dirty_background_bytes")
         .unwrap_or(0);
     let Some(ratio) = host.number("/proc/sys/vm/dirty_background_ratio") else {
-        return Check::unknown(name, "the kernel does not say", purpose);
+        return Check::unknown(name, "not reported by the kernel", purpose);
     };
     if bytes > 0 {
         return Check::good(

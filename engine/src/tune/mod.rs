@@ -154,10 +154,10 @@ impl Findings {
             .iter()
             .filter(|check| check.state == State::Lacks);
         let _ = match lacking.count() {
-            0 => writeln!(out, "nothing lacks"),
+            0 => writeln!(out, "no problems found"),
             count => writeln!(
                 out,
-                "{count} of {} lack; nothing was changed",
+                "{count} of {} checks failed; nothing was changed",
                 self.checks.len()
             ),
         };

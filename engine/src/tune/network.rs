@@ -24,9 +24,9 @@ pub(super) fn look(host: &Host, checks: &mut Vec<Check>) {
 
 fn buffer(host: &Host, name: &'static str, key: &str) -> Check {
     let purpose =
-        "datagrams wait here while a shard is busy; what finds no room is lost and sent again";
+        "datagrams are buffered while a shard is busy; overflow is dropped and retransmitted";
     let Some(bytes) = host.number(&format!("/proc/sys/net/core/{key}")) else {
-        return Check::unknown(name, "the kernel does not say", purpose);
+        return Check::unknown(name, "not reported by the kernel", purpose);
     };
     let check = Check::good(name, format!("net.core.{key} is {bytes}"), purpose);
     check.unless(
@@ -45,7 +45,7 @@ fn offload(host: &Host) -> Check {
         .split(['.', '-'])
         .map_while(|part| part.parse::<u32>().ok());
     let (Some(major), Some(minor)) = (numbers.next(), numbers.next()) else {
-        return Check::unknown(name, "the kernel does not say its release", purpose);
+        return Check::unknown(name, "the kernel release is unknown", purpose);
     };
     let version = (major, minor);
     let (gso, gro) = (version >= GSO_SINCE, version >= GRO_SINCE);
@@ -57,10 +57,10 @@ fn offload(host: &Host) -> Check {
 fn backlog(host: &Host) -> Check {
     let (name, purpose) = (
         "network-backlog",
-        "datagrams that one core took from the card wait here for another; what finds no room is lost",
+        "received datagrams queue here for another core; overflow is dropped",
     );
     let Some(length) = host.number("/proc/sys/net/core/netdev_max_backlog") else {
-        return Check::unknown(name, "the kernel does not say", purpose);
+        return Check::unknown(name, "not reported by the kernel", purpose);
     };
     let check = Check::good(
         name,
@@ -78,11 +78,11 @@ fn backlog(host: &Host) -> Check {
 fn busy_poll(host: &Host) -> Check {
     let (name, purpose) = (
         "busy-poll",
-        "a shard that looks at its socket fetches from the card itself instead of waiting for an interrupt",
+        "a shard polls the network card directly instead of waiting for an interrupt",
     );
     let read = |key: &str| host.number(&format!("/proc/sys/net/core/{key}"));
     let (Some(poll), Some(read)) = (read("busy_poll"), read("busy_read")) else {
-        return Check::unknown(name, "the kernel cannot", purpose);
+        return Check::unknown(name, "not supported by the kernel", purpose);
     };
     let found = format!("net.core.busy_poll {poll}, net.core.busy_read {read}");
     let check = Check::good(name, found, purpose);

@@ -35,7 +35,7 @@ fn cores(host: &Host, config: &Config) -> Check {
         "each shard is pinned to a core of its own and spins before it sleeps",
     );
     let Some(cores) = host.cores() else {
-        return Check::unknown(name, "/proc/self/status does not say", purpose);
+        return Check::unknown(name, "not reported in /proc/self/status", purpose);
     };
     let shards = usize::from(config.cores.shards(cores.len()).get());
     let found = format!("{shards} shards on {} cores", cores.len());
@@ -67,7 +67,7 @@ fn isolation(host: &Host) -> Check {
         "no other work is put on the shards' cores, so that none waits for a time slice",
     );
     match host.text(&format!("{CPUS}/isolated")) {
-        None => Check::unknown(name, "the kernel does not say", purpose),
+        None => Check::unknown(name, "not reported by the kernel", purpose),
         Some(list) if list.is_empty() => Check::good(name, "none", purpose).worth_a_thought(
             "isolcpus=1-N nohz_full=1-N on the kernel's command line, and taskset -c 1-N millrace",
         ),
@@ -105,7 +105,7 @@ fn clock(host: &Host) -> Check {
         "each batch reads the clock some six times; a slow source makes each a system call",
     );
     let Some(source) = host.text(&format!("{CLOCKS}/current_clocksource")) else {
-        return Check::unknown(name, "the kernel does not say", purpose);
+        return Check::unknown(name, "not reported by the kernel", purpose);
     };
     let is_fast = FAST_CLOCKS.contains(&source.as_str());
     let available = host.text(&format!("{CLOCKS}/available_clocksource"));
@@ -155,10 +155,10 @@ fn interrupts(host: &Host) -> Check {
     let sum: u64 = by_core.iter().sum();
     let most = by_core.iter().copied().max().unwrap_or(0);
     let (true, Some((_, irq))) = (cores > 0, busiest) else {
-        return Check::unknown(name, "/proc/interrupts does not say", purpose);
+        return Check::unknown(name, "not reported in /proc/interrupts", purpose);
     };
     let share = (most * 100).checked_div(sum).unwrap_or(0);
-    let found = format!("{sum} of devices, {share} % of them on one of {cores} cores");
+    let found = format!("{sum} device interrupts, {share} % of them on one of {cores} cores");
     let is_spread = cores == 1 || sum < MANY_INTERRUPTS || share <= ONE_CORES_SHARE;
     Check::good(name, found, purpose).unless(
         is_spread,

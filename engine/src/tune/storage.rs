@@ -30,13 +30,13 @@ pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
     checks.push(open_files(host, config));
 }
 
-const NO_MOUNT: &str = "/proc/self/mountinfo does not say";
+const NO_MOUNT: &str = "not reported in /proc/self/mountinfo";
 const NO_DEVICE: &str = "the file system has no block device of its own here";
 
 fn file_system(mount: Option<&Mount>, directory: &Path) -> Check {
     let (name, purpose) = (
         "file-system",
-        "direct writes that overwrite blocks in place; copy on write and network file systems make them others",
+        "direct writes should overwrite blocks in place, which copy-on-write and network file systems do not",
     );
     let Some(mount) = mount else {
         return Check::unknown(name, NO_MOUNT, purpose);
@@ -54,7 +54,7 @@ fn file_system(mount: Option<&Mount>, directory: &Path) -> Check {
 fn options(mount: Option<&Mount>) -> Check {
     let (name, purpose) = (
         "mount-options",
-        "a read must not write an access time, and a write not wait for more than itself",
+        "reads should not update access times, and writes should not wait for unrelated data",
     );
     let Some(mount) = mount else {
         return Check::unknown(name, NO_MOUNT, purpose);
@@ -95,7 +95,7 @@ fn queue_of(host: &Host, device: &str) -> Option<String> {
 fn alignment(host: &Host, queue: Option<&str>) -> Check {
     let (name, purpose) = (
         "direct-alignment",
-        "writes are multiples of 4 KiB, which the device must take as they are",
+        "writes are multiples of 4 KiB, which the device must accept unchanged",
     );
     let size = queue.and_then(|queue| host.number(&format!("{queue}/logical_block_size")));
     match size {
@@ -110,19 +110,19 @@ fn alignment(host: &Host, queue: Option<&str>) -> Check {
 fn scheduler(host: &Host, queue: Option<&str>) -> Check {
     let (name, purpose) = (
         "io-scheduler",
-        "one write of a log is in flight at a time; a scheduler can only hold it up",
+        "each log has one write in flight, which a scheduler can only delay",
     );
     let Some(queue) = queue else {
         return Check::unknown(name, NO_DEVICE, purpose);
     };
     let file = format!("{queue}/scheduler");
     let Some(chosen) = host.chosen(&file).or_else(|| host.text(&file)) else {
-        return Check::unknown(name, "the device does not say", purpose);
+        return Check::unknown(name, "not reported by the device", purpose);
     };
     if host.number(&format!("{queue}/rotational")) == Some(1) {
         let check = Check::good(
             name,
-            format!("{chosen}, on a device that says that it rotates"),
+            format!("{chosen}, on a device that reports as rotational"),
             purpose,
         );
         return check.unless(
@@ -143,7 +143,7 @@ fn write_cache(host: &Host, queue: Option<&str>) -> Check {
         return Check::unknown(name, NO_DEVICE, purpose);
     };
     let Some(kind) = host.text(&format!("{queue}/write_cache")) else {
-        return Check::unknown(name, "the device does not say", purpose);
+        return Check::unknown(name, "not reported by the device", purpose);
     };
     let fua = host.number(&format!("{queue}/fua")) == Some(1);
     let found = match fua {
@@ -154,7 +154,7 @@ fn write_cache(host: &Host, queue: Option<&str>) -> Check {
     match kind.as_str() {
         "write through" => check,
         _ => check.worth_a_thought(
-            "use a device with power-loss protection; never tell the kernel `write through` of one without",
+            "use a device with power-loss protection; never set `write through` on one without",
         ),
     }
 }
@@ -162,7 +162,7 @@ fn write_cache(host: &Host, queue: Option<&str>) -> Check {
 fn io_uring(host: &Host) -> Check {
     let (name, purpose) = (
         "io-uring",
-        "all files and wake-ups go through rings of each shard",
+        "file I/O and wake-ups use each shard's io_uring",
     );
     let file = "/proc/sys/kernel/io_uring_disabled";
     match host.number(file) {
@@ -182,7 +182,7 @@ fn open_files(host: &Host, config: &Config) -> Check {
         "segments that are read stay open; with fewer descriptors they are opened again and again",
     );
     let Some(limit) = host.limit("Max open files") else {
-        return Check::unknown(name, "/proc/self/limits does not say", purpose);
+        return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
     let wanted = crate::checks::wanted_open_files(config, config.cores.shards(cores).get().into());

@@ -98,7 +98,7 @@ impl fmt::Display for DirtyRatio {
 
 /// The string is not a number from 0 to 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is a number from 0 to 1")]
+#[error("must be a number from 0 to 1")]
 pub struct NotARatio;
 
 impl FromStr for DirtyRatio {

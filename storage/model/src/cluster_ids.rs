@@ -69,7 +69,7 @@ identity!(
 
 /// The text was not 32 hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("an identity is 32 hexadecimal digits")]
+#[error("an ID must be 32 hexadecimal digits")]
 pub struct IdentityError;
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ impl TopicSettings {
         let mut settings = defaults.clone();
         for (at, (name, value)) in overrides.iter().enumerate() {
             if overrides[..at].iter().any(|(earlier, _)| earlier == name) {
-                return Err(setting_error(name, value, "it is given twice"));
+                return Err(setting_error(name, value, "is given more than once"));
             }
             settings.set(name, value)?;
         }
@@ -112,7 +112,7 @@ impl TopicSettings {
         if least <= most {
             return Ok(());
         }
-        let why = format!("it is at most max.compaction.lag.ms, which is {most}");
+        let why = format!("must be at most max.compaction.lag.ms, which is {most}");
         Err(setting_error(
             "min.compaction.lag.ms",
             &least.to_string(),

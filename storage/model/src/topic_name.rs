@@ -30,16 +30,16 @@ pub fn is_internal_topic(name: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// No characters.
-    #[error("a topic's name is not empty")]
+    #[error("a topic name must not be empty")]
     Empty,
     /// Too many characters.
-    #[error("a topic's name has at most {MAX_TOPIC_NAME_LEN} characters, this one has {0} bytes")]
+    #[error("a topic name may have at most {MAX_TOPIC_NAME_LEN} characters, but this one has {0} bytes")]
     TooLong(usize),
     /// `.` or `..`.
-    #[error("a topic's name is neither . nor ..")]
+    #[error("a topic name must not be . or ..")]
     Dots,
     /// A character is not allowed.
-    #[error("a topic's name has only letters and digits of ASCII, '.', '_' and '-', not {0:?}")]
+    #[error("a topic name may contain only ASCII letters, digits, '.', '_' and '-', not {0:?}")]
     Character(char),
 }
 

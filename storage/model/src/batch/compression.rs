@@ -81,7 +81,7 @@ impl fmt::Display for Compression {
 
 /// The string is not the name of a compression type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a compression is one of none, gzip, snappy, lz4 and zstd")]
+#[error("the compression must be one of none, gzip, snappy, lz4 and zstd")]
 pub struct UnknownCompressionName;
 
 impl FromStr for Compression {

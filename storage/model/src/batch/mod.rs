@@ -44,10 +44,10 @@ pub enum BatchError {
         stated: usize,
     },
     /// The magic byte is not 2.
-    #[error("magic {0} is not served, only 2 is")]
+    #[error("magic {0} is not supported, only 2 is")]
     Magic(i8),
     /// The CRC does not match.
-    #[error("the CRC does not hold")]
+    #[error("the CRC does not match")]
     Crc,
     /// A header field is invalid.
     #[error("{0}")]

@@ -156,7 +156,7 @@ impl Survey {
     }
 }
 
-const MISNUMBERED: &str = "its offset is not its place in the batch";
+const MISNUMBERED: &str = "its offset does not match its position in the batch";
 
 impl RecordRules {
     fn fault(&self, record: &StoredRecord<'_>, index: u32, base: Timestamp) -> Option<String> {

@@ -111,7 +111,7 @@ impl Writer {
     pub fn count(&mut self, count: usize) {
         let count = u32::try_from(count).expect("a request holds less than 4 GiB");
         match self.form {
-            Form::Classic => self.i32(i32::try_from(count).expect("and less than 2 GiB")),
+            Form::Classic => self.i32(i32::try_from(count).expect("a request is smaller than 2 GiB")),
             Form::Compact => self.varint(count + 1),
         }
     }
@@ -136,7 +136,7 @@ impl Writer {
     /// # Panics
     /// If a field is larger than any request can contain.
     pub fn tagged(&mut self, fields: &[(u32, Bytes)]) {
-        self.varint(u32::try_from(fields.len()).expect("a handful"));
+        self.varint(u32::try_from(fields.len()).expect("the count is small"));
         for (tag, content) in fields {
             self.varint(*tag);
             self.varint(u32::try_from(content.len()).expect("a request holds less than 4 GiB"));

@@ -63,7 +63,7 @@ pub enum RecordError {
         version: i16,
     },
     /// A length, number or string is invalid.
-    #[error("a record is damaged: its lengths or numbers do not hold")]
+    #[error("a record is damaged: its lengths or numbers are inconsistent")]
     Malformed,
 }
 

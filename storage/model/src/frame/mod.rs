@@ -41,7 +41,7 @@ pub enum FrameError {
         magic: u32,
     },
     /// The header checksum does not match: the frame is corrupt or belongs to another log.
-    #[error("the header's checksum does not hold")]
+    #[error("the header's checksum does not match")]
     Checksum,
     /// The frame length or batch length is invalid.
     #[error("a frame of {frame_len} bytes cannot hold a batch of {batch_len}")]

@@ -51,7 +51,7 @@ pub enum ProduceError {
         given: usize,
     },
     /// The frame carries an offset, an epoch or a delete horizon, which only a broker assigns.
-    #[error("the offset, leader epoch and delete horizon of a producer's frame are 0")]
+    #[error("the offset, leader epoch and delete horizon of a producer's frame must be 0")]
     Assigned,
     /// The batch exceeds `max.message.bytes`.
     #[error("the batch has {len} bytes, max.message.bytes allows {limit}")]
@@ -83,7 +83,7 @@ pub enum ProduceError {
         sequence: Sequence,
     },
     /// The batch has the timestamp type `LogAppendTime`, which only a broker may set.
-    #[error("a producer does not set the timestamp type to LogAppendTime")]
+    #[error("a producer must not set the timestamp type to LogAppendTime")]
     AppendTime,
     /// A timestamp outside of `message.timestamp.before.max.ms` and
     /// `message.timestamp.after.max.ms`.
@@ -385,7 +385,7 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
         (attributes.is_control(), "control"),
         (
             attributes.is_transactional() && transactions == Transactions::Refused,
-            "transactional, transactions are not served",
+            "transactional, transactions are not supported",
         ),
         (attributes.has_delete_horizon(), "delete horizon"),
         (attributes.has_reserved_bits(), "reserved bits"),

@@ -43,12 +43,12 @@ const UNITS: [&str; 22] = [
 pub(super) fn unknown(name: &str, value: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     if let Some(setting) = SettingDefinition::find(&name) {
-        return format!("there is no such setting; it is written {}", setting.name);
+        return format!("there is no such setting; it is spelled {}", setting.name);
     }
     let of_broker = SettingDefinition::with_broker_name(&name).map(|setting| (setting.name, 1));
     let other = OTHER_NAMES.iter().find(|(other, ..)| *other == name);
     if let Some((known, factor)) = of_broker.or(other.map(|row| (row.1, row.2))) {
-        return format!("of a topic this is {}", translated(known, value, factor));
+        return format!("the topic setting is {}", translated(known, value, factor));
     }
     match closest(&name) {
         Some(closest) => format!("there is no such setting; the closest is {closest}"),
