@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::Path;
 
-use millrace_net::text::to_utf8;
+use millrace_model::text::to_utf8;
 
 use super::error::ConfigError;
 use super::keys::KEYS;

@@ -46,11 +46,8 @@ macro_rules! identity {
         impl FromStr for $name {
             type Err = IdentityError;
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                    return Err(IdentityError);
-                }
-                let number = u128::from_str_radix(text, 16).map_err(|_| IdentityError)?;
-                Ok(Self(number.to_be_bytes()))
+                let bytes = crate::text::unhex(text).ok_or(IdentityError)?;
+                bytes.try_into().map(Self).map_err(|_| IdentityError)
             }
         }
     };

@@ -159,14 +159,8 @@ pub struct TopicIdError;
 impl FromStr for TopicId {
     type Err = TopicIdError;
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        if s.len() != 32 || !s.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(TopicIdError);
-        }
-        let mut id = [0; 16];
-        for (byte, at) in id.iter_mut().zip((0..32).step_by(2)) {
-            *byte = u8::from_str_radix(&s[at..at + 2], 16).map_err(|_| TopicIdError)?;
-        }
-        Ok(Self(id))
+        let bytes = crate::text::unhex(s).ok_or(TopicIdError)?;
+        bytes.try_into().map(Self).map_err(|_| TopicIdError)
     }
 }
 

@@ -19,6 +19,7 @@ mod secret;
 mod settings;
 mod shared_map;
 pub mod spelling;
+pub mod text;
 mod topic_name;
 mod topics_image;
 mod transaction_flow;
