@@ -295,7 +295,8 @@ fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String
     };
     let (version, data) = (env!("CARGO_PKG_VERSION"), config.data_dir.display());
     let watch = http.map_or_else(String::new, |http| {
-        format!("  watch    curl http://{http}/metrics\n")
+        let console = reachable(http);
+        format!("  watch    curl http://{http}/metrics\n  console  http://{console}/\n")
     });
     let kafka = kafka.map_or_else(String::new, |kafka| {
         let kafka = reachable(kafka);
@@ -365,7 +366,9 @@ mod tests {
         let config = Layers::default().build().unwrap().config;
         let mut usual = on("0.0.0.0:9644");
         usual.kafka = Some("0.0.0.0:9092".parse().unwrap());
+        usual.http = Some("0.0.0.0:9645".parse().unwrap());
         let usual = banner(&config, usual);
+        assert!(usual.contains("console  http://127.0.0.1:9645/"), "{usual}");
         assert!(usual.contains("millctl produce hello"), "{usual}");
         assert!(usual.contains("kcat -b 127.0.0.1:9092 -P"), "{usual}");
         let other = banner(&config, on("0.0.0.0:4000"));

@@ -322,7 +322,7 @@ settings! {
     /// URL of an OpenTelemetry collector that receives metrics and the slowest batches over HTTP,
     /// for example http://localhost:4318, or none.
     otlp_endpoint: OptionalUrl = "otlp.endpoint", "none", Restart;
-    /// Interval between exports to the OpenTelemetry collector.
+    /// Interval between exports to the OpenTelemetry collector. It must be greater than 0.
     otlp_interval: Period = "otlp.interval.ms", "15s", Restart;
 
     /// Default number of partitions of a new topic.

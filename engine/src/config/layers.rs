@@ -395,6 +395,11 @@ impl Layers {
                 "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch";
             return Err(ConfigError::Conflict(one.to_owned()));
         }
+        if config.otlp_interval.0.is_zero() {
+            let expected = "an interval greater than 0; to disable exports, set otlp.endpoint = none";
+            let key = "otlp.interval.ms";
+            return Err(self.layer.winner(key).refused(key, expected, ""));
+        }
         let defaults = config.topic_defaults();
         if defaults.min_compaction_lag_ms > defaults.max_compaction_lag_ms {
             let lags =

@@ -36,6 +36,13 @@ fn a_path_is_one_that_a_shell_would_have_made() {
 }
 
 #[test]
+fn an_export_interval_of_zero_is_rejected() {
+    let layers = Layers::default().flag("otlp.interval.ms", "0").unwrap();
+    let error = layers.build().unwrap_err().to_string();
+    assert!(error.contains("greater than 0"), "{error}");
+}
+
+#[test]
 fn no_limit_is_named_where_there_can_be_none() {
     let config = Layers::default().flag("log.retention.ms", "forever");
     let refused = config.unwrap().build().unwrap_err().to_string();
