@@ -395,9 +395,7 @@ fn manual() -> Command {
 fn check() -> Command {
     let seccomp = Arg::new("seccomp")
         .long("seccomp")
-        .help(
-            "Print a container seccomp profile that allows io_uring, without running the checks",
-        )
+        .help("Print a container seccomp profile that allows io_uring, without running the checks")
         .action(ArgAction::SetTrue);
     Command::new("check")
         .about("Check that this machine can serve")

@@ -20,7 +20,7 @@ use crate::checks::{self, Facts, Finding, Severity};
 use crate::command_line::{DevOptions, Invocation, Task, environment};
 use crate::config::{Config, Effective, Resources};
 use crate::reload::Reloader;
-use crate::signals::{Asked, Signals};
+use crate::signals::{SignalAction, Signals};
 use crate::{command_line, dev, health, supervisor, tune};
 
 /// Exit code of `tune` when a host setting limits performance.
@@ -190,8 +190,8 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let signal = loop {
         let asked = signals.recv();
         match asked.expect("the thread that waits for signals never ends") {
-            Asked::Reload => reloader.reload(&broker),
-            Asked::Stop(signal) => break signal,
+            SignalAction::Reload => reloader.reload(&broker),
+            SignalAction::Stop(signal) => break signal,
         }
     };
     tracing::info!(signal, "shutting down; a second signal stops at once");
@@ -210,7 +210,7 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
 fn prepare(
     effective: &mut Effective,
     resources: &Resources,
-) -> Result<flume::Receiver<Asked>, ExitCode> {
+) -> Result<flume::Receiver<SignalAction>, ExitCode> {
     crate::logging::start(effective);
     let (sender, signals) = flume::unbounded();
     let tell = move |asked| {

@@ -12,7 +12,7 @@ use crate::config::{Config, MemoryLimit, Resources, differences};
 use crate::logging;
 
 /// Settings for which the whole cluster uses the values of the metadata quorum's leader.
-const OF_WHO_LEADS: [&str; 3] = [
+const CLUSTER_WIDE: [&str; 3] = [
     "min.insync.replicas",
     "unclean.leader.election.enable",
     "log.write.caching",
@@ -88,9 +88,7 @@ impl Reloader {
         left.retain(|name| !name.starts_with("tls."));
         if !left.is_empty() {
             let names = left.join(", ");
-            tracing::warn!(
-                "these changed settings take effect only after a restart: {names}"
-            );
+            tracing::warn!("these changed settings take effect only after a restart: {names}");
         }
     }
 
@@ -112,8 +110,8 @@ impl Reloader {
         };
         broker.changed_by_signal(deed, &names);
         tracing::info!("SIGHUP: the configuration was reloaded; changed settings: {names}");
-        if self.in_force.cluster().is_some() && changed.iter().any(|it| OF_WHO_LEADS.contains(it)) {
-            let names = OF_WHO_LEADS.join(", ");
+        if self.in_force.cluster().is_some() && changed.iter().any(|it| CLUSTER_WIDE.contains(it)) {
+            let names = CLUSTER_WIDE.join(", ");
             tracing::info!(
                 "a cluster uses the metadata quorum leader's values of {names}: change them on all brokers"
             );

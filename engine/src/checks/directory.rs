@@ -20,7 +20,9 @@ pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>)
         let path = config.data_dir.display();
         findings.push(warning(
             format!("only {} MiB are free in {path}", free >> 20),
-            format!("free up space (df -h {path}), or lower log.retention.ms or log.retention.bytes"),
+            format!(
+                "free up space (df -h {path}), or lower log.retention.ms or log.retention.bytes"
+            ),
         ));
     }
 }

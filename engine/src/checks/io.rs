@@ -44,9 +44,7 @@ pub(super) fn judge(facts: &Facts, config: &Config, findings: &mut Vec<Finding>)
             format!("{fix}; or io = auto, which runs without io_uring"),
         )),
         Io::Auto => findings.push(warning(
-            format!(
-                "{problem}: the broker runs without it, using more CPU for the same load"
-            ),
+            format!("{problem}: the broker runs without it, using more CPU for the same load"),
             format!("{fix}; set io = portable to silence this warning"),
         )),
     }

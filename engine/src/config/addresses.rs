@@ -196,7 +196,7 @@ mod tests {
             ("localhost:70000", "`70000` is no port"),
             ("localhost:+1", "`+1` is no port"),
             ("70000", "`70000` is no port"),
-            ("::1", "stands in brackets: [::1]:{port}"),
+            ("::1", "must be in brackets: [::1]:{port}"),
             ("SSL://:9092", "`SSL://` is not served"),
             (":9092,:9093", "only one address"),
             (long.as_str(), "no host that this machine knows"),

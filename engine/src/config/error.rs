@@ -39,9 +39,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is not valid UTF-8.
-    #[error(
-        "line {line} of {path} is not in UTF-8: save the file as UTF-8"
-    )]
+    #[error("line {line} of {path} is not in UTF-8: save the file as UTF-8")]
     Encoding {
         /// The file.
         path: PathBuf,

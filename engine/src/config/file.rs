@@ -23,12 +23,12 @@ const MAX_LEN: u64 = 1 << 20;
 pub(super) struct Content {
     /// Names and values, in the order in which they are applied.
     pub(super) entries: Vec<(String, String)>,
-    pub(super) form: Form,
+    pub(super) form: FileFormat,
 }
 
 /// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum FileFormat {
     /// A file written for Millrace.
     Toml,
     /// A file written for Kafka, which ignores unknown settings.
@@ -80,19 +80,19 @@ const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800
 pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let of_kafka = || Content {
         entries: properties::parse(text),
-        form: Form::Properties,
+        form: FileFormat::Properties,
     };
     if is_properties(path) {
         return Ok(of_kafka());
     }
     let parse = |text: &str| text.parse::<toml::Table>();
-    let mut form = Form::Toml;
+    let mut form = FileFormat::Toml;
     let table = match parse(text) {
         Ok(table) => table,
         Err(error) => match parse(&quoted(text)) {
             Ok(table) => {
                 if is_written_for_kafka(text) {
-                    form = Form::Properties;
+                    form = FileFormat::Properties;
                 }
                 table
             }
@@ -208,7 +208,7 @@ mod tests {
     fn names_that_begin_with_another_are_kafkas() {
         let text = "broker.id=1\nbroker.id.generation.enable=false\nlisteners=PLAINTEXT://:9092\n";
         let content = content(text, Path::new("kafka.conf")).unwrap();
-        assert_eq!(content.form, Form::Properties);
+        assert_eq!(content.form, FileFormat::Properties);
         assert_eq!(content.entries.len(), 3);
     }
 

@@ -36,14 +36,14 @@ pub(super) enum Meaning {
 }
 
 /// Looks up another value in the same source (file or environment) by name.
-pub(super) type Beside<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
+pub(super) type SourceLookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
 /// Interprets the entry `name = text`.
 ///
 /// # Errors
 /// The value is invalid or requests something that Millrace does not support. The error gives the
 /// reason.
-pub(super) fn meaning(name: &str, text: &str, beside: Beside<'_>) -> Result<Meaning, String> {
+pub(super) fn meaning(name: &str, text: &str, beside: SourceLookup<'_>) -> Result<Meaning, String> {
     let text = text.trim();
     let known = KEYS.iter().find(|key| key.name == name);
     let Some(setting) = catalogue::broker(name) else {
@@ -99,7 +99,9 @@ fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
     let Some((target, unit)) = setting.row.heeded_as else {
         let has_effect = setting.without_effect().is_none();
         let text = match setting.row.canonical(&text) {
-            Err(legal) if has_effect => return Err(format!("`{text}` is not a valid value: {legal}")),
+            Err(legal) if has_effect => {
+                return Err(format!("`{text}` is not a valid value: {legal}"));
+            }
             canonical => canonical.unwrap_or(text),
         };
         let name = setting.row.name;
@@ -150,7 +152,7 @@ fn one_directory(text: &str) -> Result<String, String> {
 
 /// Returns whether the voters describe a single Kafka node that is its own controller, which maps
 /// to a standalone broker.
-fn is_alone(voters: &str, beside: Beside<'_>) -> bool {
+fn is_alone(voters: &str, beside: SourceLookup<'_>) -> bool {
     let own = beside("node.id").or_else(|| beside("broker.id"));
     let voter = voters.split_once('@').map(|(number, _)| number.trim());
     beside("process.roles").is_some() && !voters.contains(',') && voter == own.map(str::trim)
@@ -163,7 +165,7 @@ const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a clust
 
 /// Returns whether the controllers belong to a multi-node Kafka cluster and no Millrace voters are
 /// configured.
-fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
+fn is_of_a_cluster(controllers: &str, beside: SourceLookup<'_>) -> bool {
     let is_broker_only = beside("process.roles").is_some_and(|roles| !roles.contains("controller"));
     let is_said_here =
         beside("controller.quorum.voters").is_some_and(|voters| !voters.trim().is_empty());
@@ -171,7 +173,7 @@ fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
 }
 
 /// Returns the address of the client listener in a Kafka listener list, without the listener name.
-fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String, String> {
+fn clients_listener(key: &str, text: &str, beside: SourceLookup<'_>) -> Result<String, String> {
     let controllers = beside("controller.listener.names").unwrap_or("CONTROLLER");
     let protocols = beside("listener.security.protocol.map").unwrap_or_default();
     let is_controllers = |name: &str| {

@@ -7,7 +7,7 @@ use std::path::Path;
 use millrace_model::SettingError;
 
 use super::error::{ConfigError, Source};
-use super::file::{self, Form};
+use super::file::{self, FileFormat};
 use super::from_kafka::{self, Meaning};
 use super::hints::closest_key;
 use super::keys::{Config, KEYS, Key};
@@ -33,7 +33,7 @@ const OTHER_VARIABLES: [&str; 10] = [
 
 /// The value that one source gives to a key.
 #[derive(Clone, Debug)]
-pub(super) struct Stated {
+pub(super) struct SourcedValue {
     pub(super) text: String,
     pub(super) source: Source,
     /// The name used in the source, which may be an alias of the key.
@@ -42,7 +42,7 @@ pub(super) struct Stated {
     rank: u8,
 }
 
-impl Stated {
+impl SourcedValue {
     fn name_of<'a>(&'a self, key: &'a str) -> &'a str {
         self.name.as_deref().unwrap_or(key)
     }
@@ -74,14 +74,14 @@ fn usual_port(key: &str) -> &'static str {
 /// The highest-precedence value of each key so far.
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
-    keys: BTreeMap<&'static str, Stated>,
+    keys: BTreeMap<&'static str, SourcedValue>,
     /// Kafka-only settings.
-    others: BTreeMap<&'static str, Stated>,
+    others: BTreeMap<&'static str, SourcedValue>,
 }
 
 impl Layer {
     /// Returns the highest-precedence value of a key.
-    pub(super) fn winner(&self, key: &str) -> &Stated {
+    pub(super) fn winner(&self, key: &str) -> &SourcedValue {
         self.keys
             .get(key)
             .expect("every key starts with its default")
@@ -96,7 +96,7 @@ impl Layer {
 
     /// Overrides a key's value, unless the same source has set it under a name that takes
     /// precedence.
-    fn set(&mut self, key: &'static str, stated: Stated) {
+    fn set(&mut self, key: &'static str, stated: SourcedValue) {
         let before = self.keys.get(key);
         let is_outranked = before.is_some_and(|before| {
             discriminant(&before.source) == discriminant(&stated.source)
@@ -110,7 +110,7 @@ impl Layer {
 
 /// How unknown names are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Strangers {
+enum UnknownNamePolicy {
     /// As errors, because the source is only for Millrace.
     Refuse,
     /// As errors if they look like typos and otherwise as warnings, because a Kafka file may
@@ -142,7 +142,7 @@ pub struct Layers {
 impl Default for Layers {
     fn default() -> Self {
         let default = |key: &Key| {
-            let stated = Stated {
+            let stated = SourcedValue {
                 text: key.default.to_owned(),
                 source: Source::Default,
                 name: None,
@@ -170,7 +170,7 @@ impl Layers {
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
     ) -> Self {
         for (key, text) in defaults {
-            let stated = Stated {
+            let stated = SourcedValue {
                 text: text.to_owned(),
                 source: Source::Default,
                 name: None,
@@ -210,8 +210,8 @@ impl Layers {
             source: Source::File(path.to_owned()),
         };
         let strangers = match content.form {
-            Form::Toml => Strangers::Refuse,
-            Form::Properties => Strangers::Judge,
+            FileFormat::Toml => UnknownNamePolicy::Refuse,
+            FileFormat::Properties => UnknownNamePolicy::Judge,
         };
         self.lay(content.entries.into_iter().map(entry).collect(), strangers)?;
         Ok(self)
@@ -242,7 +242,7 @@ impl Layers {
             })
         };
         let entries = variables.into_iter().filter_map(own).collect();
-        self.lay(entries, Strangers::Remark)?;
+        self.lay(entries, UnknownNamePolicy::Remark)?;
         Ok(self)
     }
 
@@ -256,12 +256,16 @@ impl Layers {
             text: text.to_owned(),
             source: Source::Flag(key.replace('.', "-")),
         };
-        self.lay(vec![entry], Strangers::Refuse)?;
+        self.lay(vec![entry], UnknownNamePolicy::Refuse)?;
         Ok(self)
     }
 
     /// Applies all entries of one source.
-    fn lay(&mut self, entries: Vec<Entry>, strangers: Strangers) -> Result<(), ConfigError> {
+    fn lay(
+        &mut self,
+        entries: Vec<Entry>,
+        strangers: UnknownNamePolicy,
+    ) -> Result<(), ConfigError> {
         let beside = |name: &str| {
             let mut last_first = entries.iter().rev();
             let found = last_first.find(|entry| entry.name == name);
@@ -274,7 +278,7 @@ impl Layers {
                 source_of_value: source.clone(),
                 why,
             })?;
-            let stated = |text, rank| Stated {
+            let stated = |text, rank| SourcedValue {
                 text,
                 source: source.clone(),
                 name: Some(name.clone()),
@@ -294,7 +298,7 @@ impl Layers {
                 }
                 // In the environment, `port` is probably the `MILLRACE_PORT` that Kubernetes
                 // injects.
-                Meaning::Gone(instead) if strangers != Strangers::Remark => {
+                Meaning::Gone(instead) if strangers != UnknownNamePolicy::Remark => {
                     self.explain(instead, name);
                 }
                 Meaning::Gone(_) => self.meet_stranger(name, source, strangers)?,
@@ -327,10 +331,12 @@ impl Layers {
         &mut self,
         name: &str,
         source: &Source,
-        strangers: Strangers,
+        strangers: UnknownNamePolicy,
     ) -> Result<(), ConfigError> {
         let closest = closest_key(name);
-        if strangers == Strangers::Refuse || (strangers == Strangers::Judge && closest.is_some()) {
+        if strangers == UnknownNamePolicy::Refuse
+            || (strangers == UnknownNamePolicy::Judge && closest.is_some())
+        {
             return Err(ConfigError::UnknownKey {
                 key: name.to_owned(),
                 source_of_value: source.clone(),
@@ -391,12 +397,12 @@ impl Layers {
             return Err(ConfigError::Conflict(both.to_owned()));
         }
         if config.shard_memory_bytes.0 < config.message_max_bytes.0 {
-            let one =
-                "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch";
+            let one = "shard.memory.bytes is below message.max.bytes: a shard could not buffer a single batch";
             return Err(ConfigError::Conflict(one.to_owned()));
         }
         if config.otlp_interval.0.is_zero() {
-            let expected = "an interval greater than 0; to disable exports, set otlp.endpoint = none";
+            let expected =
+                "an interval greater than 0; to disable exports, set otlp.endpoint = none";
             let key = "otlp.interval.ms";
             return Err(self.layer.winner(key).refused(key, expected, ""));
         }
@@ -440,7 +446,7 @@ impl Effective {
     /// Formats the configuration as TOML, with each value's source in a comment.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let line = |help: &str, name: &str, stated: &Stated| {
+        let line = |help: &str, name: &str, stated: &SourcedValue| {
             let (value, source) = (toml_value(&stated.text), &stated.source);
             format!("# {}\n{name} = {value} # {source}\n\n", help.trim())
         };

@@ -410,7 +410,9 @@ impl Setting for PathBuf {
             }
             Some(rest) if rest.is_empty() || rest.starts_with('/') => match home() {
                 Some(home) => Ok(home.join(rest.trim_start_matches('/'))),
-                None => Err("an absolute path, because the home directory for `~` is unknown".into()),
+                None => {
+                    Err("an absolute path, because the home directory for `~` is unknown".into())
+                }
             },
             _ => Ok(Self::from(text)),
         }

@@ -75,7 +75,7 @@ struct Addresses {
 
 /// The JSON line printed when the brokers are ready.
 #[derive(Serialize)]
-struct Serves {
+struct ReadyLine {
     #[serde(flatten)]
     first: Addresses,
     pid: u32,
@@ -178,15 +178,15 @@ impl Brokers {
             let data = directory.join("data");
             let settings = vec![("data.dir", data.display().to_string())];
             let broker = start(layers, settings, &Arc::default());
-            return Ok(Self(vec![broker.map_err(Refused::into_failure)?]));
+            return Ok(Self(vec![broker.map_err(DevStartError::into_failure)?]));
         }
         let mut attempt = 0;
         loop {
             attempt += 1;
             let place = directory.join(attempt.to_string());
             match cluster(layers, effective, nodes, &place) {
-                Err(Refused::Start(StartError::Bind(_))) if attempt < STARTS => {}
-                outcome => return outcome.map(Self).map_err(Refused::into_failure),
+                Err(DevStartError::Start(StartError::Bind(_))) if attempt < STARTS => {}
+                outcome => return outcome.map(Self).map_err(DevStartError::into_failure),
             }
         }
     }
@@ -226,7 +226,7 @@ impl Brokers {
         });
         let all: Vec<Addresses> = addresses.collect();
         let first = all[0];
-        let line = Serves {
+        let line = ReadyLine {
             first,
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION"),
@@ -262,13 +262,13 @@ fn for_people(Addresses { kafka, http, quic }: Addresses) -> String {
 }
 
 /// The reason one of the brokers failed to start.
-enum Refused {
+enum DevStartError {
     Settings(String),
     Files(io::Error),
     Start(StartError),
 }
 
-impl Refused {
+impl DevStartError {
     fn into_failure(self) -> Failure {
         match self {
             Self::Settings(error) => Failure::Misconfigured(error),
@@ -282,14 +282,14 @@ fn start(
     layers: &Layers,
     settings: Vec<(&str, String)>,
     switchboard: &Arc<Switchboard>,
-) -> Result<RunningBroker, Refused> {
-    let refused = |error: crate::config::ConfigError| Refused::Settings(error.to_string());
+) -> Result<RunningBroker, DevStartError> {
+    let refused = |error: crate::config::ConfigError| DevStartError::Settings(error.to_string());
     let mut layers = layers.clone();
     for (key, value) in settings {
         layers = layers.flag(key, &value).map_err(refused)?;
     }
     let config = layers.build().map_err(refused)?.config;
-    Broker::start_in_dev(config, switchboard).map_err(Refused::Start)
+    Broker::start_in_dev(config, switchboard).map_err(DevStartError::Start)
 }
 
 fn cluster(
@@ -297,21 +297,21 @@ fn cluster(
     effective: &Effective,
     nodes: u32,
     place: &Path,
-) -> Result<Vec<RunningBroker>, Refused> {
+) -> Result<Vec<RunningBroker>, DevStartError> {
     let config = &effective.config;
-    let ports = settings::free_ports(config.quic, nodes).map_err(Refused::Files)?;
+    let ports = settings::free_ports(config.quic, nodes).map_err(DevStartError::Files)?;
     let voters = (1..).zip(&ports);
     let voters: Vec<String> = voters.map(|(id, at)| format!("{id}@{at}")).collect();
-    std::fs::create_dir_all(place).map_err(Refused::Files)?;
-    let id = random_cluster_id().map_err(Refused::Files)?;
-    let authority = certificates::Authority::make(place, id).map_err(Refused::Files)?;
+    std::fs::create_dir_all(place).map_err(DevStartError::Files)?;
+    let id = random_cluster_id().map_err(DevStartError::Files)?;
+    let authority = certificates::Authority::make(place, id).map_err(DevStartError::Files)?;
     let switchboard = Arc::default();
     let mut brokers = Vec::new();
     for (node, quic) in (1..).zip(&ports) {
         let home = place.join(format!("broker-{node}"));
-        std::fs::create_dir(&home).map_err(Refused::Files)?;
+        std::fs::create_dir(&home).map_err(DevStartError::Files)?;
         let files = authority.issue(&home, BrokerId(node));
-        let files = files.map_err(Refused::Files)?;
+        let files = files.map_err(DevStartError::Files)?;
         // An explicitly configured port applies only to the first broker.
         let listener = |chosen: Listener| match chosen.0 {
             Some(address) if node > 1 => SocketAddr::new(address.ip(), 0).to_string(),

@@ -8,7 +8,8 @@ use crate::operations::topics::{NewTopic, Placement};
 /// # Errors
 /// The syntax is invalid. The broker validates the name and settings later.
 pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
-    const FORM: &str = "expected a topic such as orders, orders:3 or \"orders:3 retention.ms=1000\"";
+    const FORM: &str =
+        "expected a topic such as orders, orders:3 or \"orders:3 retention.ms=1000\"";
     let mut words = text.split_whitespace();
     let named = words
         .next()

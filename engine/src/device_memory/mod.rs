@@ -415,7 +415,7 @@ mod tests {
     #[test]
     fn chunks_that_were_made_ready_are_used_first_and_go_back() {
         std::thread::spawn(|| {
-            assert!(!lacks_chunks(), "nobody has asked for a buffer yet");
+            assert!(!lacks_chunks(), "no buffer has been requested yet");
             // SAFETY: the layout is not empty.
             let first = unsafe { DeviceMemory.alloc(layout(CHUNK)) };
             assert!(lacks_chunks());

@@ -240,11 +240,11 @@ fn render_metadata(page: &mut Page, metadata: &MetadataReport) {
     let help = "The current term of the metadata quorum. Each election starts a new term.";
     page.family("metadata_term", Kind::Gauge, Unit::Count, help)
         .value(metadata.term);
-    let help =
-        "Committed metadata changes that this broker has not applied yet.";
+    let help = "Committed metadata changes that this broker has not applied yet.";
     page.family("metadata_lag", Kind::Gauge, Unit::Count, help)
         .value(metadata.lag);
-    let help = "Metadata changes that another broker has not acknowledged. Reported by the quorum leader.";
+    let help =
+        "Metadata changes that another broker has not acknowledged. Reported by the quorum leader.";
     let mut lags = page.family("metadata_member_lag", Kind::Gauge, Unit::Count, help);
     for MemberLag { broker, lag } in &metadata.members {
         lags.sample(format_args!("broker=\"{broker}\""), lag);

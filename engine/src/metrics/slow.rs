@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(totals(&slow, now), (81..=91).rev().collect::<Vec<_>>());
         assert!(
             totals(&slow, now + MINUTE * 11).is_empty(),
-            "nobody came since"
+            "all batches have expired"
         );
     }
 }

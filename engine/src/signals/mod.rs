@@ -20,7 +20,7 @@ const SIGNALS: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 
 /// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum SignalAction {
     /// Shut down cleanly. Contains the signal's name.
     Stop(&'static str),
     /// Reload the configuration and the certificates.
@@ -72,15 +72,15 @@ impl Signals {
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn listen(self, tell: impl Fn(Asked) + Send + 'static) -> io::Result<()> {
+    pub fn listen(self, tell: impl Fn(SignalAction) + Send + 'static) -> io::Result<()> {
         let wait = move || {
             let first = loop {
                 match self.wait() {
-                    libc::SIGHUP => tell(Asked::Reload),
+                    libc::SIGHUP => tell(SignalAction::Reload),
                     signal => break signal,
                 }
             };
-            tell(Asked::Stop(name(first)));
+            tell(SignalAction::Stop(name(first)));
             let asked = Instant::now();
             let second = loop {
                 let signal = self.wait();

@@ -160,7 +160,10 @@ fn check_produced(bytes: &[u8], seed: u32) {
         let served = Transactions::Served;
         let Ok(produced) = ProducedFrame::check_with(&mut buffer, seed, &limits, NOW, served)
         else {
-            assert!(!is_plain, "enabling transactions accepts all other batches too");
+            assert!(
+                !is_plain,
+                "enabling transactions accepts all other batches too"
+            );
             continue;
         };
         assert_eq!(is_plain, !produced.batch().attributes.is_transactional());

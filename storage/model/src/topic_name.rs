@@ -33,7 +33,9 @@ pub enum TopicNameError {
     #[error("a topic name must not be empty")]
     Empty,
     /// Too many characters.
-    #[error("a topic name may have at most {MAX_TOPIC_NAME_LEN} characters, but this one has {0} bytes")]
+    #[error(
+        "a topic name may have at most {MAX_TOPIC_NAME_LEN} characters, but this one has {0} bytes"
+    )]
     TooLong(usize),
     /// `.` or `..`.
     #[error("a topic name must not be . or ..")]

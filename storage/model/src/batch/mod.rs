@@ -24,7 +24,7 @@ pub use filter::{BatchFilter, FILTER_LIMIT, Filtered};
 pub use header::{Attributes, BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchHeader, TimestampType};
 pub use marker::{MARKER_BATCH_LEN, TransactionMarker, TransactionResult};
 pub use record::{Header, Headers, MIN_RECORD_LEN, Record, Records};
-pub use survey::{RecordFault, RecordRules, Survey, Unpacked};
+pub use survey::{RecordFault, RecordRules, RecordSummary, Unpacked};
 
 use crate::ErrorCode;
 

@@ -16,7 +16,7 @@ use crate::Timestamp;
 
 /// A summary of the records in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Survey {
+pub struct RecordSummary {
     /// The smallest create time among records that have one, or [`Timestamp::NONE`] if none has.
     pub earliest: Timestamp,
     /// The largest create time, or [`Timestamp::NONE`] if no record has one.
@@ -78,8 +78,8 @@ impl Unpacked<'_> {
     ///
     /// # Errors
     /// [`BatchError::Record`] or [`BatchError::Trailing`].
-    pub fn survey(&self) -> Result<Survey, BatchError> {
-        Survey::of(&self.header, self.records)
+    pub fn survey(&self) -> Result<RecordSummary, BatchError> {
+        RecordSummary::of(&self.header, self.records)
     }
 
     /// Returns the number of records that violate `rules`, and details for at most `most` of them.
@@ -108,7 +108,7 @@ impl Unpacked<'_> {
     }
 }
 
-impl Survey {
+impl RecordSummary {
     /// Validates and summarizes uncompressed records.
     pub(crate) fn of(header: &BatchHeader, mut records: &[u8]) -> Result<Self, BatchError> {
         let none = Timestamp::NONE;

@@ -111,7 +111,9 @@ impl Writer {
     pub fn count(&mut self, count: usize) {
         let count = u32::try_from(count).expect("a request holds less than 4 GiB");
         match self.form {
-            Form::Classic => self.i32(i32::try_from(count).expect("a request is smaller than 2 GiB")),
+            Form::Classic => {
+                self.i32(i32::try_from(count).expect("a request is smaller than 2 GiB"))
+            }
             Form::Compact => self.varint(count + 1),
         }
     }

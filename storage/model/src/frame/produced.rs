@@ -8,7 +8,8 @@
 
 use super::{FRAME_HEADER_LEN, Frame, FrameError, FrameHeader, frame_len_for, produced_header};
 use crate::batch::{
-    BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, RecordBatch, Survey, TimestampType,
+    BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, RecordBatch, RecordSummary,
+    TimestampType,
 };
 use crate::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -314,7 +315,7 @@ impl ProduceLimits {
     pub fn check_times(
         &self,
         header: &BatchHeader,
-        times: &Survey,
+        times: &RecordSummary,
         now: Timestamp,
     ) -> Result<(), ProduceError> {
         let keeps_times = self.timestamp_type == TimestampType::CreateTime;
@@ -370,10 +371,9 @@ fn check_records(
     check_attributes(header, transactions)?;
     check_producer(header)?;
     let times = match header.compression {
-        Compression::None => {
-            Survey::of(header, &batch.bytes()[BATCH_HEADER_LEN..]).map_err(FrameError::from)?
-        }
-        _ => Survey::by_header(header),
+        Compression::None => RecordSummary::of(header, &batch.bytes()[BATCH_HEADER_LEN..])
+            .map_err(FrameError::from)?,
+        _ => RecordSummary::by_header(header),
     };
     limits.check_times(header, &times, now)?;
     Ok(times.latest)
