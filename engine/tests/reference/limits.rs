@@ -1,0 +1,142 @@
+//! The values in `docs/limits.md`. The rest of that page is written by hand.
+
+use std::fs;
+use std::path::Path;
+
+use millrace_engine::config::Layers;
+
+use crate::{check, path};
+
+/// On each line: the beginning of a row of the page, a source file, and a constant in it. The
+/// source is read as text because many of these constants are private.
+const CONSTANTS: &str = "\
+topics in a cluster | replication/src/metadata/limits.rs | MAX_TOPICS
+partitions in a cluster | replication/src/metadata/limits.rs | MAX_PARTITIONS
+partitions of a topic | replication/src/metadata/limits.rs | MAX_PARTITIONS_PER_TOPIC
+size of one metadata change | replication/src/quorum/limits.rs | MAX_COMMAND_LEN
+replicas of a partition | replication/src/cluster/mod.rs | MAX_REPLICAS
+length of a topic name | storage/model/src/topic_name.rs | MAX_TOPIC_NAME_LEN
+bytes of a setting's value | replication/src/metadata/limits.rs | MAX_SETTING_LEN
+size of all settings | replication/src/metadata/limits.rs | MAX_SETTINGS_LEN
+groups, brokers and metrics | replication/src/cluster/mod.rs | MAX_NAMED_OWNERS
+bytes of the name of such | replication/src/cluster/mod.rs | MAX_NAME_LEN
+topics that one Metadata | engine/src/kafka/cluster/metadata.rs | MAX_CREATED
+partitions in one Describe | engine/src/kafka/admin/cluster.rs | MAX_PARTITIONS_AN_ANSWER
+brokers in a cluster | replication/src/metadata/limits.rs | MAX_BROKERS
+voters of | engine/src/config/cluster.rs | MAX_VOTERS
+metadata changes waiting | engine/controller/src/asks.rs | MAX_ASKS
+size of a request in which | engine/src/kafka/connection/frames.rs | LONGEST_OF_A_MEMBER
+size of any other request | engine/src/kafka/connection/frames.rs | LONGEST_WITHOUT_RECORDS
+size of a request before login | engine/src/kafka/connection/frames.rs | LONGEST_OF_A_STRANGER
+elements of an array | net/kafka/src/reader.rs | MAX_ARRAY_LEN
+requests in flight | engine/src/kafka/connection/mod.rs | MAX_IN_FLIGHT
+fetch sessions of a shard | engine/src/kafka/fetch/session.rs | MAX_SESSIONS
+partitions in the fetch sessions | engine/src/kafka/fetch/session.rs | MAX_PARTITIONS
+size of a client's metrics | engine/src/kafka/telemetry/mod.rs | MAX_MESSAGE
+size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
+streams of a native connection | engine/src/native/allowance.rs | MAX_STREAMS
+bytes of a group id | engine/groups/src/legal.rs | MAX_NAME_LEN
+bytes of a group id | engine/transactions/src/request.rs | MAX_NAME_LEN
+topics that a member names | engine/groups/src/consumer/limits.rs | MAX_SUBSCRIBED_TOPICS
+bytes of a member id | engine/groups/src/consumer/limits.rs | MAX_ID_LEN
+size of a subscription's | engine/groups/src/consumer/limits.rs | MAX_REGEX_LEN
+different regular expressions | engine/groups/src/consumer/limits.rs | MAX_GROUP_REGEXES
+open transactions with | engine/groups/src/pending.rs | MAX_PRODUCERS
+bytes of a pattern | engine/transactions/src/list.rs | MAX_PATTERN_LEN
+access rules | replication/src/cluster/access/mod.rs | MAX_ACLS
+bytes of a principal | replication/src/cluster/access/acl.rs | MAX_ACL_TEXT_LEN
+filters in one DeleteAcls | replication/src/cluster/access/mod.rs | MAX_WIDE_FILTERS
+size of the rules that | replication/src/cluster/access/mod.rs | MAX_REMOVED_LEN
+users with passwords | replication/src/cluster/access/mod.rs | MAX_USERS
+users, clients and addresses | replication/src/cluster/access/mod.rs | MAX_QUOTA_ENTITIES
+logins waiting | engine/src/operations/logins.rs | MAX_WAITING_CHECKS
+rules that map certificates | engine/security/src/certificate/mapping.rs | MAX_RULES
+keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
+rows of a page | engine/src/http/api/mod.rs | MAX_LIMIT
+committed offsets in the metrics | engine/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
+groups with their lag | engine/src/operations/progress.rs | MAX_GROUPS
+topics whose sizes | engine/src/neighbours/answer.rs | MAX_TOPICS
+connections in one list | engine/src/observe/connections.rs | MAX_LIMIT
+size of a Fetch response | engine/src/kafka/fetch/mod.rs | MAX_RESPONSE
+idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG
+time that a Fetch waits | engine/src/kafka/fetch/mod.rs | MAX_WAIT
+time that requests of a throttled | engine/src/kafka/connection/backlog.rs | MAX_AGE";
+
+/// Settings whose default is the limit. Their rows name them.
+const SETTINGS: [&str; 4] = [
+    "socket.request.max.bytes",
+    "max.connections",
+    "group.consumer.max.size",
+    "offset.metadata.max.bytes",
+];
+
+/// Evaluates the initializer of a constant.
+fn evaluate(text: &str) -> u64 {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    match words[..] {
+        ["i16::MAX", "as", _] => 32_767,
+        [count, "<<", bits] => evaluate(count) << evaluate(bits),
+        [one, "*", other] => evaluate(one) * evaluate(other),
+        _ => text
+            .trim()
+            .trim_start_matches("Duration::from_secs(")
+            .replace(['_', ')'], "")
+            .parse()
+            .expect(text),
+    }
+}
+
+fn with_separators(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        _ => format!("{},{:03}", with_separators(number / 1000), number % 1000),
+    }
+}
+
+/// Replaces the number at the start of a row's value, in the unit that follows it.
+fn set(page: &mut String, row: &str, value: u64) {
+    let at = page.find(row).expect(row);
+    let start = at + page[at..].find(" | ").unwrap() + " | ".len();
+    let end = start + page[start..].find(' ').unwrap();
+    let unit = match page[end..].get(..4) {
+        Some(" KiB") => 1 << 10,
+        Some(" MiB") => 1 << 20,
+        _ => 1,
+    };
+    assert!(
+        value.is_multiple_of(unit),
+        "{row}: {value} needs a smaller unit"
+    );
+    page.replace_range(start..end, &with_separators(value / unit));
+}
+
+#[test]
+fn the_limits_page_is_current() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut page = fs::read_to_string(path("limits.md")).unwrap();
+    let mut previous = ("", 0);
+    for line in CONSTANTS.lines() {
+        let [row, file, name] = line.split(" | ").collect::<Vec<_>>()[..] else {
+            panic!("{line}");
+        };
+        let source = fs::read_to_string(root.join(file)).expect(line);
+        let (_, rest) = source.split_once(&format!("const {name}:")).expect(line);
+        let value = evaluate(rest.split(['=', ';']).nth(1).unwrap());
+        assert!(
+            previous.0 != row || previous.1 == value,
+            "the constants of one row differ: {line}"
+        );
+        previous = (row, value);
+        set(&mut page, &format!("\n| {row}"), value);
+    }
+    let entries = Layers::default().build().unwrap().config.entries();
+    for name in SETTINGS {
+        let entry = entries.iter().find(|entry| entry.name == name).unwrap();
+        set(
+            &mut page,
+            &format!("`{name}`) |"),
+            entry.value.parse().unwrap(),
+        );
+    }
+    check("limits.md", &page);
+}

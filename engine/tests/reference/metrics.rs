@@ -1,0 +1,121 @@
+//! `docs/reference/metrics.md`, from a scrape in which every metric has a sample.
+
+use std::time::Duration;
+
+use millrace_engine::metrics::{
+    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Exposition, FileSystemReport,
+    GroupProgress, GroupsInState, GroupsReport, HeldBackPartition, MemberLag, MetadataReport,
+    ProcessReport, Report, ShardMetrics, TransactionsReport, Usage,
+};
+use millrace_model::{ErrorCode, ShardId};
+
+use crate::{check, code, header, heading, row};
+
+#[test]
+fn the_metrics_page_is_current() {
+    let mut page = heading("Metrics");
+    page += "The broker serves these metrics at `/metrics` on its HTTP address.\n\n";
+    page += &header(&["Metric", "Type", "Labels", "Description"]);
+    let text = scrape();
+    for family in text.split("# HELP ").skip(1) {
+        let mut lines = family.lines();
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+        let sample = lines
+            .next()
+            .unwrap_or_else(|| panic!("add a sample of {name} to `scrape`"));
+        let pairs = sample.split(['{', ',']).skip(1);
+        let names = pairs.map(|pair| pair.split_once('=').unwrap().0);
+        let labels: Vec<String> = names.filter(|label| *label != "le").map(code).collect();
+        page += &row(&[&code(name), kind, &labels.join(", "), help]);
+    }
+    check("reference/metrics.md", &page);
+}
+
+fn broker() -> BrokerReport {
+    BrokerReport {
+        io: "uring".to_owned(),
+        is_ready: true,
+        cluster: Some(ClusterReport {
+            brokers: vec![BrokersInState {
+                state: "fenced",
+                brokers: 1,
+            }],
+            partitions: 12,
+            leaderless: 2,
+            under_replicated: 5,
+            under_min_in_sync: 3,
+            reassigning: 1,
+            led_here: 4,
+            disk_fault: Some(millrace_replication::cluster::DiskFault::Slow),
+        }),
+        metadata: Some(MetadataReport {
+            leader: None,
+            term: 7,
+            lag: 9,
+            members: vec![MemberLag { broker: 2, lag: 8 }],
+            ..MetadataReport::default()
+        }),
+        file_system: Some(FileSystemReport {
+            size: 1 << 40,
+            free: 1 << 30,
+        }),
+        certificates: vec![CertificateEnd {
+            certificate: "server",
+            seconds: -5,
+        }],
+        lost_audit_events: Some(3),
+        process: ProcessReport {
+            processor_time: Duration::from_millis(1_500),
+            open_files: Some(17),
+            open_files_limit: u64::MAX,
+            usage: Some(Usage {
+                resident: 1 << 20,
+                address_space: 1 << 21,
+                threads: 3,
+                started: 1_766_292_000.25,
+            }),
+        },
+    }
+}
+
+fn scrape() -> String {
+    let shard = ShardMetrics::new(ShardId(0));
+    shard.refused(ErrorCode::CorruptMessage);
+    shard.kafka_request("Produce");
+    shard.login("PLAIN", true);
+    shard.refused_operation("topic");
+    let snapshots = [shard.snapshot()];
+    let groups = GroupsReport {
+        states: vec![GroupsInState {
+            group_type: "classic",
+            state: "Stable",
+            groups: 1,
+            members: 3,
+        }],
+        progress: vec![GroupProgress {
+            group: "g".to_owned(),
+            topic: "t".to_owned(),
+            partition: 0,
+            committed: 5,
+            end: Some(7),
+        }],
+        omitted: 0,
+    };
+    let transactions = TransactionsReport {
+        held_back: vec![HeldBackPartition {
+            topic: "orders".to_owned(),
+            partition: 7,
+            lag: 12,
+        }],
+        omitted: 0,
+        late: 1,
+    };
+    let report = Report {
+        shards: &snapshots,
+        broker: &broker(),
+        groups: &groups,
+        transactions: &transactions,
+    };
+    report.render(Exposition::Prometheus)
+}
