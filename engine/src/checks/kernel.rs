@@ -31,7 +31,7 @@ pub(crate) enum Limiter {
 
 /// The memory available to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct AvailableMemory {
     /// Bytes that are free or that the kernel can reclaim cheaply.
     pub(crate) free: u64,
     /// Total bytes.
@@ -79,7 +79,7 @@ impl Kernel {
 
     /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
     /// does not report its memory.
-    pub(crate) fn room(&self) -> Option<Room> {
+    pub(crate) fn room(&self) -> Option<AvailableMemory> {
         let machine = self.machine()?;
         let unified = self
             .unified_groups()
@@ -105,7 +105,7 @@ impl Kernel {
         texts.filter_map(|text| total_wait(&text)).sum()
     }
 
-    fn machine(&self) -> Option<Room> {
+    fn machine(&self) -> Option<AvailableMemory> {
         let info = text(&self.root.join("proc/meminfo"))?;
         let bytes = |name: &str| {
             let line = info.lines().find_map(|line| line.strip_prefix(name))?;
@@ -117,7 +117,7 @@ impl Kernel {
                 .ok()?;
             kib.checked_mul(1024)
         };
-        Some(Room {
+        Some(AvailableMemory {
             // Some emulations of `/proc/meminfo` lack `MemAvailable`.
             free: bytes("MemAvailable").or_else(|| bytes("MemFree"))?,
             total: bytes("MemTotal")?,
@@ -203,21 +203,21 @@ fn limit_of_legacy(group: &Path) -> Option<u64> {
 }
 
 /// Returns the available memory of a v2 cgroup, if it has a limit.
-fn room_of_unified(group: &Path) -> Option<Room> {
+fn room_of_unified(group: &Path) -> Option<AvailableMemory> {
     let limit = limit_of_unified(group)?;
     let used = number(&group.join("memory.current"))?;
     Some(below(limit, used, cached(group, "inactive_file")))
 }
 
 /// Returns the available memory of a v1 cgroup, if it has a limit.
-fn room_of_legacy(group: &Path) -> Option<Room> {
+fn room_of_legacy(group: &Path) -> Option<AvailableMemory> {
     let limit = limit_of_legacy(group)?;
     let used = number(&group.join("memory.usage_in_bytes"))?;
     Some(below(limit, used, cached(group, "total_inactive_file")))
 }
 
-fn below(limit: u64, used: u64, cached: u64) -> Room {
-    Room {
+fn below(limit: u64, used: u64, cached: u64) -> AvailableMemory {
+    AvailableMemory {
         free: limit.saturating_sub(used.saturating_sub(cached)),
         total: limit,
         limiter: Limiter::Group,
@@ -273,8 +273,8 @@ mod tests {
         (root, kernel)
     }
 
-    fn room(free: u64, total: u64, limiter: Limiter) -> Option<Room> {
-        Some(Room {
+    fn room(free: u64, total: u64, limiter: Limiter) -> Option<AvailableMemory> {
+        Some(AvailableMemory {
             free,
             total,
             limiter,

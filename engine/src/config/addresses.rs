@@ -199,7 +199,7 @@ mod tests {
             ("::1", "must be in brackets: [::1]:{port}"),
             ("SSL://:9092", "`SSL://` is not served"),
             (":9092,:9093", "only one address"),
-            (long.as_str(), "no host that this machine knows"),
+            (long.as_str(), "cannot resolve the host"),
         ] {
             let error = Listener::parse(text).unwrap_err();
             assert!(format!("expected {error}").contains(why), "{text}: {error}");

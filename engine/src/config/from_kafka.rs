@@ -309,7 +309,7 @@ mod tests {
             (
                 "authorizer.class.name",
                 "a.b.Authorizer",
-                "no Java runs here",
+                "Java plugins are not supported",
             ),
             ("listeners", "SSL://:9092", "call it PLAINTEXT"),
         ] {

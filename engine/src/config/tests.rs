@@ -159,7 +159,7 @@ fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
         panic!("one remark, not {remarks:?}")
     };
     assert!(
-        port.contains("variable MILLRACE_PORT is no setting"),
+        port.contains("variable MILLRACE_PORT is not a setting"),
         "{port}"
     );
     let layers = Layers::default().environment(variables(&[("MILLRACE_DATADIR", "/data")]));

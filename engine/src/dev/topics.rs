@@ -74,7 +74,7 @@ mod tests {
             ("a\nb:x", "line 2: `b:x` has no number"),
             ("a:0", "`a:0` has no number"),
             ("a:3:2", "`a:3:2` has no number"),
-            ("a retention", "`retention` is no setting"),
+            ("a retention", "`retention` is not a topic setting"),
         ] {
             let error = parse_lines(wrong).unwrap_err();
             assert!(error.contains(said), "{error}");

@@ -226,7 +226,7 @@ fn each_lack_is_named_with_its_command() {
         assert!(!findings.fit);
         let text = findings.text();
         assert!(
-            text.contains(check.purpose) && text.contains("lack; nothing was changed"),
+            text.contains(check.purpose) && text.contains("checks failed; nothing was changed"),
             "{text}"
         );
     }

@@ -143,27 +143,27 @@ mod tests {
         let said = |name, value| unknown(name, value);
         assert_eq!(
             said("log.retention.hours", "168"),
-            "of a topic this is retention.ms=604800000"
+            "the topic setting is retention.ms=604800000"
         );
         assert_eq!(
             said("retention.hours", " 1 "),
-            "of a topic this is retention.ms=3600000"
+            "the topic setting is retention.ms=3600000"
         );
         assert_eq!(
             said("log.retention.ms", "7 days"),
-            "of a topic this is retention.ms=604800000"
+            "the topic setting is retention.ms=604800000"
         );
         assert_eq!(
             said("retention.days", "99999999999999999"),
-            "of a topic this is retention.ms"
+            "the topic setting is retention.ms"
         );
         assert_eq!(
             said("message.max.bytes", "x"),
-            "of a topic this is max.message.bytes"
+            "the topic setting is max.message.bytes"
         );
         assert_eq!(
             said("Retention.MS", "5"),
-            "there is no such setting; it is written retention.ms"
+            "there is no such setting; it is spelled retention.ms"
         );
     }
 
