@@ -20,7 +20,7 @@ use crate::checks::{self, Facts, Finding, Severity};
 use crate::command_line::{DevOptions, Invocation, Task, environment};
 use crate::config::{Config, Effective, Resources};
 use crate::reload::Reloader;
-use crate::signals::{Asked, Signals};
+use crate::signals::{SignalAction, Signals};
 use crate::{command_line, dev, health, supervisor, tune};
 
 /// Exit code of `tune` when a host setting limits performance.
@@ -104,7 +104,7 @@ fn write_manual(into: &Path) -> ExitCode {
 
 fn health(config: &Config) -> ExitCode {
     let Some(address) = config.http.0.filter(|address| address.port() != 0) else {
-        let text = "the setting http names no port to ask; set it as for the broker";
+        let text = "the http setting has no port to query; use the same value as the broker";
         return complain(text, MISCONFIGURED);
     };
     let address = reachable(address);
@@ -190,8 +190,8 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let signal = loop {
         let asked = signals.recv();
         match asked.expect("the thread that waits for signals never ends") {
-            Asked::Reload => reloader.reload(&broker),
-            Asked::Stop(signal) => break signal,
+            SignalAction::Reload => reloader.reload(&broker),
+            SignalAction::Stop(signal) => break signal,
         }
     };
     tracing::info!(signal, "shutting down; a second signal stops at once");
@@ -210,7 +210,7 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
 fn prepare(
     effective: &mut Effective,
     resources: &Resources,
-) -> Result<flume::Receiver<Asked>, ExitCode> {
+) -> Result<flume::Receiver<SignalAction>, ExitCode> {
     crate::logging::start(effective);
     let (sender, signals) = flume::unbounded();
     let tell = move |asked| {
@@ -295,7 +295,8 @@ fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String
     };
     let (version, data) = (env!("CARGO_PKG_VERSION"), config.data_dir.display());
     let watch = http.map_or_else(String::new, |http| {
-        format!("  watch    curl http://{http}/metrics\n")
+        let console = reachable(http);
+        format!("  watch    curl http://{http}/metrics\n  console  http://{console}/\n")
     });
     let kafka = kafka.map_or_else(String::new, |kafka| {
         let kafka = reachable(kafka);
@@ -365,7 +366,9 @@ mod tests {
         let config = Layers::default().build().unwrap().config;
         let mut usual = on("0.0.0.0:9644");
         usual.kafka = Some("0.0.0.0:9092".parse().unwrap());
+        usual.http = Some("0.0.0.0:9645".parse().unwrap());
         let usual = banner(&config, usual);
+        assert!(usual.contains("console  http://127.0.0.1:9645/"), "{usual}");
         assert!(usual.contains("millctl produce hello"), "{usual}");
         assert!(usual.contains("kcat -b 127.0.0.1:9092 -P"), "{usual}");
         let other = banner(&config, on("0.0.0.0:4000"));

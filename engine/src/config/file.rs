@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::Path;
 
-use millrace_net::text::to_utf8;
+use millrace_model::text::to_utf8;
 
 use super::error::ConfigError;
 use super::keys::KEYS;
@@ -23,12 +23,12 @@ const MAX_LEN: u64 = 1 << 20;
 pub(super) struct Content {
     /// Names and values, in the order in which they are applied.
     pub(super) entries: Vec<(String, String)>,
-    pub(super) form: Form,
+    pub(super) form: FileFormat,
 }
 
 /// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum FileFormat {
     /// A file written for Millrace.
     Toml,
     /// A file written for Kafka, which ignores unknown settings.
@@ -74,25 +74,25 @@ fn is_properties(path: &Path) -> bool {
 }
 
 /// A hint appended to syntax errors, in case the file has an entirely different format.
-const FORM: &str = "a configuration has lines as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
+const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
 
 /// Parses `text`, which was read from `path`.
 pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let of_kafka = || Content {
         entries: properties::parse(text),
-        form: Form::Properties,
+        form: FileFormat::Properties,
     };
     if is_properties(path) {
         return Ok(of_kafka());
     }
     let parse = |text: &str| text.parse::<toml::Table>();
-    let mut form = Form::Toml;
+    let mut form = FileFormat::Toml;
     let table = match parse(text) {
         Ok(table) => table,
         Err(error) => match parse(&quoted(text)) {
             Ok(table) => {
                 if is_written_for_kafka(text) {
-                    form = Form::Properties;
+                    form = FileFormat::Properties;
                 }
                 table
             }
@@ -208,7 +208,7 @@ mod tests {
     fn names_that_begin_with_another_are_kafkas() {
         let text = "broker.id=1\nbroker.id.generation.enable=false\nlisteners=PLAINTEXT://:9092\n";
         let content = content(text, Path::new("kafka.conf")).unwrap();
-        assert_eq!(content.form, Form::Properties);
+        assert_eq!(content.form, FileFormat::Properties);
         assert_eq!(content.entries.len(), 3);
     }
 

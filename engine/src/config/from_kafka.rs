@@ -36,14 +36,14 @@ pub(super) enum Meaning {
 }
 
 /// Looks up another value in the same source (file or environment) by name.
-pub(super) type Beside<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
+pub(super) type SourceLookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
 /// Interprets the entry `name = text`.
 ///
 /// # Errors
 /// The value is invalid or requests something that Millrace does not support. The error gives the
 /// reason.
-pub(super) fn meaning(name: &str, text: &str, beside: Beside<'_>) -> Result<Meaning, String> {
+pub(super) fn meaning(name: &str, text: &str, beside: SourceLookup<'_>) -> Result<Meaning, String> {
     let text = text.trim();
     let known = KEYS.iter().find(|key| key.name == name);
     let Some(setting) = catalogue::broker(name) else {
@@ -84,7 +84,7 @@ fn authorizer(name: &str) -> Result<Meaning, String> {
     match AUTHORIZERS.contains(&name) {
         true => Ok(of_key("security", "required".to_owned(), 1)),
         false => Err(format!(
-            "no Java runs here: access rules are those of {}",
+            "Java plugins are not supported: ACLs work as in {}",
             AUTHORIZERS[0]
         )),
     }
@@ -99,7 +99,9 @@ fn heeded(setting: Setting, text: String) -> Result<Meaning, String> {
     let Some((target, unit)) = setting.row.heeded_as else {
         let has_effect = setting.without_effect().is_none();
         let text = match setting.row.canonical(&text) {
-            Err(legal) if has_effect => return Err(format!("`{text}` is no legal value: {legal}")),
+            Err(legal) if has_effect => {
+                return Err(format!("`{text}` is not a valid value: {legal}"));
+            }
             canonical => canonical.unwrap_or(text),
         };
         let name = setting.row.name;
@@ -144,28 +146,26 @@ fn one_directory(text: &str) -> Result<String, String> {
     let mut directories = text.split(',').map(str::trim).filter(|one| !one.is_empty());
     match (directories.next(), directories.next()) {
         (Some(only), None) => Ok(only.to_owned()),
-        _ => Err("a broker has one data directory; several disks become one with LVM, or have a broker each".to_owned()),
+        _ => Err("a broker has one data directory; combine several disks with LVM, or run one broker per disk".to_owned()),
     }
 }
 
 /// Returns whether the voters describe a single Kafka node that is its own controller, which maps
 /// to a standalone broker.
-fn is_alone(voters: &str, beside: Beside<'_>) -> bool {
+fn is_alone(voters: &str, beside: SourceLookup<'_>) -> bool {
     let own = beside("node.id").or_else(|| beside("broker.id"));
     let voter = voters.split_once('@').map(|(number, _)| number.trim());
     beside("process.roles").is_some() && !voters.contains(',') && voter == own.map(str::trim)
 }
 
 /// The error for a Kafka cluster configuration that would otherwise start a standalone broker.
-const CONTROLLERS: &str = "these are Kafka's controllers; brokers of a cluster have controller.quorum.voters here, with their \
-    addresses for QUIC: `millctl certs --nodes 0,1,2` makes the certificates for it and prints the settings";
+const CONTROLLERS: &str = "this setting names Kafka controllers; set controller.quorum.voters to the QUIC addresses of the brokers instead: `millctl certs --nodes 0,1,2` generates the certificates and prints the settings";
 
-const ONLY_CONTROLLER: &str = "brokers keep the metadata themselves, so a cluster needs no process for that alone: start its \
-    brokers only";
+const ONLY_CONTROLLER: &str = "brokers store the metadata themselves, so a cluster has no dedicated controllers: start its brokers only";
 
 /// Returns whether the controllers belong to a multi-node Kafka cluster and no Millrace voters are
 /// configured.
-fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
+fn is_of_a_cluster(controllers: &str, beside: SourceLookup<'_>) -> bool {
     let is_broker_only = beside("process.roles").is_some_and(|roles| !roles.contains("controller"));
     let is_said_here =
         beside("controller.quorum.voters").is_some_and(|voters| !voters.trim().is_empty());
@@ -173,7 +173,7 @@ fn is_of_a_cluster(controllers: &str, beside: Beside<'_>) -> bool {
 }
 
 /// Returns the address of the client listener in a Kafka listener list, without the listener name.
-fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String, String> {
+fn clients_listener(key: &str, text: &str, beside: SourceLookup<'_>) -> Result<String, String> {
     let controllers = beside("controller.listener.names").unwrap_or("CONTROLLER");
     let protocols = beside("listener.security.protocol.map").unwrap_or_default();
     let is_controllers = |name: &str| {
@@ -200,9 +200,7 @@ fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String,
         let protocol = protocol_of(name).to_ascii_uppercase();
         if ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&protocol.as_str()) {
             return Err(format!(
-                "{name}:// is {protocol}; here the one listener serves clients with and without SASL, with and without TLS: call \
-                 it PLAINTEXT, say who has to log in with `security`, and name the certificate with tls.certificate.file and \
-                 tls.key.file"
+                "{name}:// is {protocol}; here the one listener serves clients with and without SASL, with and without TLS: call it PLAINTEXT, configure authentication with `security`, and name the certificate with tls.certificate.file and tls.key.file"
             ));
         }
         addresses.push(address);
@@ -211,8 +209,7 @@ fn clients_listener(key: &str, text: &str, beside: Beside<'_>) -> Result<String,
         [] => Ok("none".to_owned()),
         [one] => Ok(one.to_owned()),
         _ => Err(format!(
-            "a broker has one listener for Kafka clients, and {key} names {} of them: {}. Brokers speak over QUIC, so keep the one \
-             that all clients reach",
+            "a broker has one listener for Kafka clients, and {key} names {} of them: {}. Brokers communicate over QUIC, so keep the one that all clients reach",
             addresses.len(),
             addresses.join(", ")
         )),
@@ -312,7 +309,7 @@ mod tests {
             (
                 "authorizer.class.name",
                 "a.b.Authorizer",
-                "no Java runs here",
+                "Java plugins are not supported",
             ),
             ("listeners", "SSL://:9092", "call it PLAINTEXT"),
         ] {

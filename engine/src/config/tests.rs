@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millrace_model::TopicSettings;
 
-use super::keys::TOPIC_DEFAULTS;
+use super::keys::topic_default_keys;
 use super::*;
 
 fn toml(text: &str) -> Result<Layers, ConfigError> {
@@ -36,6 +36,13 @@ fn a_path_is_one_that_a_shell_would_have_made() {
 }
 
 #[test]
+fn an_export_interval_of_zero_is_rejected() {
+    let layers = Layers::default().flag("otlp.interval.ms", "0").unwrap();
+    let error = layers.build().unwrap_err().to_string();
+    assert!(error.contains("greater than 0"), "{error}");
+}
+
+#[test]
 fn no_limit_is_named_where_there_can_be_none() {
     let config = Layers::default().flag("log.retention.ms", "forever");
     let refused = config.unwrap().build().unwrap_err().to_string();
@@ -44,7 +51,9 @@ fn no_limit_is_named_where_there_can_be_none() {
 
 #[test]
 fn every_topic_default_reaches_its_setting() {
-    for (key, setting) in TOPIC_DEFAULTS {
+    assert!(topic_default_keys().count() >= 18);
+    for (key, setting) in topic_default_keys() {
+        let key = key.name;
         let value = match setting {
             "message.timestamp.type" => "LogAppendTime",
             "write.caching" | "unclean.leader.election.enable" => "true",
@@ -150,7 +159,7 @@ fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
         panic!("one remark, not {remarks:?}")
     };
     assert!(
-        port.contains("variable MILLRACE_PORT is no setting"),
+        port.contains("variable MILLRACE_PORT is not a setting"),
         "{port}"
     );
     let layers = Layers::default().environment(variables(&[("MILLRACE_DATADIR", "/data")]));

@@ -75,7 +75,7 @@ struct Addresses {
 
 /// The JSON line printed when the brokers are ready.
 #[derive(Serialize)]
-struct Serves {
+struct ReadyLine {
     #[serde(flatten)]
     first: Addresses,
     pid: u32,
@@ -121,7 +121,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     if !options.keep && !is_terminal {
         if std::fs::read_link("/proc/self/fd/0").is_ok_and(|input| input == Path::new("/dev/null"))
         {
-            let text = "warning: standard input is /dev/null, so the broker ends at once; --keep has it go on\n";
+            let text = "warning: standard input is /dev/null, so the broker exits immediately; use --keep to keep it running\n";
             let _ = io::stderr().write_all(text.as_bytes());
         }
         let watch = move || {
@@ -178,15 +178,15 @@ impl Brokers {
             let data = directory.join("data");
             let settings = vec![("data.dir", data.display().to_string())];
             let broker = start(layers, settings, &Arc::default());
-            return Ok(Self(vec![broker.map_err(Refused::into_failure)?]));
+            return Ok(Self(vec![broker.map_err(DevStartError::into_failure)?]));
         }
         let mut attempt = 0;
         loop {
             attempt += 1;
             let place = directory.join(attempt.to_string());
             match cluster(layers, effective, nodes, &place) {
-                Err(Refused::Start(StartError::Bind(_))) if attempt < STARTS => {}
-                outcome => return outcome.map(Self).map_err(Refused::into_failure),
+                Err(DevStartError::Start(StartError::Bind(_))) if attempt < STARTS => {}
+                outcome => return outcome.map(Self).map_err(DevStartError::into_failure),
             }
         }
     }
@@ -199,12 +199,12 @@ impl Brokers {
             let formed = move |shard: &Shard| active(shard) == count;
             let is_formed = broker.on_first_shard(move |shard| comes_true(shard, formed));
             if is_formed != Some(true) {
-                return Err(unfit("the brokers do not find each other"));
+                return Err(unfit("the brokers did not form a cluster"));
             }
         }
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let made = self.0[0].on_first_shard(move |shard| make(shard, topics));
-        made.unwrap_or_else(|| Err("the broker has ended".to_owned()))
+        made.unwrap_or_else(|| Err("the broker has stopped".to_owned()))
             .map_err(misconfigured)?;
         for broker in &self.0[1..] {
             let names = names.clone();
@@ -226,7 +226,7 @@ impl Brokers {
         });
         let all: Vec<Addresses> = addresses.collect();
         let first = all[0];
-        let line = Serves {
+        let line = ReadyLine {
             first,
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION"),
@@ -241,7 +241,7 @@ impl Brokers {
 
 /// Writes the single JSON line to standard output.
 pub(crate) fn say(line: &impl Serialize) {
-    let mut text = serde_json::to_string(line).expect("there are no maps with odd keys");
+    let mut text = serde_json::to_string(line).expect("all map keys are strings");
     text.push('\n');
     let mut output = io::stdout();
     // Ignore errors: a parent that closed the pipe does not need the line.
@@ -257,19 +257,18 @@ fn for_people(Addresses { kafka, http, quic }: Addresses) -> String {
         format!("  a week   curl -d '{{\"advance_ms\": 604800000}}' http://{http}/dev/clock\n")
     });
     format!(
-        "\nA broker for tests; all that it holds is gone when it ends. Ctrl-C ends it.\n{kafka}\
-         \x20 millctl  export MILLRACE_BROKER={quic}\n{clock}\n"
+        "\nTest broker: all data is deleted on exit. Press Ctrl-C to stop it.\n{kafka}\x20 millctl  export MILLRACE_BROKER={quic}\n{clock}\n"
     )
 }
 
 /// The reason one of the brokers failed to start.
-enum Refused {
+enum DevStartError {
     Settings(String),
     Files(io::Error),
     Start(StartError),
 }
 
-impl Refused {
+impl DevStartError {
     fn into_failure(self) -> Failure {
         match self {
             Self::Settings(error) => Failure::Misconfigured(error),
@@ -283,14 +282,14 @@ fn start(
     layers: &Layers,
     settings: Vec<(&str, String)>,
     switchboard: &Arc<Switchboard>,
-) -> Result<RunningBroker, Refused> {
-    let refused = |error: crate::config::ConfigError| Refused::Settings(error.to_string());
+) -> Result<RunningBroker, DevStartError> {
+    let refused = |error: crate::config::ConfigError| DevStartError::Settings(error.to_string());
     let mut layers = layers.clone();
     for (key, value) in settings {
         layers = layers.flag(key, &value).map_err(refused)?;
     }
     let config = layers.build().map_err(refused)?.config;
-    Broker::start_in_dev(config, switchboard).map_err(Refused::Start)
+    Broker::start_in_dev(config, switchboard).map_err(DevStartError::Start)
 }
 
 fn cluster(
@@ -298,21 +297,21 @@ fn cluster(
     effective: &Effective,
     nodes: u32,
     place: &Path,
-) -> Result<Vec<RunningBroker>, Refused> {
+) -> Result<Vec<RunningBroker>, DevStartError> {
     let config = &effective.config;
-    let ports = settings::free_ports(config.quic, nodes).map_err(Refused::Files)?;
+    let ports = settings::free_ports(config.quic, nodes).map_err(DevStartError::Files)?;
     let voters = (1..).zip(&ports);
     let voters: Vec<String> = voters.map(|(id, at)| format!("{id}@{at}")).collect();
-    std::fs::create_dir_all(place).map_err(Refused::Files)?;
-    let id = random_cluster_id().map_err(Refused::Files)?;
-    let authority = certificates::Authority::make(place, id).map_err(Refused::Files)?;
+    std::fs::create_dir_all(place).map_err(DevStartError::Files)?;
+    let id = random_cluster_id().map_err(DevStartError::Files)?;
+    let authority = certificates::Authority::make(place, id).map_err(DevStartError::Files)?;
     let switchboard = Arc::default();
     let mut brokers = Vec::new();
     for (node, quic) in (1..).zip(&ports) {
         let home = place.join(format!("broker-{node}"));
-        std::fs::create_dir(&home).map_err(Refused::Files)?;
+        std::fs::create_dir(&home).map_err(DevStartError::Files)?;
         let files = authority.issue(&home, BrokerId(node));
-        let files = files.map_err(Refused::Files)?;
+        let files = files.map_err(DevStartError::Files)?;
         // An explicitly configured port applies only to the first broker.
         let listener = |chosen: Listener| match chosen.0 {
             Some(address) if node > 1 => SocketAddr::new(address.ip(), 0).to_string(),

@@ -24,7 +24,7 @@ pub use filter::{BatchFilter, FILTER_LIMIT, Filtered};
 pub use header::{Attributes, BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchHeader, TimestampType};
 pub use marker::{MARKER_BATCH_LEN, TransactionMarker, TransactionResult};
 pub use record::{Header, Headers, MIN_RECORD_LEN, Record, Records};
-pub use survey::{RecordFault, RecordRules, Survey, Unpacked};
+pub use survey::{RecordFault, RecordRules, RecordSummary, Unpacked};
 
 use crate::ErrorCode;
 
@@ -44,10 +44,10 @@ pub enum BatchError {
         stated: usize,
     },
     /// The magic byte is not 2.
-    #[error("magic {0} is not served, only 2 is")]
+    #[error("magic {0} is not supported, only 2 is")]
     Magic(i8),
     /// The CRC does not match.
-    #[error("the CRC does not hold")]
+    #[error("the CRC does not match")]
     Crc,
     /// A header field is invalid.
     #[error("{0}")]

@@ -8,7 +8,8 @@
 
 use super::{FRAME_HEADER_LEN, Frame, FrameError, FrameHeader, frame_len_for, produced_header};
 use crate::batch::{
-    BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, RecordBatch, Survey, TimestampType,
+    BATCH_HEADER_LEN, BatchError, BatchHeader, Compression, RecordBatch, RecordSummary,
+    TimestampType,
 };
 use crate::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -51,7 +52,7 @@ pub enum ProduceError {
         given: usize,
     },
     /// The frame carries an offset, an epoch or a delete horizon, which only a broker assigns.
-    #[error("the offset, leader epoch and delete horizon of a producer's frame are 0")]
+    #[error("the offset, leader epoch and delete horizon of a producer's frame must be 0")]
     Assigned,
     /// The batch exceeds `max.message.bytes`.
     #[error("the batch has {len} bytes, max.message.bytes allows {limit}")]
@@ -83,7 +84,7 @@ pub enum ProduceError {
         sequence: Sequence,
     },
     /// The batch has the timestamp type `LogAppendTime`, which only a broker may set.
-    #[error("a producer does not set the timestamp type to LogAppendTime")]
+    #[error("a producer must not set the timestamp type to LogAppendTime")]
     AppendTime,
     /// A timestamp outside of `message.timestamp.before.max.ms` and
     /// `message.timestamp.after.max.ms`.
@@ -314,7 +315,7 @@ impl ProduceLimits {
     pub fn check_times(
         &self,
         header: &BatchHeader,
-        times: &Survey,
+        times: &RecordSummary,
         now: Timestamp,
     ) -> Result<(), ProduceError> {
         let keeps_times = self.timestamp_type == TimestampType::CreateTime;
@@ -370,10 +371,9 @@ fn check_records(
     check_attributes(header, transactions)?;
     check_producer(header)?;
     let times = match header.compression {
-        Compression::None => {
-            Survey::of(header, &batch.bytes()[BATCH_HEADER_LEN..]).map_err(FrameError::from)?
-        }
-        _ => Survey::by_header(header),
+        Compression::None => RecordSummary::of(header, &batch.bytes()[BATCH_HEADER_LEN..])
+            .map_err(FrameError::from)?,
+        _ => RecordSummary::by_header(header),
     };
     limits.check_times(header, &times, now)?;
     Ok(times.latest)
@@ -385,7 +385,7 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
         (attributes.is_control(), "control"),
         (
             attributes.is_transactional() && transactions == Transactions::Refused,
-            "transactional, transactions are not served",
+            "transactional, transactions are not supported",
         ),
         (attributes.has_delete_horizon(), "delete horizon"),
         (attributes.has_reserved_bits(), "reserved bits"),
