@@ -22,7 +22,7 @@ use millrace_storage::Guard;
 use super::answer::{Answer, Awaited, answer};
 use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, Rang};
-use super::journal::{Fate, Journal, Purpose};
+use super::log::{Fate, Journal, Purpose};
 use super::machine::{Effect, Machine, News};
 use crate::lane::{Outcome, Place, Settle};
 use crate::partition::Partition;

@@ -13,7 +13,7 @@ use millrace_replication::partition::Acks;
 
 use super::checkpoint::{Checkpoints, least_bytes};
 use super::coordinator::Coordinator;
-use super::journal::Journal;
+use super::log::Journal;
 use super::machine::{Machine, Replayed};
 use crate::clock;
 use crate::lane::{Outcome, Place, Settle};

@@ -7,7 +7,7 @@
 //! | `topic` | the coordinator topics, and the mapping of names to partitions |
 //! | `load` | replays a log into a machine |
 //! | `coordinator` | feeds the machine and carries out its effects |
-//! | `journal` | appends and their results |
+//! | `log` | appends and their results |
 //! | `checkpoint` | keeps the log short |
 //! | `deadline_timer` | the coordinator's timer |
 //! | `answer` | pending responses |
@@ -29,7 +29,7 @@ mod checkpoint;
 mod coordinator;
 mod deadline_timer;
 pub(crate) mod groups;
-mod journal;
+mod log;
 mod load;
 mod machine;
 mod topic;

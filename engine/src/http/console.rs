@@ -18,7 +18,7 @@ use super::api::SeenGroups;
 use super::looks::Looks;
 use super::sessions::Sessions;
 use crate::budget::{BudgetError, MemoryBudget, Permit};
-use crate::neighbours::{AboutBroker, AboutTopic, Neighbours, Question, Unheard};
+use crate::cluster_queries::{AboutBroker, AboutTopic, Neighbours, Question, Unheard};
 use crate::observe::{self, Glance};
 use crate::operations::Caller;
 use crate::operations::figures::{self, Sum};
@@ -51,7 +51,7 @@ const WAITING: usize = 32;
 pub(super) struct Console {
     pub(super) shard: Rc<Shard>,
     pub(super) sessions: Sessions,
-    pub(super) neighbours: Rc<Neighbours>,
+    pub(super) cluster_queries: Rc<Neighbours>,
     /// Recent samples of each broker's report.
     pub(super) brokers: Looks<HashMap<BrokerId, AboutBroker>>,
     /// Recent samples of per-topic totals, for computing rates.
@@ -92,7 +92,7 @@ impl Console {
         Rc::new(Self {
             shard: Rc::clone(shard),
             sessions: Sessions::default(),
-            neighbours: Neighbours::new(shard),
+            cluster_queries: Neighbours::new(shard),
             brokers: Looks::default(),
             topics: Looks::default(),
             documents: Looks::default(),
@@ -163,10 +163,10 @@ impl Console {
         {
             return Ok(Rc::clone(known));
         }
-        let (neighbours, here) = (&self.neighbours, self.shard.broker());
-        let others = neighbours.others();
-        let (heard, unheard) = neighbours.ask_all(caller, others, &Question::Broker).await;
-        let own = (here, neighbours.own().await?);
+        let (cluster_queries, here) = (&self.cluster_queries, self.shard.broker());
+        let others = cluster_queries.others();
+        let (heard, unheard) = cluster_queries.ask_all(caller, others, &Question::Broker).await;
+        let own = (here, cluster_queries.own().await?);
         let all: Rc<HashMap<_, _>> = Rc::new(heard.into_iter().chain([own]).collect());
         let now = millrace_runtime::now();
         let brokers = Rc::new(Brokers {
@@ -198,9 +198,9 @@ impl Console {
         {
             return Ok(Rc::clone(known));
         }
-        let neighbours = &self.neighbours;
-        let others = neighbours.others();
-        let (heard, unheard) = neighbours.ask_all(caller, others, &Question::Topics).await;
+        let cluster_queries = &self.cluster_queries;
+        let others = cluster_queries.others();
+        let (heard, unheard) = cluster_queries.ask_all(caller, others, &Question::Topics).await;
         let mut sums = figures::by_topic(&self.shard).await?;
         let mut pace = self.shard.pace();
         for AboutTopic(topic, sum) in heard.into_iter().flat_map(|(_, told): (_, Vec<_>)| told) {

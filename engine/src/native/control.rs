@@ -22,7 +22,7 @@ use super::metadata;
 use super::stream::{Ending, finish, refuse, reset};
 use super::transactions;
 use crate::metrics::{Counter, Exposition};
-use crate::neighbours;
+use crate::cluster_queries;
 use crate::observe::{self, Unseen};
 use crate::operations::names::Asked;
 use crate::operations::readers::Isolation;
@@ -149,7 +149,7 @@ async fn answer(
             let about = observe::topic_in_trouble(&path).map_or(Resource::CLUSTER, Resource::topic);
             caller.may(Operation::Describe, about)?;
             if caller.broker().is_some()
-                && let Some(answer) = neighbours::answer(shard, &path).await
+                && let Some(answer) = cluster_queries::answer(shard, &path).await
             {
                 return answer.map(Response::Text);
             }

@@ -27,7 +27,7 @@
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
 //! Supporting modules: `bootstrap` creates users from files at startup, `logins` authenticates
-//! clients, `as_text` serializes queries between brokers ([`crate::neighbours`]), `names` resolves
+//! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
 //! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
 //! callers.
 //!

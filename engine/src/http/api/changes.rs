@@ -250,10 +250,10 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
         topic: topic.id,
         partition: PartitionId(partition),
     };
-    let neighbours = &request.console.neighbours;
+    let cluster_queries = &request.console.cluster_queries;
     let offset = match intent(request) {
         Intent::Rehearse => None,
-        Intent::Make => Some(neighbours.produce(&request.caller(), log, &record).await?),
+        Intent::Make => Some(cluster_queries.produce(&request.caller(), log, &record).await?),
     };
     Ok(json(&ProducedRecord {
         done: done(request, command.flatten()),
@@ -265,10 +265,10 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
 /// `DELETE group`.
 pub(super) async fn delete_group(request: &Request<'_>) -> Answer {
     let group = groups::name(request)?;
-    let (neighbours, caller) = (&request.console.neighbours, request.caller());
+    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     match intent(request) {
-        Intent::Make => neighbours.delete_group(&caller, group).await?,
-        Intent::Rehearse => drop(neighbours.group(&caller, group).await?),
+        Intent::Make => cluster_queries.delete_group(&caller, group).await?,
+        Intent::Rehearse => drop(cluster_queries.group(&caller, group).await?),
     }
     Ok(json(&done(request, Some(commands::delete_group(group)))))
 }
@@ -314,8 +314,8 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         ));
     }
     let (position, flag, value) = target(&reset.to)?;
-    let neighbours = &request.console.neighbours;
-    let reading = match neighbours.group(&caller, group).await {
+    let cluster_queries = &request.console.cluster_queries;
+    let reading = match cluster_queries.group(&caller, group).await {
         Ok((reading, ..)) => Some(reading),
         // Committing offsets creates the group.
         Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => None,
@@ -341,8 +341,8 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             .map(move |it| (log(*it), position))
             .collect()
     };
-    let found = neighbours.find(&caller, everywhere(position)).await;
-    let ends = neighbours.find(&caller, everywhere(Position::Latest)).await;
+    let found = cluster_queries.find(&caller, everywhere(position)).await;
+    let ends = cluster_queries.find(&caller, everywhere(Position::Latest)).await;
     let places = reading.iter().flat_map(|reading| &reading.places);
     let places = places.filter(|place| place.topic == *topic.name);
     let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
@@ -399,7 +399,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     }
     let offsets = rows.iter();
     let offsets = offsets.map(|row| (row.topic.clone(), row.partition, row.to.0));
-    let codes = neighbours
+    let codes = cluster_queries
         .set_offsets(&caller, group, offsets.collect())
         .await?;
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {

@@ -17,7 +17,7 @@ use super::{Answer, Request, json};
 use crate::audit::Change;
 use crate::clock;
 use crate::http::console::Brokers;
-use crate::neighbours::{AboutBroker, Question, Unheard};
+use crate::cluster_queries::{AboutBroker, Question, Unheard};
 use crate::observe::{self, Glance};
 use crate::operations;
 use crate::shard::Shard;
@@ -169,11 +169,11 @@ pub(super) fn missing(shard: &Shard, unheard: &[Unheard]) -> Vec<Missing> {
 
 /// `GET changes`: the recent changes on all brokers and the users who made them.
 pub(super) async fn changes(request: &Request<'_>) -> Answer {
-    let (shard, neighbours, caller) =
-        (request.shard, &request.console.neighbours, request.caller());
+    let (shard, cluster_queries, caller) =
+        (request.shard, &request.console.cluster_queries, request.caller());
     caller.may(Operation::Describe, Resource::CLUSTER)?;
-    let others = neighbours.others();
-    let (heard, unheard) = neighbours
+    let others = cluster_queries.others();
+    let (heard, unheard) = cluster_queries
         .ask_all(&caller, others, &Question::Changes)
         .await;
     let own = (shard.broker(), shard.audit().lately());

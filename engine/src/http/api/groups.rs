@@ -20,7 +20,7 @@ use millrace_security::Principal;
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
 use crate::clock;
-use crate::neighbours::Unheard;
+use crate::cluster_queries::Unheard;
 use crate::operations::progress::{Place, Reading};
 use crate::shard::pace::{Pace, beside, discard};
 
@@ -122,7 +122,7 @@ async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     {
         return Ok(Rc::clone(&told.groups));
     }
-    let groups = request.console.neighbours.groups(&request.caller()).await?;
+    let groups = request.console.cluster_queries.groups(&request.caller()).await?;
     let all = Rc::new(AllGroups {
         readings: groups.0,
         unheard: groups.1,
@@ -240,8 +240,8 @@ pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
 /// `GET group`.
 pub(super) async fn one(request: &Request<'_>) -> Answer {
     let name = name(request)?;
-    let neighbours = &request.console.neighbours;
-    let (group, coordinator, unheard) = neighbours.group(&request.caller(), name).await?;
+    let cluster_queries = &request.console.cluster_queries;
+    let (group, coordinator, unheard) = cluster_queries.group(&request.caller(), name).await?;
     let now = clock::timestamp().0;
     let look = |place| request.console.groups.look(name, place, now);
     let looks = request.shard.pace().map(&group.places, look).await;

@@ -20,7 +20,7 @@ use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
 use crate::http::console::Console;
 use crate::join;
-use crate::neighbours::Unheard;
+use crate::cluster_queries::Unheard;
 use crate::observe::{self, Unseen};
 use crate::operations::topics;
 
@@ -50,12 +50,12 @@ async fn observed<T: DeserializeOwned>(
     request: &Request<'_>,
     path: &str,
 ) -> Result<(BTreeMap<BrokerId, T>, Vec<Unheard>), Problem> {
-    let (here, neighbours) = (request.shard.broker(), &request.console.neighbours);
+    let (here, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
     let only: Option<u32> = request.query.number("broker").map_err(Problem::query)?;
     let wanted = |broker: &BrokerId| only.is_none_or(|only| only == broker.0);
-    let others = neighbours.others().into_iter().filter(wanted);
+    let others = cluster_queries.others().into_iter().filter(wanted);
     let asked =
-        others.map(|broker| async move { (broker, neighbours.observed(broker, path).await) });
+        others.map(|broker| async move { (broker, cluster_queries.observed(broker, path).await) });
     let own = async {
         match wanted(&here) {
             true => Some(observe::answer(request.shard, path).await),

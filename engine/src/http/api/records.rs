@@ -95,7 +95,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
     let limit = request.limit()?;
     let _turn = request.console.turn().await?;
     let (mut heads, ends, missing) = begin(request, &topic, &course, only, &query).await?;
-    let (neighbours, caller) = (&request.console.neighbours, request.caller());
+    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let (mut told, mut looked_at) = (Vec::new(), LookedAt::default());
     let mut cost = 0;
     while told.len() < limit && cost < MAX_TOLD {
@@ -125,7 +125,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
             bytes: MAX_READ - looked_at.bytes,
             shown: LISTED_BYTES,
         };
-        let stretch = neighbours.read(&caller, heads[at].log, wanted).await?;
+        let stretch = cluster_queries.read(&caller, heads[at].log, wanted).await?;
         looked_at.records += stretch.looked_at.records;
         looked_at.bytes += stretch.looked_at.bytes;
         heads[at].take(stretch);
@@ -208,10 +208,10 @@ pub(super) async fn begin(
     };
     let wanted: Vec<_> = topic.logs().filter(|(log, _)| is_wanted(log)).collect();
     let mut left = wanted.len().saturating_sub(MAX_OPENED);
-    let (neighbours, caller) = (&request.console.neighbours, request.caller());
+    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let asked = wanted.iter().take(MAX_OPENED).map(|(log, partition)| {
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
-        async move { (*log, leader, neighbours.ends(caller, *log).await) }
+        async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
     let (mut heads, mut ends) = (Vec::new(), Vec::new());
     let mut unheard: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
@@ -400,8 +400,8 @@ pub(super) async fn next_record(
         bytes: MAX_READ,
         shown,
     };
-    let neighbours = &request.console.neighbours;
-    let stretch = neighbours.read(&request.caller(), log, wanted).await?;
+    let cluster_queries = &request.console.cluster_queries;
+    let stretch = cluster_queries.read(&request.caller(), log, wanted).await?;
     Ok(stretch.records.into_iter().next())
 }
 
@@ -431,8 +431,8 @@ pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> 
 pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -> Answer {
     let (log, offset) = place(request, name, at)?;
     let _turn = request.console.turn().await?;
-    let (neighbours, caller) = (&request.console.neighbours, request.caller());
-    let Some((first, len)) = neighbours.value(&caller, (log, offset), 0).await? else {
+    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
+    let Some((first, len)) = cluster_queries.value(&caller, (log, offset), 0).await? else {
         let message = "the record has no value: it deletes its key";
         return Err(Problem::new(
             StatusCode::NOT_FOUND,
@@ -452,7 +452,7 @@ pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -
             let told = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             let value = match part.end <= first.len() {
                 true => first.slice(part),
-                false => neighbours.value_in(&caller, (log, offset), part).await?,
+                false => cluster_queries.value_in(&caller, (log, offset), part).await?,
             };
             Reply::new(StatusCode::PARTIAL_CONTENT, OCTETS, value).with("content-range", told)
         }
@@ -479,7 +479,7 @@ fn streamed(request: &Request<'_>, place: (LogId, Offset), (first, len): (Bytes,
                     None if at >= len => return None,
                     None => {
                         let caller = visitor.caller(&console.shard);
-                        let piece = console.neighbours.value(&caller, place, at).await;
+                        let piece = console.cluster_queries.value(&caller, place, at).await;
                         let (piece, _) = piece
                             .ok()
                             .flatten()

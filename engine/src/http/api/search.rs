@@ -203,8 +203,8 @@ impl Search {
         };
         let shard = &watch.console.shard;
         let caller = watch.visitor.caller(shard);
-        let neighbours = &watch.console.neighbours;
-        let mut stretch = match neighbours.read(&caller, watch.heads[at].log, wanted).await {
+        let cluster_queries = &watch.console.cluster_queries;
+        let mut stretch = match cluster_queries.read(&caller, watch.heads[at].log, wanted).await {
             Ok(stretch) => stretch,
             Err(refusal) => {
                 self.events
@@ -317,7 +317,7 @@ impl Follow {
         self.allowance = (self.allowance + seconds * SHOWN as f64).min(SHOWN as f64);
         let allowed = self.allowance as usize;
         let watch = &mut self.watch;
-        let neighbours = &watch.console.neighbours;
+        let cluster_queries = &watch.console.cluster_queries;
         let caller = watch.visitor.caller(&watch.console.shard);
         for head in &mut watch.heads {
             let wanted = RecordRange {
@@ -329,11 +329,11 @@ impl Follow {
                 bytes: PIECE,
                 shown: LISTED_BYTES,
             };
-            let stretch = neighbours.read(&caller, head.log, wanted).await?;
+            let stretch = cluster_queries.read(&caller, head.log, wanted).await?;
             self.told.records += stretch.next.0.saturating_sub(stretch.begun.0);
             if !stretch.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
-                let end = neighbours.ends(&caller, head.log).await?.high_watermark;
+                let end = cluster_queries.ends(&caller, head.log).await?.high_watermark;
                 self.told.records += end.0.saturating_sub(stretch.next.0);
                 head.from = From::At(end);
             } else {

@@ -46,8 +46,8 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
         .map(|bar: i64| from + bar * step)
         .collect();
     let _turn = request.console.turn().await?;
-    let neighbours = &request.console.neighbours;
-    let (all, unheard) = neighbours.timeline(&request.caller(), logs, &times).await;
+    let cluster_queries = &request.console.cluster_queries;
+    let (all, unheard) = cluster_queries.timeline(&request.caller(), logs, &times).await;
     let mut records = vec![0; bars];
     for offsets in all {
         for (bar, pair) in records.iter_mut().zip(offsets.windows(2)) {

@@ -12,7 +12,7 @@ use millrace_wire::{PartitionCounts, Trouble};
 use super::problem::Problem;
 use super::{Answer, Request, cluster, groups, json};
 use crate::http::console::TopicRates;
-use crate::neighbours::Unheard;
+use crate::cluster_queries::Unheard;
 use crate::observe::count_partition;
 use crate::operations::figures;
 use crate::operations::listing::{self, TopicFilter};
@@ -178,8 +178,8 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> Answer {
     let page = topic.logs().skip(from).take(request.limit()?);
     let page: Vec<_> = page.collect();
     let logs = page.iter().map(|(log, _)| *log).collect();
-    let neighbours = &request.console.neighbours;
-    let (figures, unheard) = neighbours.figures(&request.caller(), logs).await?;
+    let cluster_queries = &request.console.cluster_queries;
+    let (figures, unheard) = cluster_queries.figures(&request.caller(), logs).await?;
     let cluster = shard.metadata().cluster();
     let least = cluster.min_in_sync(&topic);
     let row = |(log, partition): &(LogId, &Known)| {
