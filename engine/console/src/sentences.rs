@@ -27,7 +27,7 @@ pub const fn words(stage: Stage) -> &'static str {
 
 /// A problem with a topic's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ill {
+pub enum PartitionProblem {
     /// The partitions have no leader.
     Leaderless,
     /// Fewer replicas are in sync than `min.insync.replicas` requires.
@@ -38,18 +38,20 @@ pub enum Ill {
 
 /// Describes a problem that affects `count` of a topic's partitions.
 #[must_use]
-pub fn ill(topic: &str, ill: Ill, count: u32, partitions: u32) -> String {
+pub fn ill(topic: &str, ill: PartitionProblem, count: u32, partitions: u32) -> String {
     let (have, are, them) = match count {
         1 => ("has", "is", "it"),
         _ => ("have", "are", "them"),
     };
     let whom = format!("{topic}: {count} of {partitions} partitions");
     match ill {
-        Ill::Leaderless => format!("{whom} {have} no leader. Nobody can read or write {them}."),
-        Ill::UnderMinInSync => {
+        PartitionProblem::Leaderless => {
+            format!("{whom} {have} no leader. Nobody can read or write {them}.")
+        }
+        PartitionProblem::UnderMinInSync => {
             format!("{whom} {have} too few replicas in sync. Producers with acks=all are refused.")
         }
-        Ill::UnderReplicated => {
+        PartitionProblem::UnderReplicated => {
             format!(
                 "{whom} {are} not on all of their brokers. One more failure may cost the leader."
             )
@@ -374,11 +376,12 @@ mod tests {
     #[test]
     fn troubles_say_what_clients_feel() {
         assert_eq!(
-            ill("payments", Ill::UnderMinInSync, 2, 12),
+            ill("payments", PartitionProblem::UnderMinInSync, 2, 12),
             "payments: 2 of 12 partitions have too few replicas in sync. Producers with acks=all are refused."
         );
         assert!(
-            ill("t", Ill::Leaderless, 1, 1).contains("has no leader. Nobody can read or write it.")
+            ill("t", PartitionProblem::Leaderless, 1, 1)
+                .contains("has no leader. Nobody can read or write it.")
         );
     }
 }

@@ -31,7 +31,7 @@ pub enum Verdict {
 
 /// A sample of a group's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Sample {
     /// The sample time, in milliseconds.
     pub at: i64,
     /// The committed offset, if any.
@@ -42,7 +42,7 @@ pub struct Look {
     pub behind_ms: Option<i64>,
 }
 
-impl Look {
+impl Sample {
     /// Returns the number of unread records.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
@@ -58,7 +58,7 @@ impl Look {
 /// Classifies the samples, which are ordered oldest first. `has_members` distinguishes an inactive
 /// group from a stuck one.
 #[must_use]
-pub fn judge(looks: &[Look], has_members: bool) -> Verdict {
+pub fn judge(looks: &[Sample], has_members: bool) -> Verdict {
     let Some(now) = looks.last() else {
         return Verdict::Idle;
     };
@@ -95,7 +95,7 @@ pub fn judge(looks: &[Look], has_members: bool) -> Verdict {
 
 /// Returns the records per second produced and consumed between the first and last sample.
 #[must_use]
-pub fn speeds(looks: &[Look]) -> Option<(f64, f64)> {
+pub fn speeds(looks: &[Sample]) -> Option<(f64, f64)> {
     let (first, last) = (looks.first()?, looks.last()?);
     let millis = last.at - first.at;
     let read = last.committed?.saturating_sub(first.committed?);
@@ -107,8 +107,8 @@ pub fn speeds(looks: &[Look]) -> Option<(f64, f64)> {
 mod tests {
     use super::*;
 
-    fn looks(rows: &[(u64, u64, i64)]) -> Vec<Look> {
-        let look = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Look {
+    fn looks(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
+        let look = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
             end: *end,
@@ -154,7 +154,7 @@ mod tests {
         ] {
             assert_eq!(judge(&looks(&rows), members), verdict, "{rows:?}");
         }
-        let never = Look {
+        let never = Sample {
             at: 0,
             committed: None,
             end: 7,

@@ -37,7 +37,7 @@ const MAX_KNOWN: usize = 1_000;
 pub(crate) struct Audit {
     metrics: ShardMetrics,
     trail: Arc<Trail>,
-    known: RefCell<Repeated>,
+    known: RefCell<RepeatedDenials>,
 }
 
 /// A login attempt.
@@ -60,9 +60,9 @@ pub(crate) struct Denied<'a> {
 
 /// The description of a change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Deed {
+pub(crate) struct ChangeKind {
     /// The log message.
-    pub(crate) told: &'static str,
+    pub(crate) message: &'static str,
     pub(crate) operation: &'static str,
     pub(crate) resource: &'static str,
 }
@@ -165,11 +165,11 @@ impl Audit {
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
-        deed: Deed,
+        kind: ChangeKind,
         what: &dyn fmt::Display,
     ) {
-        tracing::info!(%what, %by, "{}", deed.told);
-        self.trail.changed(origin, deed, what);
+        tracing::info!(%what, %by, "{}", kind.message);
+        self.trail.changed(origin, kind, what);
     }
 
     fn note(&self, what: String) -> Option<u64> {
@@ -180,13 +180,13 @@ impl Audit {
 
 impl Trail {
     /// Records a change without logging it. Can be called outside a shard.
-    pub(crate) fn changed(&self, origin: Origin<'_>, deed: Deed, what: &dyn fmt::Display) {
+    pub(crate) fn changed(&self, origin: Origin<'_>, kind: ChangeKind, what: &dyn fmt::Display) {
         self.recent
-            .note(clock::timestamp(), &origin, deed, &what.to_string());
+            .note(clock::timestamp(), &origin, kind, &what.to_string());
         if self.is_kept() {
             self.record(&Event {
-                operation: Some(deed.operation),
-                resource: Some(deed.resource),
+                operation: Some(kind.operation),
+                resource: Some(kind.resource),
                 name: Some(what.to_string().into()),
                 decision: Some(decision(true)),
                 ..Event::new(Kind::Change, origin)
@@ -205,9 +205,9 @@ impl Default for Audit {
 
 /// For each rejection, the time it was last logged and the number of occurrences since.
 #[derive(Debug, Default)]
-struct Repeated(HashMap<String, (Instant, u64)>);
+struct RepeatedDenials(HashMap<String, (Instant, u64)>);
 
-impl Repeated {
+impl RepeatedDenials {
     /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last
     /// one.
     fn note(&mut self, what: String, now: Instant) -> Option<u64> {
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_same_is_told_once_a_minute_with_how_often_it_came() {
-        let (mut known, begun) = (Repeated::default(), Instant::now());
+        let (mut known, begun) = (RepeatedDenials::default(), Instant::now());
         let mut note = |what: &str, seconds| {
             let now = begun + Duration::from_secs(seconds);
             known.note(what.to_owned(), now)

@@ -7,7 +7,7 @@ use millrace_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::trail::lock;
-use super::{Deed, Origin, short};
+use super::{ChangeKind, Origin, short};
 
 /// Number of changes retained.
 const KEPT: usize = 50;
@@ -31,14 +31,14 @@ pub(crate) struct Change {
 pub(super) struct Recent(Mutex<VecDeque<Change>>);
 
 impl Recent {
-    pub(super) fn note(&self, at: Timestamp, by: &Origin<'_>, deed: Deed, what: &str) {
+    pub(super) fn note(&self, at: Timestamp, by: &Origin<'_>, kind: ChangeKind, what: &str) {
         let change = Change {
             at_ms: at.0,
             principal: by.principal.as_deref().map(str::to_owned),
             address: by.address.map(|address| address.to_string()),
-            told: deed.told.to_owned(),
-            operation: deed.operation.to_owned(),
-            resource: deed.resource.to_owned(),
+            told: kind.message.to_owned(),
+            operation: kind.operation.to_owned(),
+            resource: kind.resource.to_owned(),
             name: short(what).into_owned(),
         };
         let mut all = lock(&self.0);
@@ -61,13 +61,13 @@ mod tests {
     #[test]
     fn the_newest_changes_are_kept() {
         let recent = Recent::default();
-        let deed = Deed {
-            told: "a topic is deleted",
+        let kind = ChangeKind {
+            message: "a topic is deleted",
             operation: "Delete",
             resource: "topic",
         };
         for at in 0..100 {
-            recent.note(Timestamp(at), &Origin::default(), deed, &at.to_string());
+            recent.note(Timestamp(at), &Origin::default(), kind, &at.to_string());
         }
         let names: Vec<String> = recent.all().into_iter().map(|it| it.name).collect();
         assert_eq!((names.len(), names[0].as_str()), (KEPT, "99"));

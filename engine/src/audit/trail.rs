@@ -106,7 +106,7 @@ impl Trail {
         }
         let (orders, taken) = flume::bounded(MAX_QUEUED);
         let (alive, ended) = flume::bounded(0);
-        let mut scribe = Scribe::new(self.broker, Arc::clone(&self.shared));
+        let mut scribe = AuditWriter::new(self.broker, Arc::clone(&self.shared));
         let thread = std::thread::Builder::new().name("audit".to_owned());
         thread.spawn(move || {
             let _alive: flume::Sender<()> = alive;
@@ -154,7 +154,7 @@ impl Trail {
 }
 
 /// The state of the writer thread.
-struct Scribe {
+struct AuditWriter {
     broker: BrokerId,
     shared: Arc<Shared>,
     path: PathBuf,
@@ -162,16 +162,16 @@ struct Scribe {
     /// Number of lost lines already reported in the file.
     told: u64,
     has_failed: bool,
-    allowance: Allowance,
+    allowance: TokenBucket,
 }
 
 /// A token bucket that limits login and denial events.
-struct Allowance {
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
-impl Allowance {
+impl TokenBucket {
     fn take(&mut self, now: Instant) -> bool {
         let earned = now.saturating_duration_since(self.at).as_secs_f64() * A_SECOND;
         self.left = (self.left + earned).min(BURST);
@@ -182,7 +182,7 @@ impl Allowance {
     }
 }
 
-impl Scribe {
+impl AuditWriter {
     fn new(broker: BrokerId, shared: Arc<Shared>) -> Self {
         Self {
             broker,
@@ -191,7 +191,7 @@ impl Scribe {
             file: None,
             told: 0,
             has_failed: false,
-            allowance: Allowance {
+            allowance: TokenBucket {
                 left: BURST,
                 at: Instant::now(),
             },
@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn strangers_fill_a_part_of_the_file_only() {
         let begun = Instant::now();
-        let mut allowance = Allowance {
+        let mut allowance = TokenBucket {
             left: BURST,
             at: begun,
         };

@@ -12,12 +12,13 @@ use serde::Serialize;
 
 use super::parse;
 use super::question::{
-    AboutBroker, AboutTopic, Asked, Found, PATH, Part, Partition, Question, Told, times,
+    AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
+    QueryResult, times,
 };
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
-    Caller, Protocol, Rights, Who, browse, figures, produce, progress, records, timeline,
+    Caller, CallerIdentity, Protocol, Rights, browse, figures, produce, progress, records, timeline,
 };
 use crate::shard::Shard;
 use crate::shard::pace::beside;
@@ -37,7 +38,7 @@ const LISTENER: &str = "HTTP";
 /// Handles a query from another broker. Returns `None` if `path` is not such a query.
 pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
     let asked = path.strip_prefix(PATH)?;
-    let asked: Asked<Question> = match parse(asked.to_owned()).await {
+    let asked: QueryEnvelope<ClusterQuery> = match parse(asked.to_owned()).await {
         Ok(asked) => asked,
         // The query is from a later release.
         Err(error) => {
@@ -48,7 +49,9 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
     let user = asked.user.and_then(|user| user.parse::<Principal>().ok());
     let rules = shard.access().rules();
     let caller = Caller {
-        who: user.as_ref().map_or(Who::Anonymous, Who::User),
+        who: user
+            .as_ref()
+            .map_or(CallerIdentity::Anonymous, CallerIdentity::User),
         client_id: None,
         address: asked.address,
         protocol: Protocol::Http,
@@ -58,7 +61,7 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
     };
     let text = match respond(shard, &caller, asked.question).await {
         Ok(text) => text,
-        Err(Refusal { code, message }) => encoded(&Told::<()>::Refused {
+        Err(Refusal { code, message }) => encoded(&QueryResult::<()>::Refused {
             code: code as i16,
             message,
         }),
@@ -75,40 +78,40 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
 async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    question: Question,
+    question: ClusterQuery,
 ) -> Result<String, Refusal> {
     match question {
-        Question::Broker => told(about(shard).await?),
-        Question::Topics => {
+        ClusterQuery::Broker => told(about(shard).await?),
+        ClusterQuery::Topics => {
             let topics = topics(shard).await?;
             beside(topics.len(), move || told(topics)).await
         }
-        Question::Partitions(partitions) => {
+        ClusterQuery::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
             let found = figures::of_open(shard, logs.collect()).await?.into_iter();
             let found = found.map(|(log, figures)| (Partition::from(log), figures));
             told(found.collect::<Vec<_>>())
         }
-        Question::Groups => {
+        ClusterQuery::Groups => {
             let all = progress::all(shard, caller).await?;
             let places: usize = all.iter().map(|it| it.places.len()).sum();
             beside(all.len() + places, move || told(with_few_places(all))).await
         }
-        Question::Group(group) => {
+        ClusterQuery::Group(group) => {
             let group = progress::one(shard, caller, &group).await?;
             beside(group.places.len() + group.size, move || told(group)).await
         }
-        Question::Ends(mut places) => {
+        ClusterQuery::Ends(mut places) => {
             progress::find_ends(shard, places.iter_mut()).await;
             beside(places.len(), move || told(places)).await
         }
-        Question::PartitionEnds(partition) => {
+        ClusterQuery::PartitionEnds(partition) => {
             told(browse::ends(shard, caller, partition.into()).await?)
         }
-        Question::Read(partition, wanted) => {
+        ClusterQuery::Read(partition, wanted) => {
             told(browse::read(shard, caller, partition.into(), wanted).await?)
         }
-        Question::Value {
+        ClusterQuery::Value {
             partition,
             offset,
             from,
@@ -122,7 +125,7 @@ async fn respond(
                 bytes: BASE64_STANDARD.encode(&value[part]),
             })
         }
-        Question::Find(questions) => {
+        ClusterQuery::Find(questions) => {
             let questions = questions.into_iter();
             let questions = questions.map(|(log, position)| Ok((log.into(), (position, None))));
             let questions = questions.collect();
@@ -131,19 +134,19 @@ async fn respond(
                 Ok(found) => Ok(found.map(|found| found.offset.0)),
                 Err(Refusal { code, message }) => Err((code as i16, message)),
             });
-            told(found.collect::<Vec<Found>>())
+            told(found.collect::<Vec<OffsetResult>>())
         }
-        Question::Timeline(partitions, at) => {
+        ClusterQuery::Timeline(partitions, at) => {
             let logs = partitions.into_iter().map(LogId::from).collect();
             told(timeline::of(shard, caller, logs, times(&at)).await)
         }
-        Question::Changes => told(shard.audit().lately()),
-        Question::Commit(group, offsets) => {
+        ClusterQuery::Changes => told(shard.audit().lately()),
+        ClusterQuery::Commit(group, offsets) => {
             let codes = progress::set_offsets(shard, caller, group, offsets).await?;
             told(codes.iter().map(|code| *code as i16).collect::<Vec<_>>())
         }
-        Question::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
-        Question::Produce(partition, record) => {
+        ClusterQuery::DeleteGroup(group) => told(progress::delete(shard, caller, group).await?),
+        ClusterQuery::Produce(partition, record) => {
             let Offset(offset) = produce::produce(shard, caller, partition.into(), &record).await?;
             told(offset)
         }
@@ -151,10 +154,10 @@ async fn respond(
 }
 
 fn told(answer: impl Serialize) -> Result<String, Refusal> {
-    Ok(encoded(&Told::Answer(answer)))
+    Ok(encoded(&QueryResult::Answer(answer)))
 }
 
-fn encoded(told: &Told<impl Serialize>) -> String {
+fn encoded(told: &QueryResult<impl Serialize>) -> String {
     serde_json::to_string(told).expect("answers have names as keys")
 }
 
@@ -185,7 +188,7 @@ async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Refusal> {
     Ok(sums)
 }
 
-fn with_few_places(mut all: Vec<progress::Reading>) -> Vec<progress::Reading> {
+fn with_few_places(mut all: Vec<progress::GroupSummary>) -> Vec<progress::GroupSummary> {
     let mut places = 0;
     for reading in &mut all {
         places += reading.places.len();

@@ -6,11 +6,11 @@ use millrace_model::{BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 
-use super::{Neighbours, Question, Unheard};
+use super::{ClusterQueries, ClusterQuery, FailedBroker};
 use crate::operations::Caller;
-use crate::operations::progress::{self, Place, Reading};
+use crate::operations::progress::{self, GroupSummary, PartitionProgress};
 
-impl Neighbours {
+impl ClusterQueries {
     /// Returns all groups that the caller may describe, and the brokers that did not respond.
     ///
     /// # Errors
@@ -18,10 +18,12 @@ impl Neighbours {
     pub(crate) async fn groups(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-    ) -> Result<(Vec<Reading>, Vec<Unheard>), Refusal> {
+    ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Refusal> {
         let (coordinators, mut unheard) = self.coordinators();
         let mut all = progress::all(&self.shard, caller).await?;
-        let heard = self.ask_all(caller, coordinators, &Question::Groups).await;
+        let heard = self
+            .ask_all(caller, coordinators, &ClusterQuery::Groups)
+            .await;
         all.extend(heard.0.into_iter().flat_map(|(_, told): (_, Vec<_>)| told));
         unheard.extend(heard.1);
         let places = all.iter_mut().flat_map(|reading| &mut reading.places);
@@ -38,12 +40,12 @@ impl Neighbours {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,
-    ) -> Result<(Reading, BrokerId, Vec<Unheard>), Refusal> {
+    ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Refusal> {
         let coordinator = self.coordinator(group).await?;
         let mut reading = match coordinator == self.shard.broker() {
             true => progress::one(&self.shard, caller, group).await?,
             false => {
-                let question = Question::Group(group.to_owned());
+                let question = ClusterQuery::Group(group.to_owned());
                 self.ask(caller, coordinator, &question).await?
             }
         };
@@ -66,7 +68,7 @@ impl Neighbours {
         if coordinator == self.shard.broker() {
             return progress::set_offsets(&self.shard, caller, group, offsets).await;
         }
-        let question = Question::Commit(group, offsets);
+        let question = ClusterQuery::Commit(group, offsets);
         let codes: Vec<i16> = self.ask(caller, coordinator, &question).await?;
         Ok(codes.into_iter().map(ErrorCode::from_i16).collect())
     }
@@ -74,7 +76,7 @@ impl Neighbours {
     /// Deletes a group.
     ///
     /// # Errors
-    /// The same as [`Neighbours::set_offsets`].
+    /// The same as [`ClusterQueries::set_offsets`].
     pub(crate) async fn delete_group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -84,7 +86,7 @@ impl Neighbours {
         match coordinator == self.shard.broker() {
             true => progress::delete(&self.shard, caller, group.to_owned()).await,
             false => {
-                let question = Question::DeleteGroup(group.to_owned());
+                let question = ClusterQuery::DeleteGroup(group.to_owned());
                 self.ask(caller, coordinator, &question).await
             }
         }
@@ -104,7 +106,7 @@ impl Neighbours {
     }
 
     /// Returns the other brokers that coordinate groups.
-    fn coordinators(&self) -> (Vec<BrokerId>, Vec<Unheard>) {
+    fn coordinators(&self) -> (Vec<BrokerId>, Vec<FailedBroker>) {
         let cluster = self.shard.metadata().cluster();
         let Some(topic) = cluster.topic_named(GROUP_OFFSETS_TOPIC) else {
             return (Vec::new(), Vec::new());
@@ -113,23 +115,26 @@ impl Neighbours {
         let mut leaders: Vec<Option<BrokerId>> = leaders.collect();
         leaders.sort_unstable();
         leaders.dedup();
-        let nobody = leaders.contains(&None).then(|| Unheard {
+        let leaderless = leaders.contains(&None).then(|| FailedBroker {
             broker: self.shard.broker(),
             why: "some groups have no coordinator at present".to_owned(),
             is_away: false,
         });
         let leaders = leaders.into_iter().flatten();
         let others = leaders.filter(|leader| *leader != self.shard.broker());
-        (others.collect(), nobody.into_iter().collect())
+        (others.collect(), leaderless.into_iter().collect())
     }
 
     /// Fills in the end offsets of partitions that have no replica on the coordinator's broker.
     async fn find_other_ends<'a>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        places: impl Iterator<Item = &'a mut Place>,
-    ) -> Vec<Unheard> {
-        let (mut here, mut asked) = (Vec::new(), HashMap::<_, Vec<&mut Place>>::default());
+        places: impl Iterator<Item = &'a mut PartitionProgress>,
+    ) -> Vec<FailedBroker> {
+        let (mut here, mut asked) = (
+            Vec::new(),
+            HashMap::<_, Vec<&mut PartitionProgress>>::default(),
+        );
         let mut pace = self.shard.pace();
         for place in places.filter(|place| place.end.is_none()) {
             pace.step().await;
@@ -144,11 +149,13 @@ impl Neighbours {
             progress::find_ends(&self.shard, here.into_iter()).await;
         }
         let questions = asked.iter().map(|(broker, places)| {
-            let places = places.iter().map(|place| Place::clone(place));
-            (*broker, Question::Ends(places.collect()))
+            let places = places.iter().map(|place| PartitionProgress::clone(place));
+            (*broker, ClusterQuery::Ends(places.collect()))
         });
         let questions: Vec<_> = questions.collect();
-        let (heard, unheard) = self.ask_each::<Vec<Place>>(caller, questions).await;
+        let (heard, unheard) = self
+            .ask_each::<Vec<PartitionProgress>>(caller, questions)
+            .await;
         for (broker, told) in heard {
             let places = asked.get_mut(&broker).into_iter().flatten();
             for (place, told) in places.zip(told) {

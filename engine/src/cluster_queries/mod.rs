@@ -35,13 +35,13 @@ use millrace_wire::{Request, Response};
 use serde::de::DeserializeOwned;
 
 use crate::join;
-use crate::operations::{Caller, Who};
+use crate::operations::{Caller, CallerIdentity};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
 pub(crate) use answer::answer;
-pub(crate) use question::{AboutBroker, AboutTopic, Partition, Question};
-use question::{Asked, PATH, Told, refusal};
+pub(crate) use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
+use question::{PATH, QueryEnvelope, QueryResult, refusal};
 
 /// Timeout for queries that are served from memory.
 const QUICK: Duration = Duration::from_secs(1);
@@ -62,13 +62,13 @@ const CONSOLE: &str = "127.0.0.1:9645";
 const AT_A_TIME: usize = 32;
 
 /// Sends queries to other brokers and tracks which are unavailable.
-pub(crate) struct Neighbours {
+pub(crate) struct ClusterQueries {
     shard: Rc<Shard>,
-    away: RefCell<HashMap<BrokerId, Away>>,
+    away: RefCell<HashMap<BrokerId, Outage>>,
 }
 
 /// A broker that failed to respond.
-struct Away {
+struct Outage {
     why: Refusal,
     since: Instant,
     is_tried: bool,
@@ -76,7 +76,7 @@ struct Away {
 
 /// A broker whose part of a result is missing.
 #[derive(Clone, Debug)]
-pub(crate) struct Unheard {
+pub(crate) struct FailedBroker {
     pub(crate) broker: BrokerId,
     pub(crate) why: String,
     /// Whether it did not respond at all.
@@ -84,9 +84,9 @@ pub(crate) struct Unheard {
 }
 
 /// The responses of the brokers that responded, and the brokers that failed.
-pub(crate) type Heard<A> = (Vec<(BrokerId, A)>, Vec<Unheard>);
+pub(crate) type Responses<A> = (Vec<(BrokerId, A)>, Vec<FailedBroker>);
 
-impl Neighbours {
+impl ClusterQueries {
     pub(crate) fn new(shard: &Rc<Shard>) -> Rc<Self> {
         Rc::new(Self {
             shard: Rc::clone(shard),
@@ -111,8 +111,8 @@ impl Neighbours {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         brokers: Vec<BrokerId>,
-        question: &Question,
-    ) -> Heard<A> {
+        question: &ClusterQuery,
+    ) -> Responses<A> {
         self.ask_each(caller, brokers.into_iter().map(|it| (it, question.clone())))
             .await
     }
@@ -121,8 +121,8 @@ impl Neighbours {
     pub(crate) async fn ask_each<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        questions: impl IntoIterator<Item = (BrokerId, Question)>,
-    ) -> Heard<A> {
+        questions: impl IntoIterator<Item = (BrokerId, ClusterQuery)>,
+    ) -> Responses<A> {
         let asked = questions.into_iter().map(|(broker, question)| async move {
             (broker, self.ask(caller, broker, &question).await)
         });
@@ -130,7 +130,7 @@ impl Neighbours {
         for (broker, told) in join::all(asked, AT_A_TIME).await {
             match told {
                 Ok(told) => heard.push((broker, told)),
-                Err(refusal) => unheard.push(Unheard {
+                Err(refusal) => unheard.push(FailedBroker {
                     broker,
                     is_away: is_away(refusal.code),
                     why: refusal.message,
@@ -149,13 +149,13 @@ impl Neighbours {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         broker: BrokerId,
-        question: &Question,
+        question: &ClusterQuery,
     ) -> Result<A, Refusal> {
         self.check_there(broker)?;
-        let asked = Asked {
+        let asked = QueryEnvelope {
             user: match caller.who {
-                Who::User(user) => Some(user.as_str().to_owned()),
-                Who::Anonymous | Who::Broker(_) => None,
+                CallerIdentity::User(user) => Some(user.as_str().to_owned()),
+                CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
             },
             address: caller.address,
             question,
@@ -168,8 +168,8 @@ impl Neighbours {
         let path = format!("{PATH}{asked}");
         match self.send(broker, &Request::Observe { path }, timeout).await {
             Ok(Response::Text(text)) => match parse(text).await {
-                Ok(Told::Answer(answer)) => Ok(answer),
-                Ok(Told::Refused { code, message }) => Err(refusal(code, message)),
+                Ok(QueryResult::Answer(answer)) => Ok(answer),
+                Ok(QueryResult::Refused { code, message }) => Err(refusal(code, message)),
                 Err(_) => Err(self.older(broker)),
             },
             // The response of a release that supports no such queries, or not this one.
@@ -182,7 +182,7 @@ impl Neighbours {
     /// Reads a broker's status at a path that all releases support.
     ///
     /// # Errors
-    /// The same as [`Neighbours::ask`].
+    /// The same as [`ClusterQueries::ask`].
     pub(crate) async fn observed(
         self: &Rc<Self>,
         broker: BrokerId,
@@ -233,7 +233,7 @@ impl Neighbours {
         if let Err(why) = &answer
             && is_away(why.code)
         {
-            let away = Away {
+            let away = Outage {
                 why: why.clone(),
                 since: millrace_runtime::now(),
                 is_tried: false,

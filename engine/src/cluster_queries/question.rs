@@ -17,7 +17,7 @@ pub(super) const PATH: &str = "/for-people ";
 
 /// A query and the user it is made for.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Asked<Q> {
+pub(super) struct QueryEnvelope<Q> {
     /// The principal, such as `User:alice`, or `None` if unauthenticated.
     pub(super) user: Option<String>,
     pub(super) address: std::net::IpAddr,
@@ -26,14 +26,14 @@ pub(super) struct Asked<Q> {
 
 /// A response or an error.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Told<A> {
+pub(super) enum QueryResult<A> {
     Answer(A),
     Refused { code: i16, message: String },
 }
 
 /// A query to another broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum ClusterQuery {
     /// The broker's traffic and faults. Returns [`AboutBroker`].
     Broker,
     /// Per-topic totals over the open partitions that the broker leads. Returns a list of
@@ -41,15 +41,15 @@ pub(crate) enum Question {
     Topics,
     /// The figures of open partitions. Returns a list of [`Partition`] with `Figures`.
     Partitions(Vec<Partition>),
-    /// The groups that the broker coordinates. Returns a list of `Reading`.
+    /// The groups that the broker coordinates. Returns a list of `GroupSummary`.
     Groups,
-    /// One group. Returns a `Reading`.
+    /// One group. Returns a `GroupSummary`.
     Group(String),
     /// The end offset and next timestamp of a group's partitions. Returns the entries, filled in.
-    Ends(Vec<crate::operations::progress::Place>),
+    Ends(Vec<crate::operations::progress::PartitionProgress>),
     /// The readable range of a partition. Returns `browse::Ends`.
     PartitionEnds(Partition),
-    /// A page of a partition's records. Returns a `Stretch`.
+    /// A page of a partition's records. Returns a `RecordPage`.
     Read(Partition, RecordRange),
     /// A part of a record's value. Returns a [`Part`].
     Value {
@@ -58,7 +58,7 @@ pub(crate) enum Question {
         offset: Offset,
         from: usize,
     },
-    /// Offset lookups. Returns a list of [`Found`], with `None` where no record matches.
+    /// Offset lookups. Returns a list of [`OffsetResult`], with `None` where no record matches.
     Find(Vec<(Partition, Position)>),
     /// The offsets of partitions at given times. Returns a list of offsets per partition.
     Timeline(Vec<Partition>, Vec<i64>),
@@ -72,7 +72,7 @@ pub(crate) enum Question {
     Produce(Partition, NewRecord),
 }
 
-impl Question {
+impl ClusterQuery {
     /// Returns whether the query is normally served from memory, so that a slow response indicates
     /// a fault.
     pub(super) const fn is_quick(&self) -> bool {
@@ -129,7 +129,7 @@ pub(crate) struct AboutTopic(
 );
 
 /// The result of an offset lookup, or an error code and message.
-pub(crate) type Found = Result<Option<u64>, (i16, String)>;
+pub(crate) type OffsetResult = Result<Option<u64>, (i16, String)>;
 
 /// A part of a value.
 #[derive(Clone, Debug, Serialize, Deserialize)]

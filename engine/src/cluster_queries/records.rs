@@ -10,9 +10,9 @@ use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 
-use super::question::{Found, Part, refusal};
-use super::{Neighbours, Partition, Question, Unheard};
-use crate::operations::browse::{self, Ends, RecordRange, Stretch};
+use super::question::{OffsetResult, Part, refusal};
+use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
+use crate::operations::browse::{self, Ends, RecordPage, RecordRange};
 use crate::operations::figures::{self, Figures};
 use crate::operations::produce::{self, NewRecord};
 use crate::operations::readers::Isolation;
@@ -22,18 +22,18 @@ use crate::operations::{Caller, timeline};
 /// The queries for one leader, with their indexes in the full list.
 type Questions = (Vec<usize>, Vec<(LogId, Position)>);
 
-impl Neighbours {
+impl ClusterQueries {
     /// Like [`browse::read`], for a partition on any broker.
     pub(crate) async fn read(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
         wanted: RecordRange,
-    ) -> Result<Stretch, Refusal> {
+    ) -> Result<RecordPage, Refusal> {
         match self.holder(log)? {
             None => browse::read(&self.shard, caller, log, wanted).await,
             Some(broker) => {
-                let question = Question::Read(log.into(), wanted);
+                let question = ClusterQuery::Read(log.into(), wanted);
                 self.ask(caller, broker, &question).await
             }
         }
@@ -48,7 +48,7 @@ impl Neighbours {
         match self.holder(log)? {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {
-                let question = Question::PartitionEnds(log.into());
+                let question = ClusterQuery::PartitionEnds(log.into());
                 self.ask(caller, broker, &question).await
             }
         }
@@ -66,7 +66,7 @@ impl Neighbours {
             let value = browse::value(&self.shard, caller, log, offset).await?;
             return Ok(value.map(|value| (value.slice(from.min(value.len())..), value.len())));
         };
-        let question = Question::Value {
+        let question = ClusterQuery::Value {
             partition: log.into(),
             offset,
             from,
@@ -103,7 +103,7 @@ impl Neighbours {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         logs: Vec<LogId>,
-    ) -> Result<(HashMap<LogId, Figures>, Vec<Unheard>), Refusal> {
+    ) -> Result<(HashMap<LogId, Figures>, Vec<FailedBroker>), Refusal> {
         let (mut here, mut elsewhere) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
         for log in logs {
             match self.holder(log) {
@@ -114,7 +114,7 @@ impl Neighbours {
         }
         let mut found = figures::of_open(&self.shard, here).await?;
         let questions = elsewhere.into_iter();
-        let questions = questions.map(|(broker, logs)| (broker, Question::Partitions(logs)));
+        let questions = questions.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
         let (heard, unheard) = self
             .ask_each::<Vec<(Partition, Figures)>>(caller, questions)
             .await;
@@ -178,8 +178,11 @@ impl Neighbours {
         let count = questions.len();
         let questions = questions.into_iter();
         let questions = questions.map(|(log, position)| (log.into(), position));
-        let question = Question::Find(questions.collect());
-        match self.ask::<Vec<Found>>(caller, leader, &question).await {
+        let question = ClusterQuery::Find(questions.collect());
+        match self
+            .ask::<Vec<OffsetResult>>(caller, leader, &question)
+            .await
+        {
             Ok(answers) => {
                 let answers = answers.into_iter().map(|answer| match answer {
                     Ok(offset) => Ok(offset.map(Offset)),
@@ -201,7 +204,7 @@ impl Neighbours {
         match self.leader(log)? {
             None => produce::produce(&self.shard, caller, log, record).await,
             Some(leader) => {
-                let question = Question::Produce(log.into(), record.clone());
+                let question = ClusterQuery::Produce(log.into(), record.clone());
                 self.ask(caller, leader, &question).await.map(Offset)
             }
         }
@@ -214,7 +217,7 @@ impl Neighbours {
         caller: &Caller<'_>,
         logs: Vec<LogId>,
         at: &[i64],
-    ) -> (Vec<Vec<u64>>, Vec<Unheard>) {
+    ) -> (Vec<Vec<u64>>, Vec<FailedBroker>) {
         let (mut here, mut elsewhere) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
         for log in logs {
             match self.holder(log) {
@@ -227,7 +230,7 @@ impl Neighbours {
         let mut all = timeline::of(&self.shard, caller, here, times).await;
         let questions = elsewhere.into_iter();
         let questions =
-            questions.map(|(broker, logs)| (broker, Question::Timeline(logs, at.to_vec())));
+            questions.map(|(broker, logs)| (broker, ClusterQuery::Timeline(logs, at.to_vec())));
         let (heard, unheard) = self.ask_each::<Vec<Vec<u64>>>(caller, questions).await;
         all.extend(heard.into_iter().flat_map(|(_, told)| told));
         (all, unheard)

@@ -21,9 +21,9 @@ use millrace_storage::Guard;
 
 use super::answer::{Answer, Awaited, answer};
 use super::checkpoint::Checkpoints;
-use super::deadline_timer::{DeadlineTimer, Rang};
-use super::log::{Fate, Journal, Purpose};
-use super::machine::{Effect, Machine, News};
+use super::deadline_timer::{DeadlineTimer, TimerEvent};
+use super::log::{CoordinatorLog, Purpose, WriteResult};
+use super::machine::{Effect, Machine, ShellEvent};
 use crate::lane::{Outcome, Place, Settle};
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -42,9 +42,9 @@ pub(crate) struct Coordinator<M: Machine> {
     has_ended: Cell<bool>,
     waiting: RefCell<HashMap<Ticket, Answer<M::Response>>>,
     next_ticket: Cell<u64>,
-    journal: Journal,
+    coordinator_log: CoordinatorLog,
     /// Receives the results of appends.
-    teller: Rc<dyn Settle>,
+    completion: Rc<dyn Settle>,
     checkpoints: Checkpoints,
     deadline_timer: DeadlineTimer,
 }
@@ -57,9 +57,9 @@ struct Waiting<M: Machine> {
 }
 
 /// Passes append results to the coordinator, if it still exists.
-struct Teller<M: Machine>(Weak<Coordinator<M>>);
+struct Completion<M: Machine>(Weak<Coordinator<M>>);
 
-impl<M: Machine> Settle for Teller<M> {
+impl<M: Machine> Settle for Completion<M> {
     fn settle(&self, place: Place, outcome: Outcome) {
         let Some(coordinator) = self.0.upgrade() else {
             return;
@@ -68,24 +68,24 @@ impl<M: Machine> Settle for Teller<M> {
             ErrorCode::None => Ok(()),
             code => Err(code),
         };
-        coordinator.journal.settle(place.0, result);
+        coordinator.coordinator_log.settle(place.0, result);
         coordinator.run();
     }
 }
 
 impl<M: Machine> Coordinator<M> {
-    /// Starts a coordinator for a machine that was loaded from the log of `journal` in leader epoch
+    /// Starts a coordinator for a machine that was loaded from the log of `coordinator_log` in leader epoch
     /// `epoch`, and carries out its initial effects.
     pub(super) fn start(
         shard: &Rc<Shard>,
         epoch: LeaderEpoch,
         machine: M,
         effects: Vec<M::Effect>,
-        journal: Journal,
+        coordinator_log: CoordinatorLog,
         checkpoints: Checkpoints,
     ) -> Rc<Self> {
         let coordinator = Rc::new_cyclic(|weak: &Weak<Self>| Self {
-            log: journal.partition().id(),
+            log: coordinator_log.partition().id(),
             epoch,
             shard: Rc::downgrade(shard),
             machine: RefCell::new(machine),
@@ -94,8 +94,8 @@ impl<M: Machine> Coordinator<M> {
             has_ended: Cell::new(false),
             waiting: RefCell::default(),
             next_ticket: Cell::new(0),
-            journal,
-            teller: Rc::new(Teller(weak.clone())),
+            coordinator_log,
+            completion: Rc::new(Completion(weak.clone())),
             checkpoints,
             deadline_timer: DeadlineTimer::default(),
         });
@@ -111,7 +111,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Returns the partition that stores its log.
     pub(super) fn partition(&self) -> &Rc<Partition> {
-        self.journal.partition()
+        self.coordinator_log.partition()
     }
 
     /// Returns the leader epoch in which it was loaded.
@@ -158,7 +158,7 @@ impl<M: Machine> Coordinator<M> {
     pub(super) fn withdraw(self: &Rc<Self>, ticket: Ticket) {
         let waited = self.waiting.borrow_mut().remove(&ticket);
         if waited.is_some() {
-            self.feed(M::hear(News::Withdrawn(ticket)));
+            self.feed(M::hear(ShellEvent::Withdrawn(ticket)));
         }
     }
 
@@ -175,9 +175,9 @@ impl<M: Machine> Coordinator<M> {
         };
         let now = shard.coordinators::<M>().now();
         match self.deadline_timer.rang(now) {
-            Rang::Due => self.feed(M::hear(News::Tick)),
-            Rang::Early(due) => self.deadline_timer.set(due, now, self),
-            Rang::ForNothing => {}
+            TimerEvent::Due => self.feed(M::hear(ShellEvent::Tick)),
+            TimerEvent::Early(due) => self.deadline_timer.set(due, now, self),
+            TimerEvent::ForNothing => {}
         }
     }
 
@@ -205,13 +205,13 @@ impl<M: Machine> Coordinator<M> {
 
     /// Performs one step. Returns `false` if nothing can be done now.
     fn step(self: &Rc<Self>, shard: &Rc<Shard>) -> bool {
-        if let Some(fate) = self.journal.next_fate() {
+        if let Some(fate) = self.coordinator_log.next_result() {
             self.learn(shard, fate);
             return true;
         }
-        let is_due = self.checkpoints.is_due(self.journal.bytes());
+        let is_due = self.checkpoints.is_due(self.coordinator_log.bytes());
         if is_due || self.checkpoints.is_appending() {
-            if self.journal.is_settled() {
+            if self.coordinator_log.is_settled() {
                 self.write_checkpoint(shard);
                 return true;
             }
@@ -220,18 +220,18 @@ impl<M: Machine> Coordinator<M> {
         let Some(Waiting { input, guard }) = self.inputs.borrow_mut().pop_front() else {
             return false;
         };
-        match M::check(self.journal.partition().log(), &input, guard) {
+        match M::check(self.coordinator_log.partition().log(), &input, guard) {
             Ok(()) => {
-                self.journal.set_guard(guard);
+                self.coordinator_log.set_guard(guard);
                 self.handle(shard, input);
-                self.journal.set_guard(None);
+                self.coordinator_log.set_guard(None);
             }
             Err((ticket, response)) => self.respond(ticket, response),
         }
         true
     }
 
-    fn learn(self: &Rc<Self>, shard: &Rc<Shard>, fate: Fate) {
+    fn learn(self: &Rc<Self>, shard: &Rc<Shard>, fate: WriteResult) {
         match (fate.purpose, fate.result) {
             (Purpose::Machine(write), _) => self.handle(shard, M::hear(fate.news(write))),
             (Purpose::Checkpoint, Ok(())) => self.checkpoints.part_is_durable(),
@@ -258,7 +258,8 @@ impl<M: Machine> Coordinator<M> {
             match M::sort(effect) {
                 Effect::Append { write, batch } => {
                     let purpose = Purpose::Machine(write);
-                    self.journal.append(purpose, &batch, now, &self.teller);
+                    self.coordinator_log
+                        .append(purpose, &batch, now, &self.completion);
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
                 Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
@@ -279,17 +280,17 @@ impl<M: Machine> Coordinator<M> {
     fn write_checkpoint(self: &Rc<Self>, shard: &Rc<Shard>) {
         if !self.checkpoints.is_appending() {
             let state = self.machine.borrow().snapshot();
-            let (bytes, start) = (self.journal.bytes(), self.journal.end());
+            let (bytes, start) = (self.coordinator_log.bytes(), self.coordinator_log.end());
             if !self.checkpoints.begin(state, bytes, start) {
                 return;
             }
             tracing::debug!(log = %self.log, bytes, %start, what = M::WHAT, "a checkpoint of a coordinator begins");
-            self.journal.begin_checkpoint();
+            self.coordinator_log.begin_checkpoint();
         }
         let now = shard.coordinators::<M>().now();
         for part in self.checkpoints.next_parts() {
-            self.journal
-                .append(Purpose::Checkpoint, &part, now, &self.teller);
+            self.coordinator_log
+                .append(Purpose::Checkpoint, &part, now, &self.completion);
         }
         self.advance_log_start(shard);
     }
@@ -300,7 +301,7 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         shard.metrics().count(M::COUNTERS.checkpoints);
-        let partition = Rc::clone(self.journal.partition());
+        let partition = Rc::clone(self.coordinator_log.partition());
         shard.spawn(async move {
             let moved = partition.log().set_log_start(start).await;
             // Resume writing: moving the log start may have occupied the device while batches were
@@ -317,7 +318,7 @@ impl<M: Machine> Coordinator<M> {
     /// Discards the machine after a failed write and reloads it. State that is not in the log is
     /// lost, and waiting clients must retry.
     fn end(self: &Rc<Self>, shard: &Rc<Shard>, why: ErrorCode) {
-        let partition = self.journal.partition().name();
+        let partition = self.coordinator_log.partition().name();
         let what = M::WHAT;
         tracing::warn!(partition, error = %why, "{what} could not be written and are loaded again");
         self.retire();

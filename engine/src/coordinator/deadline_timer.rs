@@ -55,18 +55,18 @@ impl DeadlineTimer {
 
     /// Handles the expiry of the timer. Returns whether the deadline is due, or else the deadline
     /// to set again, if any.
-    pub(super) fn rang(&self, now: Timestamp) -> Rang {
+    pub(super) fn rang(&self, now: Timestamp) -> TimerEvent {
         if let Some((_, task)) = self.running.borrow_mut().take() {
             // The caller is this task, so it ends by itself.
             task.detach();
         }
         match self.due.get() {
-            None => Rang::ForNothing,
+            None => TimerEvent::ForNothing,
             Some(due) if due <= now => {
                 self.due.set(None);
-                Rang::Due
+                TimerEvent::Due
             }
-            Some(due) => Rang::Early(due),
+            Some(due) => TimerEvent::Early(due),
         }
     }
 
@@ -84,7 +84,7 @@ impl DeadlineTimer {
 }
 
 /// The result of [`DeadlineTimer::rang`].
-pub(super) enum Rang {
+pub(super) enum TimerEvent {
     Due,
     Early(Timestamp),
     ForNothing,

@@ -13,7 +13,7 @@ use millrace_replication::partition::Acks;
 
 use super::checkpoint::{Checkpoints, least_bytes};
 use super::coordinator::Coordinator;
-use super::log::Journal;
+use super::log::CoordinatorLog;
 use super::machine::{Machine, Replayed};
 use crate::clock;
 use crate::lane::{Outcome, Place, Settle};
@@ -29,7 +29,7 @@ const DECOMPRESSED_LIMIT: usize = MAX_FRAME_LEN;
 
 /// The reason for loading a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub(super) enum LoadReason {
     /// A request needs it, or it may have deadlines.
     First,
     /// A write failed, so the machine's state beyond the log is invalid. The load starts after this
@@ -41,7 +41,7 @@ pub(super) enum Occasion {
 pub(super) async fn load<M: Machine>(
     shard: &Rc<Shard>,
     log: LogId,
-    occasion: Occasion,
+    occasion: LoadReason,
 ) -> Result<Rc<Coordinator<M>>, Refusal> {
     let began = millrace_runtime::now();
     let partition = shard.partition(log).await?;
@@ -75,17 +75,17 @@ pub(super) async fn load<M: Machine>(
         "{what} are loaded"
     );
     let checkpoints = Checkpoints::new(match occasion {
-        Occasion::First => least_bytes(),
+        LoadReason::First => least_bytes(),
         // The write may have failed for lack of space, in which case a checkpoint would fail too.
-        Occasion::AfterFailure(_) => bytes + least_bytes(),
+        LoadReason::AfterFailure(_) => bytes + least_bytes(),
     });
-    let journal = Journal::new(partition, bytes);
+    let coordinator_log = CoordinatorLog::new(partition, bytes);
     Ok(Coordinator::start(
         shard,
         epoch,
         machine,
         effects,
-        journal,
+        coordinator_log,
         checkpoints,
     ))
 }
@@ -110,7 +110,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
         receive_nanos: 0,
         whole: now,
         turn: now,
-        teller: Rc::new(Unheard),
+        completion: Rc::new(IgnoreResult),
         place: Place(0),
         acks: Acks::All,
     };
@@ -121,9 +121,9 @@ fn begin_epoch(partition: &Rc<Partition>) {
 }
 
 /// Ignores the result of an append.
-struct Unheard;
+struct IgnoreResult;
 
-impl Settle for Unheard {
+impl Settle for IgnoreResult {
     fn settle(&self, _place: Place, _outcome: Outcome) {}
 }
 
@@ -144,16 +144,19 @@ async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
 
 /// Statistics of a replay.
 #[derive(Default)]
-struct Told {
+struct ReplayStats {
     records: u64,
     bytes: u64,
 }
 
 /// Replays the log into the machine. There are no concurrent appends, because only the coordinator
 /// writes to this log.
-async fn replay(partition: &Rc<Partition>, machine: &mut impl Machine) -> Result<Told, Refusal> {
+async fn replay(
+    partition: &Rc<Partition>,
+    machine: &mut impl Machine,
+) -> Result<ReplayStats, Refusal> {
     let (log, seed) = (partition.log(), partition.id().checksum_seed());
-    let mut told = Told::default();
+    let mut told = ReplayStats::default();
     let mut scratch = Decompressor::new();
     let mut stint = Stint::default();
     let mut next = log.log_start();

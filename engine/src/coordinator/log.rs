@@ -16,7 +16,7 @@ use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Offset, ProducerStamp, 
 use millrace_replication::partition::Acks;
 use millrace_storage::Guard;
 
-use super::machine::News;
+use super::machine::ShellEvent;
 
 use crate::lane::{Place, Settle};
 use crate::partition::{Partition, ProducedBatch, Sent};
@@ -32,18 +32,18 @@ pub(super) enum Purpose {
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fate {
+pub(super) struct WriteResult {
     pub(super) purpose: Purpose,
     pub(super) result: Result<(), ErrorCode>,
 }
 
-impl Fate {
+impl WriteResult {
     /// Converts the result to an input for the machine.
-    pub(super) fn news(self, write: WriteId) -> News {
+    pub(super) fn news(self, write: WriteId) -> ShellEvent {
         match self.result {
-            Ok(()) => News::Written(write),
+            Ok(()) => ShellEvent::Written(write),
             // Clients see every log error as an unavailable coordinator.
-            Err(_) => News::WriteFailed(write, ErrorCode::CoordinatorNotAvailable),
+            Err(_) => ShellEvent::WriteFailed(write, ErrorCode::CoordinatorNotAvailable),
         }
     }
 }
@@ -54,7 +54,7 @@ struct Append {
 }
 
 /// A coordinator's log writer, with its appends in flight.
-pub(super) struct Journal {
+pub(super) struct CoordinatorLog {
     partition: Rc<Partition>,
     /// Appends whose result the coordinator has not taken yet. `first` is the number of the first.
     appends: RefCell<VecDeque<Append>>,
@@ -68,7 +68,7 @@ pub(super) struct Journal {
     bytes: Cell<u64>,
 }
 
-impl Journal {
+impl CoordinatorLog {
     /// Creates a writer for a log of which `bytes` were replayed.
     pub(super) fn new(partition: Rc<Partition>, bytes: u64) -> Self {
         // A refused append would unload the coordinator and disturb all of its groups.
@@ -93,14 +93,14 @@ impl Journal {
         self.guard.set(guard);
     }
 
-    /// Appends a batch. The result goes to `teller`; an immediate failure is available from
-    /// [`Journal::next_fate`] instead.
+    /// Appends a batch. The result goes to `completion`; an immediate failure is available from
+    /// [`CoordinatorLog::next_result`] instead.
     pub(super) fn append(
         &self,
         purpose: Purpose,
         batch: &LogBatch,
         now: Timestamp,
-        teller: &Rc<dyn Settle>,
+        completion: &Rc<dyn Settle>,
     ) {
         let number = self.first.get() + self.appends.borrow().len() as u64;
         let result = None;
@@ -109,7 +109,7 @@ impl Journal {
             .push_back(Append { purpose, result });
         let appended = match self.failed.get() {
             Some(code) => Err(code),
-            None => self.send(batch, now, (teller, Place(number))),
+            None => self.send(batch, now, (completion, Place(number))),
         };
         if let Err(code) = appended {
             self.settle(number, Err(code));
@@ -120,7 +120,7 @@ impl Journal {
         &self,
         batch: &LogBatch,
         now: Timestamp,
-        (teller, place): (&Rc<dyn Settle>, Place),
+        (completion, place): (&Rc<dyn Settle>, Place),
     ) -> Result<(), ErrorCode> {
         let built;
         let sent = match batch {
@@ -147,7 +147,7 @@ impl Journal {
             receive_nanos: 0,
             whole: begun,
             turn: begun,
-            teller: Rc::clone(teller),
+            completion: Rc::clone(completion),
             place,
             acks: Acks::All,
         };
@@ -192,12 +192,12 @@ impl Journal {
     }
 
     /// Takes the result of the oldest pending append, if it is known.
-    pub(super) fn next_fate(&self) -> Option<Fate> {
+    pub(super) fn next_result(&self) -> Option<WriteResult> {
         let mut appends = self.appends.borrow_mut();
         let result = appends.front()?.result?;
         let purpose = appends.pop_front()?.purpose;
         self.first.set(self.first.get() + 1);
-        Some(Fate { purpose, result })
+        Some(WriteResult { purpose, result })
     }
 
     /// Returns whether no append is pending.

@@ -60,7 +60,7 @@ pub(crate) trait Machine: Sized + 'static {
     fn snapshot(&self) -> Vec<LogBatch>;
 
     /// Converts a generic event to this machine's input.
-    fn hear(news: News) -> Self::Input;
+    fn hear(news: ShellEvent) -> Self::Input;
 
     /// Converts an effect to the shell's representation.
     fn sort(effect: Self::Effect) -> Effect<Self>;
@@ -103,7 +103,7 @@ pub(crate) trait Machine: Sized + 'static {
 
 /// An event that the shell reports to every kind of machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum News {
+pub(crate) enum ShellEvent {
     /// The response to this request is no longer awaited.
     Withdrawn(Ticket),
     /// This write and all earlier ones are durable.

@@ -29,8 +29,8 @@ mod checkpoint;
 mod coordinator;
 mod deadline_timer;
 pub(crate) mod groups;
-mod log;
 mod load;
+mod log;
 mod machine;
 mod topic;
 pub(crate) mod transactions;
@@ -52,7 +52,7 @@ use crate::partition::partition_name;
 use crate::shard::Shard;
 use crate::shard::services::Service;
 use coordinator::Coordinator;
-use load::Occasion;
+use load::LoadReason;
 use machine::Machine;
 use topic::KnownTopic;
 
@@ -205,7 +205,7 @@ impl<M: Machine> Coordinators<M> {
                 Slot::Loading => {}
                 slot @ (Slot::Unloaded | Slot::Failed(..)) => {
                     *slot = Slot::Loading;
-                    self.begin_load(shard, log, Occasion::First);
+                    self.begin_load(shard, log, LoadReason::First);
                 }
             }
             changed.await;
@@ -213,10 +213,10 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Loads in a separate task, because the requester may go away while others wait.
-    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: Occasion) {
+    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: LoadReason) {
         let task = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {
-            if let Occasion::AfterFailure(pause) = occasion {
+            if let LoadReason::AfterFailure(pause) = occasion {
                 sleep(pause).await;
             }
             let epoch = task.metadata().led(log).ok();
@@ -272,7 +272,7 @@ impl<M: Machine> Coordinators<M> {
             Some(_) => {
                 slots.insert(log, Slot::Loading);
                 drop(slots);
-                self.begin_load(shard, log, Occasion::First);
+                self.begin_load(shard, log, LoadReason::First);
             }
             None => {
                 slots.remove(&log);
@@ -291,7 +291,7 @@ impl<M: Machine> Coordinators<M> {
             ErrorCode::NotLeaderOrFollower => LOAD_PAUSE,
             _ => self.pause_after_failure(log),
         };
-        let occasion = Occasion::AfterFailure(pause);
+        let occasion = LoadReason::AfterFailure(pause);
         self.begin_load(shard, log, occasion);
     }
 

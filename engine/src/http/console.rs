@@ -15,11 +15,11 @@ use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashMap;
 
 use super::api::SeenGroups;
-use super::looks::Looks;
+use super::looks::Samples;
 use super::sessions::Sessions;
 use crate::budget::{BudgetError, MemoryBudget, Permit};
-use crate::cluster_queries::{AboutBroker, AboutTopic, Neighbours, Question, Unheard};
-use crate::observe::{self, Glance};
+use crate::cluster_queries::{AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker};
+use crate::observe::{self, ClusterSummary};
 use crate::operations::Caller;
 use crate::operations::figures::{self, Sum};
 use crate::shard::Shard;
@@ -51,19 +51,19 @@ const WAITING: usize = 32;
 pub(super) struct Console {
     pub(super) shard: Rc<Shard>,
     pub(super) sessions: Sessions,
-    pub(super) cluster_queries: Rc<Neighbours>,
+    pub(super) cluster_queries: Rc<ClusterQueries>,
     /// Recent samples of each broker's report.
-    pub(super) brokers: Looks<HashMap<BrokerId, AboutBroker>>,
+    pub(super) brokers: Samples<HashMap<BrokerId, AboutBroker>>,
     /// Recent samples of per-topic totals, for computing rates.
-    topics: Looks<HashMap<TopicId, Sum>>,
+    topics: Samples<HashMap<TopicId, Sum>>,
     /// Recent samples of the latencies and per-shard counters of all brokers.
-    pub(super) documents: Looks<BTreeMap<BrokerId, Document>>,
+    pub(super) documents: Samples<BTreeMap<BrokerId, Document>>,
     /// The same samples for requests that select a single broker.
-    pub(super) one_document: Looks<BTreeMap<BrokerId, Document>>,
+    pub(super) one_document: Samples<BTreeMap<BrokerId, Document>>,
     pub(super) groups: SeenGroups,
     readers: MemoryBudget,
     watchers: MemoryBudget,
-    glance: RefCell<Option<(Index, Rc<Glance>)>>,
+    glance: RefCell<Option<(Index, Rc<ClusterSummary>)>>,
     order: RefCell<Option<(Instant, Rc<TopicRates>)>>,
     lately: RefCell<Option<(Instant, Rc<Brokers>)>>,
     /// Total CPU time that console requests have used on this shard.
@@ -75,7 +75,7 @@ pub(super) struct Console {
 pub(super) struct TopicRates {
     pub(super) of: HashMap<TopicId, (Sum, Option<[f64; 2]>)>,
     /// Brokers that did not respond.
-    pub(super) unheard: Vec<Unheard>,
+    pub(super) unheard: Vec<FailedBroker>,
 }
 
 /// The status reports of all brokers.
@@ -84,7 +84,7 @@ pub(super) struct Brokers {
     pub(super) now: Rc<HashMap<BrokerId, AboutBroker>>,
     /// An earlier sample and its age.
     pub(super) earlier: Option<(Duration, Rc<HashMap<BrokerId, AboutBroker>>)>,
-    pub(super) unheard: Vec<Unheard>,
+    pub(super) unheard: Vec<FailedBroker>,
 }
 
 impl Console {
@@ -92,11 +92,11 @@ impl Console {
         Rc::new(Self {
             shard: Rc::clone(shard),
             sessions: Sessions::default(),
-            cluster_queries: Neighbours::new(shard),
-            brokers: Looks::default(),
-            topics: Looks::default(),
-            documents: Looks::default(),
-            one_document: Looks::default(),
+            cluster_queries: ClusterQueries::new(shard),
+            brokers: Samples::default(),
+            topics: Samples::default(),
+            documents: Samples::default(),
+            one_document: Samples::default(),
             groups: SeenGroups::default(),
             readers: MemoryBudget::new(READERS, WAITING),
             watchers: MemoryBudget::new(WATCHERS, WAITING),
@@ -142,7 +142,7 @@ impl Console {
     }
 
     /// Returns the cluster summary, which is recomputed when the metadata has changed.
-    pub(super) async fn glance(&self) -> Rc<Glance> {
+    pub(super) async fn glance(&self) -> Rc<ClusterSummary> {
         let cluster = self.shard.metadata().cluster().clone();
         if let Some((applied, known)) = &*self.glance.borrow()
             && *applied == cluster.applied()
@@ -165,7 +165,9 @@ impl Console {
         }
         let (cluster_queries, here) = (&self.cluster_queries, self.shard.broker());
         let others = cluster_queries.others();
-        let (heard, unheard) = cluster_queries.ask_all(caller, others, &Question::Broker).await;
+        let (heard, unheard) = cluster_queries
+            .ask_all(caller, others, &ClusterQuery::Broker)
+            .await;
         let own = (here, cluster_queries.own().await?);
         let all: Rc<HashMap<_, _>> = Rc::new(heard.into_iter().chain([own]).collect());
         let now = millrace_runtime::now();
@@ -200,7 +202,9 @@ impl Console {
         }
         let cluster_queries = &self.cluster_queries;
         let others = cluster_queries.others();
-        let (heard, unheard) = cluster_queries.ask_all(caller, others, &Question::Topics).await;
+        let (heard, unheard) = cluster_queries
+            .ask_all(caller, others, &ClusterQuery::Topics)
+            .await;
         let mut sums = figures::by_topic(&self.shard).await?;
         let mut pace = self.shard.pace();
         for AboutTopic(topic, sum) in heard.into_iter().flat_map(|(_, told): (_, Vec<_>)| told) {

@@ -17,15 +17,15 @@ const KEPT: usize = 12;
 
 /// A short history of timestamped samples.
 #[derive(Debug)]
-pub(super) struct Looks<T>(RefCell<VecDeque<(Instant, Rc<T>)>>);
+pub(super) struct Samples<T>(RefCell<VecDeque<(Instant, Rc<T>)>>);
 
-impl<T> Default for Looks<T> {
+impl<T> Default for Samples<T> {
     fn default() -> Self {
         Self(RefCell::default())
     }
 }
 
-impl<T> Looks<T> {
+impl<T> Samples<T> {
     /// Stores a sample and returns an earlier one with its age: the newest that is at least
     /// `window` old, or else the oldest.
     pub(super) fn compare(
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_look_is_compared_with_one_that_is_old_enough() {
-        let (looks, begun) = (Looks::default(), Instant::now());
+        let (looks, begun) = (Samples::default(), Instant::now());
         let second = Duration::from_secs(1);
         let window = 4 * second;
         let look = |at: u32| {

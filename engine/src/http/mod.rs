@@ -34,7 +34,7 @@ use assets::CONSOLE;
 use console::Console;
 
 use crate::metrics::Exposition;
-use crate::observe::{self, Shown, Unseen};
+use crate::observe::{self, Page, PageError};
 use crate::shard::mesh::Message;
 use crate::shard::{Shard, Switchboard};
 
@@ -173,20 +173,20 @@ fn index(shard: &Shard) -> Reply {
 async fn observed(shard: &Rc<Shard>, asked: &str) -> Reply {
     let told = observe::answer(shard, asked).await;
     let error = match told {
-        Ok(Shown { content_type, text }) => {
+        Ok(Page { content_type, text }) => {
             return Reply::new(StatusCode::OK, content_type, text);
         }
         Err(error) => error,
     };
     let status = match &error {
-        Unseen::Path(_) => {
+        PageError::Path(_) => {
             let message = "not found; / lists the pages that there are\n";
             return Reply::text(StatusCode::NOT_FOUND, message);
         }
-        Unseen::Query(_) => StatusCode::BAD_REQUEST,
-        Unseen::Missing(_) => StatusCode::NOT_FOUND,
-        Unseen::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
-        Unseen::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
+        PageError::Query(_) => StatusCode::BAD_REQUEST,
+        PageError::Missing(_) => StatusCode::NOT_FOUND,
+        PageError::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
+        PageError::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     Reply::text(status, format!("{error}\n"))
 }

@@ -20,7 +20,7 @@ use super::assets::CONSOLE;
 use crate::audit::Attempt;
 use crate::config::Security;
 use crate::operations::logins::{self, NoLogin};
-use crate::operations::{Caller, Protocol, Rights, Who};
+use crate::operations::{Caller, CallerIdentity, Protocol, Rights};
 use crate::shard::Shard;
 
 /// Public pages, which expose no topic or client names. The console's static files are public too.
@@ -34,7 +34,7 @@ const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"
 
 /// An HTTP client.
 #[derive(Clone)]
-pub(super) struct Visitor {
+pub(super) struct HttpClient {
     /// The authenticated user, if any.
     pub(super) user: Option<Principal>,
     pub(super) address: IpAddr,
@@ -44,7 +44,7 @@ pub(super) struct Visitor {
     pub(super) is_near: bool,
 }
 
-impl Visitor {
+impl HttpClient {
     pub(super) fn of(shard: &Shard, asked: &Asked, user: Option<Principal>) -> Option<Self> {
         let address = asked.from?;
         let is_forwarded = FORWARDED.iter().any(|name| asked.has_header(name));
@@ -59,8 +59,8 @@ impl Visitor {
     pub(super) fn caller<'a>(&'a self, shard: &'a Shard) -> Caller<'a> {
         Caller {
             who: match &self.user {
-                Some(user) => Who::User(user),
-                None => Who::Anonymous,
+                Some(user) => CallerIdentity::User(user),
+                None => CallerIdentity::Anonymous,
             },
             client_id: None,
             address: self.address,
@@ -88,7 +88,7 @@ pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
     };
     let Some(authorization) = &asked.authorization else {
         let is_trusted = address.is_loopback() && shard.config().security != Security::Required;
-        let anonymous = Visitor::of(shard, asked, None);
+        let anonymous = HttpClient::of(shard, asked, None);
         let may_be_anonymous = !shard.access().asks_for_logins()
             && anonymous.is_some_and(|visitor| {
                 let caller = visitor.caller(shard);
@@ -103,13 +103,13 @@ pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
     };
     let user = by_password(shard, address, authorization).await;
     let user = user.map_err(|stranger| match stranger {
-        Stranger::Refused(why) => unknown(why),
-        Stranger::Unjudged => {
+        AuthFailure::Refused(why) => unknown(why),
+        AuthFailure::Unjudged => {
             let message = "the password cannot be checked now\n";
             Reply::text(StatusCode::SERVICE_UNAVAILABLE, message)
         }
     })?;
-    let Some(visitor) = Visitor::of(shard, asked, Some(user)) else {
+    let Some(visitor) = HttpClient::of(shard, asked, Some(user)) else {
         return Err(unknown("the connection has ended"));
     };
     let may = visitor
@@ -119,7 +119,7 @@ pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
 }
 
 /// The reason authentication failed.
-pub(super) enum Stranger {
+pub(super) enum AuthFailure {
     /// The credentials were rejected.
     Refused(&'static str),
     /// The credentials cannot be checked at the moment.
@@ -131,10 +131,10 @@ pub(super) async fn by_password(
     shard: &Shard,
     address: IpAddr,
     authorization: &Secret,
-) -> Result<Principal, Stranger> {
+) -> Result<Principal, AuthFailure> {
     let Some((name, password)) = credentials(authorization) else {
         let why = "a user and a password are wanted, as Basic has them";
-        return Err(Stranger::Refused(why));
+        return Err(AuthFailure::Refused(why));
     };
     log_in(shard, address, (&name, &password), "Basic").await
 }
@@ -145,7 +145,7 @@ pub(super) async fn log_in(
     address: IpAddr,
     (name, password): (&str, &Secret),
     mechanism: &'static str,
-) -> Result<Principal, Stranger> {
+) -> Result<Principal, AuthFailure> {
     let attempt = Attempt {
         user: Some(name),
         address,
@@ -161,11 +161,11 @@ pub(super) async fn log_in(
             shard.audit().login_refused(attempt, &failure);
             sleep(logins::REFUSAL_DELAY).await;
             let why = "the user does not exist, or the password is another one";
-            Err(Stranger::Refused(why))
+            Err(AuthFailure::Refused(why))
         }
         Err(NoLogin::Unjudged(error)) => {
             tracing::warn!(%error, "a password cannot be checked now");
-            Err(Stranger::Unjudged)
+            Err(AuthFailure::Unjudged)
         }
     }
 }

@@ -17,7 +17,7 @@ const MAX_STREAMS: u32 = 16 * 1024;
 const GROWTH: u32 = 4;
 
 /// The stream limit of one connection.
-pub(super) struct Allowance {
+pub(super) struct StreamLimit {
     open: Rc<Cell<u32>>,
     allowed: u32,
 }
@@ -25,7 +25,7 @@ pub(super) struct Allowance {
 /// Counts as one open stream until it is dropped.
 pub(super) struct OpenStream(Rc<Cell<u32>>);
 
-impl Allowance {
+impl StreamLimit {
     pub(super) fn new() -> Self {
         Self {
             open: Rc::default(),

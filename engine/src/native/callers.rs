@@ -16,14 +16,14 @@ use millrace_security::Principal;
 use millrace_security::rules::{Resource, Rules};
 
 use super::connections::NativeConnection;
-use super::stream::Ending;
+use super::stream::AbortReason;
 use crate::audit::Audit;
 use crate::config::Security;
-use crate::operations::{Caller, Protocol, Rights, Who, names};
+use crate::operations::{Caller, CallerIdentity, Protocol, Rights, names};
 use crate::shard::Shard;
 
 /// The identity of a stream's client and the ACLs that currently apply to it.
-pub(super) struct Standing {
+pub(super) struct CallerState {
     user: Option<Principal>,
     broker: Option<BrokerId>,
     client_id: Option<Rc<str>>,
@@ -32,7 +32,7 @@ pub(super) struct Standing {
     audit: Rc<Audit>,
 }
 
-impl Standing {
+impl CallerState {
     pub(super) fn of(shard: &Shard, connection: &NativeConnection) -> Self {
         let standing = Self {
             user: connection.login().user(),
@@ -47,9 +47,12 @@ impl Standing {
     }
 
     pub(super) fn caller(&self) -> Caller<'_> {
-        let user = self.user.as_ref().map_or(Who::Anonymous, Who::User);
+        let user = self
+            .user
+            .as_ref()
+            .map_or(CallerIdentity::Anonymous, CallerIdentity::User);
         Caller {
-            who: self.broker.map_or(user, Who::Broker),
+            who: self.broker.map_or(user, CallerIdentity::Broker),
             client_id: self.client_id.as_deref(),
             address: self.address,
             protocol: Protocol::Native,
@@ -69,9 +72,9 @@ pub(super) fn is_stranger(shard: &Shard, connection: &NativeConnection) -> bool 
 /// Returns the ACLs that apply to a caller, or `None` if everything is allowed.
 pub(super) fn rules_for(shard: &Shard, caller: &Caller<'_>) -> Option<Arc<Rules>> {
     match caller.who {
-        Who::Broker(_) => None,
-        Who::Anonymous if is_trusted(shard, caller.address) => None,
-        Who::Anonymous | Who::User(_) => shard.access().rules(),
+        CallerIdentity::Broker(_) => None,
+        CallerIdentity::Anonymous if is_trusted(shard, caller.address) => None,
+        CallerIdentity::Anonymous | CallerIdentity::User(_) => shard.access().rules(),
     }
 }
 
@@ -107,7 +110,7 @@ impl Need<'_> {
     }
 
     /// Resolves when the caller loses this permission.
-    pub(super) async fn lost(&self, shard: &Shard, caller: &Caller<'_>) -> Ending {
+    pub(super) async fn lost(&self, shard: &Shard, caller: &Caller<'_>) -> AbortReason {
         loop {
             let changed = shard.access().changed();
             let rules = rules_for(shard, caller);
@@ -116,7 +119,7 @@ impl Need<'_> {
                 ..*caller
             };
             if let Err(refusal) = self.check(shard, &caller) {
-                return Ending::Reset(refusal.code);
+                return AbortReason::Reset(refusal.code);
             }
             changed.await;
         }

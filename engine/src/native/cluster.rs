@@ -17,7 +17,7 @@ use millrace_wire::{
 };
 
 use super::control::told_broker;
-use crate::observe::{Glance, count_partition, glance};
+use crate::observe::{ClusterSummary, count_partition, glance};
 use crate::operations::{Caller, cluster};
 use crate::shard::Shard;
 
@@ -153,7 +153,7 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     }
 }
 
-fn standings(cluster: &Cluster, glance: &Glance) -> Vec<BrokerStanding> {
+fn standings(cluster: &Cluster, glance: &ClusterSummary) -> Vec<BrokerStanding> {
     let held = |id| glance.brokers.get(&id).copied().unwrap_or_default();
     cluster
         .brokers()

@@ -23,13 +23,13 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::callers::Need;
 use super::forward::{self, ForwardedRun};
-use super::quotas::Spending;
-use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::quotas::QuotaMeter;
+use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 use crate::metrics::{Counter, Gauge};
 use crate::operations::Caller;
 use crate::operations::fetch::{self, Cursor, Opened};
 use crate::operations::names::Operation;
-use crate::operations::readers::{Isolation, ReadSource, Reading};
+use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::Position;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
@@ -69,10 +69,10 @@ const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
 ];
 
 /// Returns the read options for a kind of consume stream.
-fn reading(kind: StreamKind) -> Reading {
+fn reading(kind: StreamKind) -> ConsumeOptions {
     let found = KINDS.into_iter().find(|(of, ..)| *of == kind);
     let (_, source, isolation) = found.expect("it is a consume stream");
-    Reading { source, isolation }
+    ConsumeOptions { source, isolation }
 }
 
 /// Returns the permission that a consumer needs.
@@ -87,7 +87,7 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 /// Serves a consume stream until it ends.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-    (caller, spending): (Caller<'_>, Spending),
+    (caller, spending): (Caller<'_>, QuotaMeter),
     (open, kind): (ConsumeOpen, StreamKind),
     (mut incoming, mut send): (Incoming, SendStream),
 ) {
@@ -104,15 +104,15 @@ pub(super) async fn serve(
     let ending = or(ending, need.lost(&shard, &caller)).await;
     shard.metrics().lower(Gauge::ConsumeStreams, 1);
     match ending {
-        Ending::Reset(code) => {
+        AbortReason::Reset(code) => {
             let gone = async {
                 let _ = send.stopped().await;
             };
             or(gone, sleep(DELIVERY)).await;
             reset(&mut send, code);
         }
-        Ending::Drain => finish(&mut send).await,
-        Ending::Gone => {}
+        AbortReason::Drain => finish(&mut send).await,
+        AbortReason::Gone => {}
     }
 }
 
@@ -124,7 +124,7 @@ enum Source {
 
 async fn open_source(
     shard: &Rc<Shard>,
-    (open, reads): (ConsumeOpen, Reading),
+    (open, reads): (ConsumeOpen, ConsumeOptions),
 ) -> Result<Source, Refusal> {
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
@@ -140,9 +140,9 @@ async fn open_source(
 async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
-    (kind, spending): (StreamKind, &Spending),
+    (kind, spending): (StreamKind, &QuotaMeter),
     send: &mut SendStream,
-) -> Ending {
+) -> AbortReason {
     let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
     if let Err(ending) = send_message(send, kind, opened).await {
         return ending;
@@ -159,27 +159,27 @@ async fn serve_from(
     until_drain(shard, work)
         .await
         .err()
-        .unwrap_or(Ending::Drain)
+        .unwrap_or(AbortReason::Drain)
 }
 
 /// Relays frames from the owning shard to the client.
 async fn relay(
     link: &forward::ConsumeLink,
-    spending: &Spending,
+    spending: &QuotaMeter,
     send: &mut SendStream,
-) -> Result<(), Ending> {
+) -> Result<(), AbortReason> {
     let mut stopped = Box::pin(send.stopped());
     loop {
         let gone = async {
             let _ = stopped.as_mut().await;
-            Err(Ending::Gone)
+            Err(AbortReason::Gone)
         };
         let next = async {
             spending.paid().await;
             Ok(link.run().await)
         };
         let run: ForwardedRun = or(next, gone).await?;
-        let run = run.map_err(Ending::Reset)?;
+        let run = run.map_err(AbortReason::Reset)?;
         spending.spend(run.len());
         send.write_chunk(run).await?;
     }
@@ -189,7 +189,7 @@ async fn relay(
 pub(super) async fn resolve(
     partition: &Partition,
     from: OffsetSpec,
-    reads: Reading,
+    reads: ConsumeOptions,
     on_owning_shard: bool,
 ) -> Result<ConsumeOpened, Refusal> {
     let Opened {
@@ -222,10 +222,10 @@ pub(super) fn position(spec: OffsetSpec) -> Position {
 )]
 pub(super) trait FrameSink {
     /// Waits until the client may receive more.
-    async fn ready(&mut self) -> Result<(), Ending>;
+    async fn ready(&mut self) -> Result<(), AbortReason>;
 
     /// Sends runs in order, waiting while the sink is full.
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), Ending>;
+    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason>;
 
     /// Resolves when the receiver is gone.
     async fn closed(&mut self);
@@ -235,39 +235,39 @@ pub(super) trait FrameSink {
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    (start, reads): (Offset, Reading),
+    (start, reads): (Offset, ConsumeOptions),
     sink: &mut impl FrameSink,
-) -> Result<(), Ending> {
+) -> Result<(), AbortReason> {
     let pushing = async {
         let mut cursor = Cursor::new(shard, partition, start, reads);
         loop {
-            let readable = async { cursor.readable().await.map_err(Ending::Reset) };
+            let readable = async { cursor.readable().await.map_err(AbortReason::Reset) };
             let closed = async {
                 sink.closed().await;
-                Err(Ending::Gone)
+                Err(AbortReason::Gone)
             };
             let waited_since = or(readable, closed).await?;
             sink.ready().await?;
-            let runs = cursor.next(RUN_LEN).await.map_err(Ending::Reset)?;
+            let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
             sink.send(runs).await?;
             if let Some(since) = waited_since {
                 fetch::record_delivery(shard, partition, since);
             }
         }
     };
-    let ended = async { Err(Ending::Reset(partition.ended().await)) };
+    let ended = async { Err(AbortReason::Reset(partition.ended().await)) };
     or(ended, pushing).await
 }
 
 /// Hands pages to quinn by reference.
 struct QuicSink<'a> {
     send: &'a mut SendStream,
-    spending: &'a Spending,
+    spending: &'a QuotaMeter,
     stopped: Pin<Box<dyn Future<Output = ()>>>,
 }
 
 impl<'a> QuicSink<'a> {
-    fn new(send: &'a mut SendStream, spending: &'a Spending) -> Self {
+    fn new(send: &'a mut SendStream, spending: &'a QuotaMeter) -> Self {
         let stopped = send.stopped();
         let stopped = Box::pin(async move {
             let _ = stopped.await;
@@ -281,7 +281,7 @@ impl<'a> QuicSink<'a> {
 }
 
 impl FrameSink for QuicSink<'_> {
-    async fn ready(&mut self) -> Result<(), Ending> {
+    async fn ready(&mut self) -> Result<(), AbortReason> {
         let Self {
             spending, stopped, ..
         } = self;
@@ -291,12 +291,12 @@ impl FrameSink for QuicSink<'_> {
         };
         let gone = async {
             stopped.as_mut().await;
-            Err(Ending::Gone)
+            Err(AbortReason::Gone)
         };
         or(paid, gone).await
     }
 
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), Ending> {
+    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason> {
         let mut chunks: Vec<Bytes> = runs.into_iter().map(|run| share(Frames(run))).collect();
         self.spending.spend(chunks.iter().map(Bytes::len).sum());
         Ok(self.send.write_all_chunks(&mut chunks).await?)

@@ -19,12 +19,12 @@ use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
 use super::metadata;
-use super::stream::{Ending, finish, refuse, reset};
+use super::stream::{AbortReason, finish, refuse, reset};
 use super::transactions;
-use crate::metrics::{Counter, Exposition};
 use crate::cluster_queries;
-use crate::observe::{self, Unseen};
-use crate::operations::names::Asked;
+use crate::metrics::{Counter, Exposition};
+use crate::observe::{self, PageError};
+use crate::operations::names::TopicRef;
 use crate::operations::readers::Isolation;
 use crate::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use crate::operations::settings::{self, Subject};
@@ -58,10 +58,10 @@ pub(super) async fn serve(
             return refuse(&mut send, refusal).await;
         }
     };
-    match send.write_chunk(bytes).await.map_err(Ending::from) {
+    match send.write_chunk(bytes).await.map_err(AbortReason::from) {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => reset(&mut send, code),
-        Err(Ending::Gone | Ending::Drain) => {}
+        Err(AbortReason::Reset(code)) => reset(&mut send, code),
+        Err(AbortReason::Gone | AbortReason::Drain) => {}
     }
 }
 
@@ -119,7 +119,7 @@ async fn answer(
             Ok(Response::TopicCreated(created.id))
         }
         Request::DeleteTopic { name } => {
-            topics::delete(shard, caller, Asked::Name(&name)).await?;
+            topics::delete(shard, caller, TopicRef::Name(&name)).await?;
             Ok(Response::Done)
         }
         Request::AlterTopic {
@@ -305,10 +305,10 @@ async fn observe(shard: &Rc<Shard>, path: &str) -> Result<Response, Refusal> {
         .map(|shown| Response::Text(shown.text))
         .map_err(|unseen| {
             let code = match &unseen {
-                Unseen::Path(_) | Unseen::Query(_) => ErrorCode::InvalidRequest,
-                Unseen::Missing(_) => ErrorCode::UnknownTopicOrPartition,
-                Unseen::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
-                Unseen::Shard(refusal) => refusal.code,
+                PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,
+                PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
+                PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
+                PageError::Shard(refusal) => refusal.code,
             };
             Refusal::new(code, unseen.to_string())
         })

@@ -20,12 +20,12 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, ProduceOpened};
 
 use super::consume::{self, FrameSink};
 use super::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
-use super::stream::Ending;
+use super::stream::AbortReason;
 use crate::budget::Permit;
 use crate::coordinator::transactions::InTransaction;
 use crate::lane::{Lane, Outcome, Place};
 use crate::notice::Signal;
-use crate::operations::readers::Reading;
+use crate::operations::readers::ConsumeOptions;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
 use crate::partition::{Acquaintance, Partition, ProducedBatch, checked};
@@ -77,7 +77,7 @@ struct ForwardedConsume {
     /// The client's request.
     open: ConsumeOpen,
     /// The allowed replica and the isolation level.
-    reads: Reading,
+    reads: ConsumeOptions,
     /// Lent frames, or the error that ends the stream. The channel's capacity is the credit.
     runs: flume::Sender<ForwardedRun>,
     /// Never carries a message. It disconnects when the client's half is dropped.
@@ -131,7 +131,7 @@ impl ProduceLink {
     }
 
     /// Sends a frame to the owner. Its outcome will settle a place in `lane`.
-    pub(super) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) -> Result<(), Ending> {
+    pub(super) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) -> Result<(), AbortReason> {
         let place = lane.reserve();
         self.waiting
             .frames
@@ -276,7 +276,7 @@ impl ConsumeLink {
     pub(super) async fn open(
         shard: &Rc<Shard>,
         open: ConsumeOpen,
-        reads: Reading,
+        reads: ConsumeOptions,
     ) -> Result<(Self, ConsumeOpened), Refusal> {
         let (runs, from_owner) = flume::bounded(RUNS_BETWEEN);
         let (alive, client) = flume::bounded(1);
@@ -335,7 +335,7 @@ async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
         client,
     };
     let pushed = consume::push(&shard, &partition, (opened.start, reads), &mut sink).await;
-    if let Err(Ending::Reset(code)) = pushed {
+    if let Err(AbortReason::Reset(code)) = pushed {
         // The client may have disconnected in the meantime.
         let _ = across(sink.runs.send_async(Err(code))).await;
     }
@@ -350,15 +350,15 @@ struct ChannelSink {
 
 impl FrameSink for ChannelSink {
     /// Always ready: the client's shard enforces the quota.
-    async fn ready(&mut self) -> Result<(), Ending> {
+    async fn ready(&mut self) -> Result<(), AbortReason> {
         Ok(())
     }
 
-    async fn send(&mut self, runs: Vec<Run>) -> Result<(), Ending> {
+    async fn send(&mut self, runs: Vec<Run>) -> Result<(), AbortReason> {
         for run in runs {
             for lent in self.shard.lender().lend(vec![share(Frames(run))]) {
                 let sent = across(self.runs.send_async(Ok(lent))).await;
-                sent.map_err(|_| Ending::Gone)?;
+                sent.map_err(|_| AbortReason::Gone)?;
             }
         }
         Ok(())

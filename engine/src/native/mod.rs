@@ -43,11 +43,11 @@ use crate::budget::MemoryBudget;
 use crate::metrics::{Counter, Gauge};
 use crate::partition::replicas::serve_replica_stream;
 use crate::shard::Shard;
-use allowance::Allowance;
-use callers::{Need, Standing};
+use allowance::StreamLimit;
+use callers::{CallerState, Need};
 use connections::NativeConnection;
-use quotas::{Spending, Way};
-use stream::{Ending, Incoming, Opening, OpeningError, refuse, reset};
+use quotas::{Direction, QuotaMeter};
+use stream::{AbortReason, Incoming, Opening, OpeningError, refuse, reset};
 
 pub(crate) use connections::NativeConnections;
 pub(crate) use windows::transport_limits;
@@ -67,7 +67,7 @@ pub(crate) async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint
 async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     shard.metrics().raise(Gauge::Connections, 1);
     let begun = stream::connection_budget(&shard);
-    let mut allowance = Allowance::new();
+    let mut allowance = StreamLimit::new();
     let proven = shard
         .peers()
         .and_then(|peers| peers.proven_broker(&connection));
@@ -123,7 +123,7 @@ async fn serve_stream(
             true => sleep(STRANGERS_TIME).await,
             false => pending().await,
         }
-        Err(OpeningError::Ended(Ending::Reset(
+        Err(OpeningError::Ended(AbortReason::Reset(
             ErrorCode::RequestTimedOut,
         )))
     };
@@ -134,7 +134,7 @@ async fn serve_stream(
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
     // Look up permissions only now: they may be revoked while the opening message is awaited.
-    let standing = Standing::of(&shard, known);
+    let standing = CallerState::of(&shard, known);
     let caller = standing.caller();
     if let Err(refusal) = shard.check_joined()
         && (opened.needs_the_cluster()
@@ -164,14 +164,14 @@ async fn serve_stream(
         },
         Opened::Produce((open, rest)) => {
             let doing = Work::Produce.on(open.log());
-            let spending = Spending::of(&shard, known, &caller, Way::In);
+            let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
             let client = (caller, spending);
             let serving = produce::serve(shard, client, open, (incoming, send), rest);
             named(doing, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
             let doing = Work::Consume.on(open.log);
-            let spending = Spending::of(&shard, known, &caller, Way::Out);
+            let spending = QuotaMeter::of(&shard, known, &caller, Direction::Out);
             let client = (caller, spending);
             let serving = consume::serve(shard, client, (open, kind), (incoming, send));
             named(doing, Box::pin(serving)).await;
@@ -196,7 +196,7 @@ async fn serve_stream(
                     // The result is irrelevant: the follower sees the end of the stream.
                     let serving = async {
                         serving.await;
-                        Ok::<(), stream::Ending>(())
+                        Ok::<(), stream::AbortReason>(())
                     };
                     let serving = stream::until_drain(&shard, serving);
                     let _ended = named(Work::Peers, Box::pin(serving)).await;
@@ -294,11 +294,11 @@ impl Opened {
 /// Ends a stream that failed to open.
 async fn fail(error: OpeningError, incoming: &mut Incoming, send: &mut SendStream) {
     match error {
-        OpeningError::Ended(Ending::Reset(code)) => {
+        OpeningError::Ended(AbortReason::Reset(code)) => {
             incoming.stop(code);
             reset(send, code);
         }
-        OpeningError::Ended(Ending::Gone | Ending::Drain) => {}
+        OpeningError::Ended(AbortReason::Gone | AbortReason::Drain) => {}
         OpeningError::Malformed(error) => {
             incoming.stop(error.code());
             refuse(send, malformed(&error)).await;

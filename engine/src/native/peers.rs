@@ -11,7 +11,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::FoundingClaim;
 use millrace_wire::{ChunkQueue, QuorumOpen, QuorumReader, Response, StreamKind};
 
-use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 use crate::refusal::wire_error;
 use crate::shard::Shard;
 
@@ -62,14 +62,14 @@ pub(super) async fn serve_quorum(
     let receiving = receive(shard.controller(), (from, claim), &mut incoming, rest);
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => {
+        Err(AbortReason::Reset(code)) => {
             tracing::warn!(broker = %from, ?code, "messages of the quorum do not hold");
             incoming.stop(code);
             reset(&mut send, code);
         }
         // The peer sends the remaining messages after this broker restarts.
-        Err(Ending::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
-        Err(Ending::Gone) => {}
+        Err(AbortReason::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
+        Err(AbortReason::Gone) => {}
     }
 }
 
@@ -78,14 +78,14 @@ async fn receive(
     (from, claim): (BrokerId, Option<FoundingClaim>),
     incoming: &mut Incoming,
     rest: ChunkQueue,
-) -> Result<(), Ending> {
+) -> Result<(), AbortReason> {
     let mut reader = QuorumReader::new(rest);
     loop {
         loop {
             match reader.next_message() {
                 Ok(Some(message)) => controller.deliver(from, claim, message),
                 Ok(None) => break,
-                Err(error) => return Err(Ending::Reset(error.code())),
+                Err(error) => return Err(AbortReason::Reset(error.code())),
             }
         }
         // A started message must make progress; between messages the peer may be idle indefinitely.
@@ -113,8 +113,8 @@ pub(super) async fn serve_request(
     };
     match send_message(&mut send, StreamKind::Control, &response).await {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => reset(&mut send, code),
-        Err(Ending::Gone | Ending::Drain) => {}
+        Err(AbortReason::Reset(code)) => reset(&mut send, code),
+        Err(AbortReason::Gone | AbortReason::Drain) => {}
     }
 }
 

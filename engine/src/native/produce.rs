@@ -32,8 +32,8 @@ use millrace_wire::{
 use super::callers::Need;
 use super::forward;
 use super::frames::FrameCutter;
-use super::quotas::Spending;
-use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::quotas::QuotaMeter;
+use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 use crate::budget::{BudgetError, Permit};
 use crate::clock;
 use crate::coordinator::transactions::{InTransaction, admit};
@@ -131,7 +131,7 @@ impl WholeFrame {
 /// Serves a produce stream until it ends.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-    (caller, spending): (Caller<'_>, Spending),
+    (caller, spending): (Caller<'_>, QuotaMeter),
     wanted: StreamRequest,
     (mut incoming, mut send): (Incoming, SendStream),
     rest: ChunkQueue,
@@ -221,7 +221,7 @@ pub(super) struct Stream {
     /// The error that ended the reader, if any. Set before the lane is closed.
     failure: Cell<Option<ErrorCode>>,
     /// Raised when the acker ends, which makes further reading pointless.
-    acker_ended: Signal<Ending>,
+    acker_ended: Signal<AbortReason>,
 }
 
 impl Default for Stream {
@@ -249,7 +249,7 @@ struct Reader<'a> {
     client_resends: bool,
     stint: Stint,
     client: Acquaintance,
-    spending: Spending,
+    spending: QuotaMeter,
     incoming: &'a mut Incoming,
 }
 
@@ -265,7 +265,7 @@ impl Reader<'_> {
             let ended = or(ended, refused);
             until_drain(&shard, or(acker_ended, or(ended, self.frames()))).await
         };
-        if let Err(Ending::Reset(code)) = ending {
+        if let Err(AbortReason::Reset(code)) = ending {
             self.stream.failure.set(Some(code));
             self.incoming.stop(code);
         }
@@ -273,7 +273,7 @@ impl Reader<'_> {
     }
 
     /// Processes frames until the stream ends or fails.
-    async fn frames(&mut self) -> Result<(), Ending> {
+    async fn frames(&mut self) -> Result<(), AbortReason> {
         loop {
             self.stream.lane.room().await;
             self.spending.paid().await;
@@ -287,7 +287,7 @@ impl Reader<'_> {
             let waiting = super::windows::room_to_wait(self.shard);
             if waiting.is_none() && self.client_resends {
                 // End the stream: if only this frame were rejected, later ones would overtake it.
-                return Err(Ending::Reset(ErrorCode::ThrottlingQuotaExceeded));
+                return Err(AbortReason::Reset(ErrorCode::ThrottlingQuotaExceeded));
             }
             let begun = self.turn(header.len()).await;
             let memory = self.memory_for(&header).await;
@@ -295,7 +295,7 @@ impl Reader<'_> {
             match memory {
                 Ok(memory) => self.frame(&header, memory, seen).await?,
                 Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.client_resends => {
-                    return Err(Ending::Reset(code));
+                    return Err(AbortReason::Reset(code));
                 }
                 Err(code) => self.refuse(&header, code),
             }
@@ -304,12 +304,12 @@ impl Reader<'_> {
     }
 
     /// Reads the header of the next frame, or returns `None` at the end of the stream.
-    async fn header(&mut self) -> Result<Option<FrameHeader>, Ending> {
+    async fn header(&mut self) -> Result<Option<FrameHeader>, AbortReason> {
         loop {
             match self.cutter.header() {
                 Ok(Some(header)) => return Ok(Some(header)),
                 Ok(None) => {}
-                Err(error) => return Err(Ending::Reset(error.code())),
+                Err(error) => return Err(AbortReason::Reset(error.code())),
             }
             if self.cutter.is_between_frames() {
                 self.incoming.watch.done();
@@ -319,7 +319,7 @@ impl Reader<'_> {
             match self.stint.awaiting(self.incoming.chunk()).await? {
                 Some(chunk) => self.cutter.push(chunk),
                 None if self.cutter.is_between_frames() => return Ok(None),
-                None => return Err(Ending::Reset(ErrorCode::CorruptMessage)),
+                None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
         }
     }
@@ -357,7 +357,7 @@ impl Reader<'_> {
         header: &FrameHeader,
         memory: Permit,
         seen: Instant,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), AbortReason> {
         let chunks = loop {
             if let Some(chunks) = self.cutter.take(header.len()) {
                 break chunks;
@@ -366,7 +366,7 @@ impl Reader<'_> {
             self.incoming.watch.holds(Held::Budget(header.len()));
             match self.stint.awaiting(self.incoming.chunk()).await? {
                 Some(chunk) => self.cutter.push(chunk),
-                None => return Err(Ending::Reset(ErrorCode::CorruptMessage)),
+                None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
         };
         self.incoming.watch.done();
@@ -383,7 +383,7 @@ impl Reader<'_> {
         .await
     }
 
-    async fn hand_on(&mut self, mut frame: WholeFrame) -> Result<(), Ending> {
+    async fn hand_on(&mut self, mut frame: WholeFrame) -> Result<(), AbortReason> {
         match self.destination {
             Destination::Here(partition) => {
                 partition.room(frame.len()).await;
@@ -431,7 +431,7 @@ impl Reader<'_> {
 }
 
 /// The coordinator's permission for a frame to join a transaction in the partition.
-pub(super) enum Leave {
+pub(super) enum TransactionAdmission {
     /// The frame is not transactional.
     NotNeeded,
     /// The coordinator has granted it, now or earlier.
@@ -449,27 +449,31 @@ pub(super) async fn admitted(
     partition: &Partition,
     frame: &[Bytes],
     transaction: Option<&InTransaction>,
-) -> Result<Leave, ErrorCode> {
+) -> Result<TransactionAdmission, ErrorCode> {
     let Some(transaction) = transaction else {
-        return Ok(Leave::NotNeeded);
+        return Ok(TransactionAdmission::NotNeeded);
     };
     let Some(stamp) = stamp_of_frame(frame) else {
         // The log reports why the frame is malformed.
-        return Ok(Leave::Given(None));
+        return Ok(TransactionAdmission::Given(None));
     };
     let guard = admit(shard, partition, transaction, &stamp).await;
     let guard = guard.inspect_err(|code| {
         let refused_sequences = &shard.replicas().refused_sequences;
         refused_sequences.note(partition.id(), stamp, *code);
     });
-    guard.map(Leave::Given)
+    guard.map(TransactionAdmission::Given)
 }
 
 /// Combines a frame with the results of its checks.
-pub(super) fn sent(frame: &[Bytes], keys: Result<(), ErrorCode>, leave: Leave) -> Sent<'_> {
+pub(super) fn sent(
+    frame: &[Bytes],
+    keys: Result<(), ErrorCode>,
+    leave: TransactionAdmission,
+) -> Sent<'_> {
     match leave {
-        Leave::NotNeeded => Sent::Frame(frame, keys),
-        Leave::Given(guard) => Sent::FrameInTransaction(frame, keys, guard),
+        TransactionAdmission::NotNeeded => Sent::Frame(frame, keys),
+        TransactionAdmission::Given(guard) => Sent::FrameInTransaction(frame, keys, guard),
     }
 }
 
@@ -489,12 +493,12 @@ pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lan
 }
 
 /// Resolves when the partition is gone.
-async fn ended(destination: &Destination) -> Result<(), Ending> {
+async fn ended(destination: &Destination) -> Result<(), AbortReason> {
     let code = match destination {
         Destination::Here(partition) => partition.ended().await,
         Destination::Elsewhere(link) => link.ended().await,
     };
-    Err(Ending::Reset(code))
+    Err(AbortReason::Reset(code))
 }
 
 struct Acker<'a> {
@@ -512,7 +516,7 @@ impl Acker<'_> {
         match self.acks().await {
             Ok(()) => finish(self.send).await,
             Err(ending) => {
-                if let Ending::Reset(code) = ending {
+                if let AbortReason::Reset(code) = ending {
                     reset(self.send, code);
                 }
                 self.stream.acker_ended.raise(ending);
@@ -521,7 +525,7 @@ impl Acker<'_> {
     }
 
     /// Sends acknowledgements until the lane ends, which happens after its last frame is settled.
-    async fn acks(&mut self) -> Result<(), Ending> {
+    async fn acks(&mut self) -> Result<(), AbortReason> {
         let mut batch = AckBatch::default();
         let mut outcomes = Vec::new();
         while self.stream.lane.settled().await {
@@ -538,14 +542,14 @@ impl Acker<'_> {
         self.stream
             .failure
             .get()
-            .map_or(Ok(()), |code| Err(Ending::Reset(code)))
+            .map_or(Ok(()), |code| Err(AbortReason::Reset(code)))
     }
 
-    async fn write(&mut self, bytes: Bytes) -> Result<(), Ending> {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), AbortReason> {
         self.watch.begin(millrace_runtime::now());
         self.watch.holds(Held::Beside(bytes.len()));
         let write = async { Ok(self.send.write_chunk(bytes).await?) };
-        let stalled = async { Err(Ending::Reset(self.watch.stalled().await)) };
+        let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let result = or(write, stalled).await;
         self.watch.done();
         result
@@ -573,12 +577,12 @@ impl Acker<'_> {
 
 /// Returns the first error as a stream reset, which is how a client without acknowledgements learns
 /// of it.
-fn silent(outcomes: &[Outcome]) -> Result<(), Ending> {
+fn silent(outcomes: &[Outcome]) -> Result<(), AbortReason> {
     let error = outcomes
         .iter()
         .map(|outcome| outcome.ack.error())
         .find(|code| *code != ErrorCode::None);
-    error.map_or(Ok(()), |code| Err(Ending::Reset(code)))
+    error.map_or(Ok(()), |code| Err(AbortReason::Reset(code)))
 }
 
 const _: () = assert!(ACKS_A_WRITE <= MAX_UNACKNOWLEDGED_FRAMES);

@@ -11,13 +11,13 @@ use millrace_runtime::sleep;
 
 use super::connections::NativeConnection;
 use crate::metrics::Counter;
-use crate::operations::{Caller, Who};
+use crate::operations::{Caller, CallerIdentity};
 use crate::shard::Shard;
 use crate::shard::quotas::{ClientQuotas, Meter};
 
 /// The direction of a stream's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// Produced bytes.
     In,
     /// Consumed bytes.
@@ -26,27 +26,27 @@ pub(super) enum Way {
 
 /// Charges a stream's bytes to its client's quotas. Costs a single check if no quotas are
 /// configured.
-pub(super) struct Spending {
+pub(super) struct QuotaMeter {
     shard: Rc<Shard>,
     connection: Connection,
     user: Option<String>,
     client_id: Option<Rc<str>>,
-    way: Way,
+    way: Direction,
     /// Whether the client is a broker of the cluster, which is exempt from quotas.
     is_brokers: bool,
     known: RefCell<Option<ClientQuotas>>,
 }
 
-impl Spending {
+impl QuotaMeter {
     pub(super) fn of(
         shard: &Rc<Shard>,
         connection: &NativeConnection,
         caller: &Caller<'_>,
-        way: Way,
+        way: Direction,
     ) -> Self {
         let user = match caller.who {
-            Who::User(user) => Some(user.name().to_owned()),
-            Who::Anonymous | Who::Broker(_) => None,
+            CallerIdentity::User(user) => Some(user.name().to_owned()),
+            CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
         };
         Self {
             shard: Rc::clone(shard),
@@ -107,8 +107,8 @@ impl Spending {
         }
         let known = known.as_ref()?;
         match self.way {
-            Way::In => known.produced.clone(),
-            Way::Out => known.consumed.as_ref().map(|(meter, _)| Rc::clone(meter)),
+            Direction::In => known.produced.clone(),
+            Direction::Out => known.consumed.as_ref().map(|(meter, _)| Rc::clone(meter)),
         }
     }
 }

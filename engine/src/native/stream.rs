@@ -42,7 +42,7 @@ const MAX_WAITING_STREAMS: usize = 64 * 1024;
 
 /// The reason why a stream ends before the client ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum AbortReason {
     /// The client reset the stream or the connection is gone, so nothing is reported.
     Gone,
     /// The broker resets the stream with this error.
@@ -51,13 +51,13 @@ pub(super) enum Ending {
     Drain,
 }
 
-impl From<ReadError> for Ending {
+impl From<ReadError> for AbortReason {
     fn from(_: ReadError) -> Self {
         Self::Gone
     }
 }
 
-impl From<WriteError> for Ending {
+impl From<WriteError> for AbortReason {
     fn from(_: WriteError) -> Self {
         Self::Gone
     }
@@ -87,9 +87,9 @@ impl Incoming {
     }
 
     /// Reads the next chunk, or returns `None` at the end of the stream.
-    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, Ending> {
+    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, AbortReason> {
         let read = async { Ok(self.stream.read_chunk(READ_LEN, true).await?) };
-        let stalled = async { Err(Ending::Reset(self.watch.stalled().await)) };
+        let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let chunk = or(read, stalled).await?;
         Ok(chunk.map(|chunk| {
             self.watch.moved(chunk.bytes.len());
@@ -107,15 +107,15 @@ impl Incoming {
 /// The reason why a stream failed to open.
 pub(super) enum OpeningError {
     /// The stream has ended, so no response is sent.
-    Ended(Ending),
+    Ended(AbortReason),
     /// The opening message is malformed. The client gets an error response.
     Malformed(DecodeError),
     /// The request is rejected. The client gets an error response.
     Refused(Refusal),
 }
 
-impl From<Ending> for OpeningError {
-    fn from(ending: Ending) -> Self {
+impl From<AbortReason> for OpeningError {
+    fn from(ending: AbortReason) -> Self {
         Self::Ended(ending)
     }
 }
@@ -174,11 +174,11 @@ async fn feed(reader: &mut MessageReader, incoming: &mut Incoming) -> Result<(),
 /// Runs `work` until it ends or the shard drains.
 pub(super) async fn until_drain<T>(
     shard: &Shard,
-    work: impl Future<Output = Result<T, Ending>>,
-) -> Result<T, Ending> {
+    work: impl Future<Output = Result<T, AbortReason>>,
+) -> Result<T, AbortReason> {
     or(work, async {
         shard.draining().wait().await;
-        Err(Ending::Drain)
+        Err(AbortReason::Drain)
     })
     .await
 }
@@ -188,8 +188,9 @@ pub(super) async fn send_message<M: Message>(
     send: &mut SendStream,
     kind: StreamKind,
     message: &M,
-) -> Result<(), Ending> {
-    let bytes = encode(kind, message).map_err(|_| Ending::Reset(ErrorCode::UnknownServerError))?;
+) -> Result<(), AbortReason> {
+    let bytes =
+        encode(kind, message).map_err(|_| AbortReason::Reset(ErrorCode::UnknownServerError))?;
     Ok(send.write_chunk(bytes).await?)
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_latency::{ClientEntry, ClientsDocument, Document, VERSION};
 use millrace_replication::Refusal;
 
-use super::{Query, Shown, Unseen, hist, json, text};
+use super::{Page, PageError, Query, hist, json, text};
 use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit"];
@@ -13,7 +13,7 @@ pub(super) const KEYS: &[&str] = &["format", "limit"];
 /// Default number of clients listed.
 const DEFAULT_LIMIT: usize = 100;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut clients = gather(shard).await?;

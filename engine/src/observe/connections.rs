@@ -12,7 +12,7 @@ use millrace_model::ShardId;
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 
-use super::{Query, Shown, Unseen, json, shards, text};
+use super::{Page, PageError, Query, json, shards, text};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 use crate::shard::services::Connected;
@@ -28,7 +28,7 @@ const MAX_LIMIT: usize = 5000;
 /// Interval between the two samples.
 const WATCHED: Duration = Duration::from_secs(1);
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?.min(MAX_LIMIT);
     let asked = shards(shard, query)?;

@@ -12,7 +12,7 @@ use crate::shard::Shard;
 
 /// A topic with unhealthy partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IllTopic {
+pub(crate) struct UnhealthyTopic {
     pub(crate) name: Arc<str>,
     /// The most severe problem.
     pub(crate) trouble: Trouble,
@@ -24,8 +24,8 @@ pub(crate) struct IllTopic {
 
 /// The unhealthy topics, per-broker replica counts and reassignments of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Glance {
-    pub(crate) ill: Vec<IllTopic>,
+pub(crate) struct ClusterSummary {
+    pub(crate) ill: Vec<UnhealthyTopic>,
     /// The number of leaders and of replicas on each broker.
     pub(crate) brokers: BTreeMap<BrokerId, (u32, u32)>,
     /// Number of partitions being reassigned. `moves` lists the first of them.
@@ -46,8 +46,8 @@ pub(crate) struct Move {
 }
 
 /// Builds the summary from all partitions, yielding periodically.
-pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> Glance {
-    let (mut glance, mut pace) = (Glance::default(), shard.pace());
+pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
+    let (mut glance, mut pace) = (ClusterSummary::default(), shard.pace());
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);
         let mut counts = PartitionCounts::default();
@@ -78,7 +78,7 @@ pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> Glance {
             (Trouble::UnderReplicated, counts.under_replicated),
         ];
         if let Some((trouble, count)) = worst.into_iter().find(|(_, count)| *count > 0) {
-            glance.ill.push(IllTopic {
+            glance.ill.push(UnhealthyTopic {
                 name: Arc::clone(&topic.name),
                 trouble,
                 count,

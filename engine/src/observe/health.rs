@@ -16,7 +16,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 
-use super::{Query, Shown, Unseen, json, text};
+use super::{Page, PageError, Query, json, text};
 use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
@@ -99,7 +99,7 @@ pub(crate) async fn not_in_sync(shard: &Shard) -> Option<String> {
     (missing > 0).then(|| format!("{missing} of this broker's replicas are not in sync yet"))
 }
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let forms = [
         ("text", Form::Text),
         ("json", Form::Json),

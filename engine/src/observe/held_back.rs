@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
 use millrace_replication::Refusal;
 
-use super::{Query, Shown, Unseen, json, text};
+use super::{Page, PageError, Query, json, text};
 use crate::metrics::{HeldBackPartition, TransactionsReport};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
@@ -16,7 +16,7 @@ pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 /// Default number of partitions listed, and the limit for the metrics.
 const DEFAULT_LIMIT: usize = 1000;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut partitions = of_all_shards(shard).await?;

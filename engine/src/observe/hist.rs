@@ -10,7 +10,7 @@ use millrace_latency::{Document, ShardDocument, StageCounts, VERSION};
 use millrace_model::TopicId;
 use millrace_net::Stint;
 
-use super::{Query, Shown, Unseen, html, json, shards, text};
+use super::{Page, PageError, Query, html, json, shards, text};
 use crate::metrics::{Counter, Gauge, MAX_WATCHED_TOPICS, Stage, TooManyWatched, WATCH_TIME};
 use crate::shard::Shard;
 
@@ -58,7 +58,7 @@ struct Part {
     document: ShardDocument,
 }
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let formats = [
         ("text", Format::Text),
         ("json", Format::Json),
@@ -95,18 +95,20 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown
             [stage] => Ok(text(
                 first.stage(*stage).cloned().unwrap_or_default().hgrm(),
             )),
-            _ => Err(Unseen::Query("hgrm is of one stage; add stage=".to_owned())),
+            _ => Err(PageError::Query(
+                "hgrm is of one stage; add stage=".to_owned(),
+            )),
         },
     }
 }
 
 /// Returns the requested windows. Text and HTML output default to both the total and the last
 /// minute.
-fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, Unseen> {
+fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, PageError> {
     let window = query.one_of("window", WINDOWS)?;
     if query.value("topic").is_some() && window != Window::Start {
         let message = "a topic is recorded since it was first asked for, without windows";
-        return Err(Unseen::Query(message.to_owned()));
+        return Err(PageError::Query(message.to_owned()));
     }
     match (format, query.value("window"), query.value("topic")) {
         (Format::Text | Format::Html, None, None) => Ok(vec![Window::Start, Window::Minutes(1)]),
@@ -114,29 +116,29 @@ fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, Unseen> {
     }
 }
 
-fn stages(query: &Query<'_>) -> Result<Vec<Stage>, Unseen> {
+fn stages(query: &Query<'_>) -> Result<Vec<Stage>, PageError> {
     let Some(name) = query.value("stage") else {
         return Ok(Stage::ALL.to_vec());
     };
     let stage = Stage::named(name).ok_or_else(|| {
         let all: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
-        Unseen::Query(format!("stage is one of {}, not `{name}`", all.join(", ")))
+        PageError::Query(format!("stage is one of {}, not `{name}`", all.join(", ")))
     })?;
     Ok(vec![stage])
 }
 
-fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, Unseen> {
+fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, PageError> {
     let Some(name) = query.value("topic") else {
         return Ok(None);
     };
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(name);
-    let missing = || Unseen::Missing(format!("no topic is called `{name}`"));
+    let missing = || PageError::Missing(format!("no topic is called `{name}`"));
     topic.map(|topic| Some(topic.id)).ok_or_else(missing)
 }
 
 /// Collects a shard's result on that shard. May yield after each histogram.
-async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, Unseen> {
+async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, PageError> {
     let (metrics, now) = (shard.metrics(), millrace_runtime::now());
     let watched = match wanted.topic {
         Some(topic) => Some(metrics.watch_topic(topic, now).map_err(too_many)?),
@@ -180,8 +182,8 @@ async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, Unseen
     })
 }
 
-fn too_many(_: TooManyWatched) -> Unseen {
-    Unseen::Busy(format!(
+fn too_many(_: TooManyWatched) -> PageError {
+    PageError::Busy(format!(
         "{MAX_WATCHED_TOPICS} topics are recorded already; each is until {} minutes after it was last asked for",
         WATCH_TIME.as_secs() / 60
     ))

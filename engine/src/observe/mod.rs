@@ -41,14 +41,14 @@ use query::Query;
 
 pub(crate) use broker::metrics;
 pub(crate) use clients::gather as told_by_clients;
-pub(crate) use glance::{Glance, IllTopic, Move, glance};
+pub(crate) use glance::{ClusterSummary, Move, UnhealthyTopic, glance};
 pub(crate) use health::{not_in_sync, readiness, troubles};
 pub(crate) use partitions::count_partition;
 pub(crate) use traffic::traffic;
 
 /// A rendered page.
 #[derive(Debug)]
-pub(crate) struct Shown {
+pub(crate) struct Page {
     /// The media type.
     pub(crate) content_type: &'static str,
     /// The content.
@@ -57,7 +57,7 @@ pub(crate) struct Shown {
 
 /// The reason a page cannot be produced.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unseen {
+pub(crate) enum PageError {
     /// The path is unknown.
     #[error(
         "nothing is told at `{0}`, but at /hist, /slow, /connections, /clients, /troubles and /held-back"
@@ -82,7 +82,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
 /// Renders a page. `asked` is a path with an optional query.
-pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Shown, Unseen> {
+pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
     let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
     match path {
         "/hist" => hist::answer(shard, &Query::parse(query, hist::KEYS)?).await,
@@ -94,15 +94,15 @@ pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Shown, Unse
         "/troubles" => health::answer(shard, &Query::parse(query, health::KEYS)?).await,
         "/held-back" => held_back::answer(shard, &Query::parse(query, held_back::KEYS)?).await,
         "/console" => Ok(text(console(shard).await?)),
-        other => Err(Unseen::Path(other.to_owned())),
+        other => Err(PageError::Path(other.to_owned())),
     }
 }
 
 /// Returns the console's address for `millctl`, which connects over the native protocol.
-async fn console(shard: &Rc<Shard>) -> Result<String, Unseen> {
+async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
     let serving = async |shard: Rc<Shard>| shard.http();
     let address = shard.on(ShardId(0), serving).await?;
-    let none = || Unseen::Missing("this broker serves no HTTP: `http` is none".to_owned());
+    let none = || PageError::Missing("this broker serves no HTTP: `http` is none".to_owned());
     address.map(|it| it.to_string()).ok_or_else(none)
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn topic_in_trouble(asked: &str) -> Option<&str> {
 }
 
 /// Returns the shard selected by the query, or all shards.
-fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, Unseen> {
+fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, PageError> {
     let Some(text) = query.value("shard") else {
         return Ok(shard.all_shards().collect());
     };
@@ -124,23 +124,23 @@ fn shards(shard: &Shard, query: &Query<'_>) -> Result<Vec<ShardId>, Unseen> {
     let known = number.filter(|number| *number < shard.shards().get());
     let known = known.ok_or_else(|| {
         let last = shard.shards().get() - 1;
-        Unseen::Missing(format!("there is no shard `{text}`, only 0 to {last}"))
+        PageError::Missing(format!("there is no shard `{text}`, only 0 to {last}"))
     })?;
     Ok(vec![ShardId(known)])
 }
 
-fn json(value: &impl serde::Serialize) -> Shown {
+fn json(value: &impl serde::Serialize) -> Page {
     let text = serde_json::to_string(value).expect("documents have names as keys");
     let content_type = JSON;
-    Shown { content_type, text }
+    Page { content_type, text }
 }
 
-fn html(text: String) -> Shown {
+fn html(text: String) -> Page {
     let content_type = HTML;
-    Shown { content_type, text }
+    Page { content_type, text }
 }
 
-fn text(text: String) -> Shown {
+fn text(text: String) -> Page {
     let content_type = TEXT;
-    Shown { content_type, text }
+    Page { content_type, text }
 }

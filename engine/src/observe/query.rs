@@ -1,7 +1,7 @@
 //! Query strings of the diagnostic pages. Each parameter must be known to the page and may occur
 //! once.
 
-use super::Unseen;
+use super::PageError;
 
 /// A parsed query string.
 #[derive(Debug)]
@@ -15,16 +15,16 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// A parameter is not in `known` or occurs twice.
-    pub(super) fn parse(text: &'a str, known: &[&str]) -> Result<Self, Unseen> {
+    pub(super) fn parse(text: &'a str, known: &[&str]) -> Result<Self, PageError> {
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if !known.contains(&name) {
                 let message = format!("`{name}` is not one of {}", known.join(", "));
-                return Err(Unseen::Query(message));
+                return Err(PageError::Query(message));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(Unseen::Query(format!("`{name}` stands twice")));
+                return Err(PageError::Query(format!("`{name}` stands twice")));
             }
             pairs.push((name, value));
         }
@@ -43,12 +43,12 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The value is not a number.
-    pub(super) fn limit(&self, default: usize) -> Result<usize, Unseen> {
+    pub(super) fn limit(&self, default: usize) -> Result<usize, PageError> {
         match self.value("limit") {
             None => Ok(default),
             Some(limit) => limit
                 .parse()
-                .map_err(|_| Unseen::Query(format!("limit is a number, not `{limit}`"))),
+                .map_err(|_| PageError::Query(format!("limit is a number, not `{limit}`"))),
         }
     }
 
@@ -56,14 +56,14 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The value is not one of the choices.
-    pub(super) fn one_of<T: Copy>(&self, name: &str, all: &[(&str, T)]) -> Result<T, Unseen> {
+    pub(super) fn one_of<T: Copy>(&self, name: &str, all: &[(&str, T)]) -> Result<T, PageError> {
         let Some(value) = self.value(name) else {
             return Ok(all[0].1);
         };
         let mut known = all.iter().filter(|(text, _)| *text == value);
         known.next().map(|(_, meaning)| *meaning).ok_or_else(|| {
             let all: Vec<&str> = all.iter().map(|(text, _)| *text).collect();
-            Unseen::Query(format!(
+            PageError::Query(format!(
                 "{name} is one of {}, not `{value}`",
                 all.join(", ")
             ))

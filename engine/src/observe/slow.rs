@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_latency::{SlowDocument, SlowEntry, Stage, VERSION};
 
-use super::{Query, Shown, Unseen, json, shards, text};
+use super::{Page, PageError, Query, json, shards, text};
 use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
@@ -12,7 +12,7 @@ pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 /// Default number of batches listed.
 const DEFAULT_LIMIT: usize = 50;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Shown, Unseen> {
+pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut batches = Vec::new();

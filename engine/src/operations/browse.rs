@@ -66,7 +66,7 @@ pub(crate) enum From {
 
 /// The direction of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     Forward,
     Back,
 }
@@ -74,7 +74,7 @@ pub(crate) enum Way {
 /// A request for records of one partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RecordRange {
-    pub(crate) way: Way,
+    pub(crate) way: Direction,
     pub(crate) from: From,
     /// The oldest timestamp that a backward read returns.
     #[serde(with = "as_text::option")]
@@ -102,7 +102,7 @@ fn read_query<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Query>, 
 
 /// A page of matching records, in read order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Stretch {
+pub(crate) struct RecordPage {
     pub(crate) records: VecDeque<Record>,
     /// The offset where the read started. `floor` is the lowest offset that a backward read can
     /// reach.
@@ -143,7 +143,7 @@ pub(crate) async fn read(
     caller: &Caller<'_>,
     log: LogId,
     wanted: RecordRange,
-) -> Result<Stretch, Refusal> {
+) -> Result<RecordPage, Refusal> {
     names::may_use(shard, caller, Operation::Read, log.topic)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
@@ -248,7 +248,7 @@ struct Reader {
     wanted: RecordRange,
     /// The lowest offset that may be returned.
     floor: Offset,
-    found: Stretch,
+    found: RecordPage,
     /// The response bytes still available for records.
     room: usize,
     stint: Stint,
@@ -267,7 +267,7 @@ impl Reader {
             From::Start => start,
             From::End => end,
             From::Since(time) => first_since(time).await?,
-            From::At(offset) if wanted.way == Way::Back => offset.min(end),
+            From::At(offset) if wanted.way == Direction::Back => offset.min(end),
             From::At(offset) if offset < start || offset > log.accepted_end() => {
                 let error = ReadError::OutOfRange { offset, start, end };
                 return Err(refuse(partition, &error));
@@ -283,25 +283,25 @@ impl Reader {
             wanted,
             room: MAX_SHOWN,
             floor,
-            found: Stretch {
+            found: RecordPage {
                 begun: next,
                 floor,
                 next,
-                ..Stretch::default()
+                ..RecordPage::default()
             },
             stint: Stint::default(),
         })
     }
 
-    async fn run(mut self) -> Result<Stretch, Refusal> {
+    async fn run(mut self) -> Result<RecordPage, Refusal> {
         while !self.found.is_end
             && self.found.records.len() < self.wanted.records
             && self.room > 0
             && self.found.looked_at.bytes < self.wanted.bytes
         {
             match self.wanted.way {
-                Way::Forward => self.step_forward().await?,
-                Way::Back => self.step_back().await?,
+                Direction::Forward => self.step_forward().await?,
+                Direction::Back => self.step_back().await?,
             }
         }
         Ok(self.found)
@@ -356,8 +356,8 @@ impl Reader {
         if records.len() > room {
             let last = Offset(records[room - 1].offset.0);
             self.found.next = match self.wanted.way {
-                Way::Forward => last.plus(1),
-                Way::Back => last,
+                Direction::Forward => last.plus(1),
+                Direction::Back => last,
             };
         }
         self.found.records.extend(records.into_iter().take(room));
@@ -390,7 +390,7 @@ impl Reader {
                     continue;
                 }
                 self.note_time(&header);
-                let look = Look {
+                let look = BatchFilter {
                     partition: self.partition.id().partition.0,
                     range: range.clone(),
                     query: Arc::clone(&self.wanted.query),
@@ -417,8 +417,10 @@ impl Reader {
     fn note_time(&mut self, header: &BatchHeader) {
         let is_first = self.found.reached.is_none();
         self.found.reached = match self.wanted.way {
-            Way::Back if !is_first => self.found.reached,
-            Way::Back if !header.attributes.has_delete_horizon() => Some(header.base_timestamp),
+            Direction::Back if !is_first => self.found.reached,
+            Direction::Back if !header.attributes.has_delete_horizon() => {
+                Some(header.base_timestamp)
+            }
             _ => Some(header.max_timestamp),
         };
     }
@@ -461,14 +463,14 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
 }
 
 /// The filter applied to a batch, on the shard or on a blocking thread.
-struct Look {
+struct BatchFilter {
     partition: u32,
     range: Range<Offset>,
     query: Arc<Query>,
     shown: usize,
 }
 
-impl Look {
+impl BatchFilter {
     /// Returns the matching records and the number of records scanned.
     fn at(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Refusal> {
         let mut scratch = Decompressor::new();

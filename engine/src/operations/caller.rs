@@ -9,12 +9,12 @@ use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 
 use super::rights::Rights;
-use crate::audit::{Audit, Deed, Origin, short};
+use crate::audit::{Audit, ChangeKind, Origin, short};
 
 /// The caller of an operation and how it is connected.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller<'a> {
-    pub(crate) who: Who<'a>,
+    pub(crate) who: CallerIdentity<'a>,
     /// The client id, if the client sent one.
     pub(crate) client_id: Option<&'a str>,
     pub(crate) address: IpAddr,
@@ -29,7 +29,7 @@ pub(crate) struct Caller<'a> {
 
 /// An authenticated identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who<'a> {
+pub(crate) enum CallerIdentity<'a> {
     /// An unauthenticated client.
     Anonymous,
     /// A user who has logged in.
@@ -67,7 +67,7 @@ impl<'a> Caller<'a> {
     /// Returns the caller for operations that the broker itself initiates.
     pub(crate) fn of_broker(broker: BrokerId, audit: &'a Audit) -> Self {
         Self {
-            who: Who::Broker(broker),
+            who: CallerIdentity::Broker(broker),
             client_id: None,
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             protocol: Protocol::Native,
@@ -82,8 +82,8 @@ impl Caller<'_> {
     /// Returns the broker id if the caller has authenticated as a broker of this cluster.
     pub(crate) fn broker(&self) -> Option<BrokerId> {
         match self.who {
-            Who::Broker(broker) => Some(broker),
-            Who::Anonymous | Who::User(_) => None,
+            CallerIdentity::Broker(broker) => Some(broker),
+            CallerIdentity::Anonymous | CallerIdentity::User(_) => None,
         }
     }
 
@@ -95,7 +95,7 @@ impl Caller<'_> {
         what: impl fmt::Display,
     ) {
         let operation = operation.name();
-        let deed = Deed {
+        let deed = ChangeKind {
             told,
             operation,
             resource,
@@ -106,9 +106,9 @@ impl Caller<'_> {
     /// Returns the caller's details for the audit file.
     pub(super) fn origin(&self) -> Origin<'_> {
         let principal = match self.who {
-            Who::Anonymous => ANONYMOUS.into(),
-            Who::User(user) => short(user.as_str()),
-            Who::Broker(broker) => format!("Broker:{broker}").into(),
+            CallerIdentity::Anonymous => ANONYMOUS.into(),
+            CallerIdentity::User(user) => short(user.as_str()),
+            CallerIdentity::Broker(broker) => format!("Broker:{broker}").into(),
         };
         Origin {
             principal: Some(principal),
@@ -122,9 +122,9 @@ impl Caller<'_> {
 impl fmt::Display for Caller<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.who {
-            Who::Anonymous => write!(f, "anonymous")?,
-            Who::User(user) => write!(f, "{}", user.as_str().escape_debug())?,
-            Who::Broker(broker) => write!(f, "broker {broker}")?,
+            CallerIdentity::Anonymous => write!(f, "anonymous")?,
+            CallerIdentity::User(user) => write!(f, "{}", user.as_str().escape_debug())?,
+            CallerIdentity::Broker(broker) => write!(f, "broker {broker}")?,
         }
         if let Some(id) = self.client_id.filter(|id| !id.is_empty()) {
             let short: String = id.chars().take(MAX_NAME_CHARS).collect();
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn a_caller_is_told_in_one_line_whatever_it_calls_itself() {
         let caller = Caller {
-            who: Who::Anonymous,
+            who: CallerIdentity::Anonymous,
             client_id: Some("a\nb"),
             address: "::ffff:10.0.0.1".parse().unwrap(),
             protocol: Protocol::Kafka,

@@ -69,7 +69,7 @@ use millrace_replication::cluster::ClusterRequest;
 
 use crate::shard::Shard;
 
-pub(crate) use caller::{Caller, Protocol, Who};
+pub(crate) use caller::{Caller, CallerIdentity, Protocol};
 pub(crate) use rights::Rights;
 
 /// Whether a change is applied or only validated.

@@ -13,7 +13,7 @@ pub(crate) const KAFKAS_METADATA: &str = "__cluster_metadata";
 
 /// A reference to a topic in a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asked<'a> {
+pub(crate) enum TopicRef<'a> {
     /// By name.
     Name(&'a str),
     /// By id (KIP-516).
@@ -22,7 +22,7 @@ pub(crate) enum Asked<'a> {
 
 /// A topic that exists.
 #[derive(Clone, Debug)]
-pub(crate) struct Named {
+pub(crate) struct ResolvedTopic {
     pub(crate) id: TopicId,
     pub(crate) name: String,
     pub(crate) partitions: u32,
@@ -32,17 +32,17 @@ pub(crate) struct Named {
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
-pub(crate) fn find(shard: &Shard, asked: Asked<'_>) -> Result<Named, Refusal> {
+pub(crate) fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
     let cluster = shard.metadata().cluster();
     let (topic, refusal) = match asked {
-        Asked::Name(name) => (
+        TopicRef::Name(name) => (
             cluster.topic_named(name),
             ErrorCode::UnknownTopicOrPartition,
         ),
-        Asked::Id(id) => (cluster.topic(id), ErrorCode::UnknownTopicId),
+        TopicRef::Id(id) => (cluster.topic(id), ErrorCode::UnknownTopicId),
     };
     match topic {
-        Some(topic) => Ok(Named {
+        Some(topic) => Ok(ResolvedTopic {
             id: topic.id,
             name: topic.name.to_string(),
             partitions: partition_count(topic),
@@ -59,14 +59,14 @@ pub(crate) fn find_for(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
-    asked: Asked<'_>,
-) -> Result<Named, Refusal> {
+    asked: TopicRef<'_>,
+) -> Result<ResolvedTopic, Refusal> {
     let found = find(shard, asked);
     match (&found, asked) {
         (Ok(known), _) => caller.may_with_topic(operation, (known.id, &known.name))?,
-        (Err(_), Asked::Name(name)) => caller.may(operation, Resource::topic(name))?,
+        (Err(_), TopicRef::Name(name)) => caller.may(operation, Resource::topic(name))?,
         // Ids cannot be guessed, so the error reveals nothing.
-        (Err(_), Asked::Id(_)) => {}
+        (Err(_), TopicRef::Id(_)) => {}
     }
     found
 }
@@ -91,7 +91,7 @@ pub(crate) fn may_use(
     }
 }
 
-impl Named {
+impl ResolvedTopic {
     /// Returns the log id of one of its partitions.
     ///
     /// # Errors

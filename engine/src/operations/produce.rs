@@ -71,7 +71,7 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
     let partition = shard.partition(log).await?;
     let checked = partition.check_records(&mut batch, Scrutiny::Header, shard.budget());
     let growth = checked.await.map_err(|refused| refused.refusal)?;
-    let (fate, now) = (Rc::new(Fate::default()), millrace_runtime::now());
+    let (fate, now) = (Rc::new(Completion::default()), millrace_runtime::now());
     partition.append(ProducedBatch {
         sent: Sent::Batch(&batch),
         memory: None,
@@ -99,9 +99,9 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
 
 /// Receives the result of the append.
 #[derive(Default)]
-struct Fate(Signal<Outcome>);
+struct Completion(Signal<Outcome>);
 
-impl Settle for Fate {
+impl Settle for Completion {
     fn settle(&self, _: Place, outcome: Outcome) {
         self.0.raise(outcome);
     }

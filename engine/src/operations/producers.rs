@@ -15,7 +15,7 @@ use crate::partition::Partition;
 use crate::shard::Shard;
 
 /// An idempotent producer of a partition.
-pub(crate) struct Described {
+pub(crate) struct DescribedProducer {
     pub(crate) producer: ActiveProducer,
     /// The largest timestamp of its last batch, or the append time if that batch is deleted or
     /// unreadable.
@@ -31,7 +31,7 @@ pub(crate) async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     questions: Questions<()>,
-) -> Vec<Result<Vec<Described>, Refusal>> {
+) -> Vec<Result<Vec<DescribedProducer>, Refusal>> {
     let questions = allowed(shard, caller, Operation::Read, questions);
     let list = |shard: Rc<Shard>, log, ()| async move {
         let replica = shard.in_sync_replica(log).await?;
@@ -40,10 +40,10 @@ pub(crate) async fn describe(
     ask_owners_unless(shard, questions, list).await
 }
 
-async fn producers_of(replica: Rc<Partition>) -> Vec<Described> {
+async fn producers_of(replica: Rc<Partition>) -> Vec<DescribedProducer> {
     let (mut described, mut stint) = (Vec::new(), Stint::default());
     for producer in replica.log().producers() {
-        described.push(Described {
+        described.push(DescribedProducer {
             last_timestamp: last_timestamp(&replica, &producer).await,
             producer,
         });

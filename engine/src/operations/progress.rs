@@ -35,7 +35,7 @@ const MAX_DEVICE_READS: usize = 128;
 
 /// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct PartitionProgress {
     pub(crate) topic: String,
     pub(crate) partition: u32,
     /// The committed offset (the next to be read), if any.
@@ -51,7 +51,7 @@ pub(crate) struct Place {
 
 /// A group and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reading {
+pub(crate) struct GroupSummary {
     pub(crate) group: String,
     /// Kafka's names for the group's state and type.
     pub(crate) state: String,
@@ -63,14 +63,17 @@ pub(crate) struct Reading {
     /// The number of members. A listing leaves `members` empty.
     pub(crate) size: usize,
     pub(crate) members: Vec<Member>,
-    pub(crate) places: Vec<Place>,
+    pub(crate) places: Vec<PartitionProgress>,
 }
 
 /// Lists the groups that this broker coordinates and the caller may describe.
 ///
 /// # Errors
 /// The coordinators are not loaded yet.
-pub(crate) async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<Reading>, Refusal> {
+pub(crate) async fn all(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+) -> Result<Vec<GroupSummary>, Refusal> {
     let listed = match groups::ask(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(refusal(other)),
@@ -98,7 +101,7 @@ pub(crate) async fn one(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
-) -> Result<Reading, Refusal> {
+) -> Result<GroupSummary, Refusal> {
     let mut reading = look(shard, caller, group).await?;
     find_ends(shard, reading.places.iter_mut()).await;
     Ok(reading)
@@ -170,8 +173,8 @@ fn assigned(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
 }
 
 /// Builds an entry from the listing alone, without details.
-fn by_name(listed: ListedGroup) -> Reading {
-    Reading {
+fn by_name(listed: ListedGroup) -> GroupSummary {
+    GroupSummary {
         group: listed.group,
         state: listed.state.name().to_owned(),
         kind: listed.group_type.name().to_owned(),
@@ -184,7 +187,7 @@ fn by_name(listed: ListedGroup) -> Reading {
     }
 }
 
-fn told(group: DescribedGroup, places: Vec<Place>) -> Reading {
+fn told(group: DescribedGroup, places: Vec<PartitionProgress>) -> GroupSummary {
     let members = group.members.iter().map(|member| Member {
         member: member.member.clone(),
         client_id: member.client.id.clone(),
@@ -192,7 +195,7 @@ fn told(group: DescribedGroup, places: Vec<Place>) -> Reading {
         instance_id: member.instance.clone(),
         partitions: assigned(member).into_iter().collect(),
     });
-    Reading {
+    GroupSummary {
         state: group.state.name().to_owned(),
         kind: group.group_type.name().to_owned(),
         size: group.members.len(),
@@ -206,7 +209,11 @@ fn told(group: DescribedGroup, places: Vec<Place>) -> Reading {
 }
 
 /// Gets a group's description and committed offsets from its coordinator.
-async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Reading, Refusal> {
+async fn look(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    group: &str,
+) -> Result<GroupSummary, Refusal> {
     let describe = Request::Describe {
         group: group.to_owned(),
         only: None,
@@ -235,7 +242,7 @@ async fn look(shard: &Rc<Shard>, caller: &Caller<'_>, group: &str) -> Result<Rea
 }
 
 /// Builds a group's entry, with every partition that has a committed offset or is assigned.
-fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading {
+fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSummary {
     let committed: BTreeMap<(String, u32), Offset> = offsets
         .into_iter()
         .filter_map(|it| {
@@ -249,7 +256,7 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading 
         partitions.map(move |partition| (topic.clone(), partition))
     });
     let places: BTreeSet<(String, u32)> = committed.keys().cloned().chain(read).collect();
-    let places = places.into_iter().map(|place| Place {
+    let places = places.into_iter().map(|place| PartitionProgress {
         committed: committed.get(&place).copied(),
         topic: place.0,
         partition: place.1,
@@ -261,7 +268,10 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Reading 
 }
 
 /// Fills in the end offset and next timestamp of the partitions on this broker. Opens their logs.
-pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item = &'a mut Place>) {
+pub(crate) async fn find_ends<'a>(
+    shard: &Rc<Shard>,
+    places: impl Iterator<Item = &'a mut PartitionProgress>,
+) {
     let (mut asked, mut questions) = (Vec::new(), Vec::new());
     let reads = Arc::new(AtomicUsize::new(0));
     let mut pace = shard.pace();
@@ -290,7 +300,7 @@ pub(crate) async fn find_ends<'a>(shard: &Rc<Shard>, places: impl Iterator<Item 
 }
 
 /// Returns the partition's log id, if the partition still exists.
-pub(crate) fn log_of(shard: &Shard, place: &Place) -> Option<LogId> {
+pub(crate) fn log_of(shard: &Shard, place: &PartitionProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(&place.topic)?;
     (place.partition < partition_count(topic)).then_some(LogId {

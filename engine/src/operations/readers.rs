@@ -28,7 +28,7 @@ pub(crate) enum Isolation {
 
 /// The read options of a consumer that has records pushed to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct ConsumeOptions {
     pub(crate) source: ReadSource,
     pub(crate) isolation: Isolation,
 }

@@ -150,7 +150,7 @@ pub(super) fn allowed<Q>(
 }
 
 /// The settings and limits that apply to a partition's producers.
-pub(crate) struct Takes {
+pub(crate) struct ProduceSettings {
     pub(crate) settings: Rc<TopicSettings>,
     /// Maximum batch size in bytes.
     pub(crate) longest_batch: usize,
@@ -164,16 +164,16 @@ pub(crate) fn admit_producer(
     shard: &Shard,
     caller: &Caller<'_>,
     log: LogId,
-) -> Result<Takes, Refusal> {
+) -> Result<ProduceSettings, Refusal> {
     names::may_use(shard, caller, Operation::Write, log.topic)?;
     let settings = shard.metadata().settings_for_producers(log)?;
-    Ok(Takes {
+    Ok(ProduceSettings {
         longest_batch: longest_batch(shard, &settings),
         settings,
     })
 }
 
-/// Checks a batch of `len` bytes against the partition's limit ([`Takes::longest_batch`]).
+/// Checks a batch of `len` bytes against the partition's limit ([`ProduceSettings::longest_batch`]).
 ///
 /// # Errors
 /// `MESSAGE_TOO_LARGE` if the batch exceeds the limit.

@@ -12,7 +12,7 @@ use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_of};
 
-use super::{Caller, Who};
+use super::{Caller, CallerIdentity};
 use crate::audit::Denied;
 
 /// The ACLs that apply to a caller.
@@ -151,8 +151,10 @@ impl Caller<'_> {
     fn principal(&self) -> &Principal {
         static ANONYMOUS: OnceLock<Principal> = OnceLock::new();
         match self.who {
-            Who::User(user) => user,
-            Who::Anonymous | Who::Broker(_) => ANONYMOUS.get_or_init(Principal::anonymous),
+            CallerIdentity::User(user) => user,
+            CallerIdentity::Anonymous | CallerIdentity::Broker(_) => {
+                ANONYMOUS.get_or_init(Principal::anonymous)
+            }
         }
     }
 }
@@ -170,7 +172,7 @@ mod tests {
     fn without_rules_everything_is_allowed_and_without_a_right_nothing() {
         let audit = Audit::default();
         let open = Caller {
-            who: Who::Anonymous,
+            who: CallerIdentity::Anonymous,
             client_id: None,
             address: "10.0.0.1".parse().expect("an address"),
             protocol: Protocol::Kafka,

@@ -6,7 +6,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 
-use super::names::{self, Asked, KAFKAS_METADATA};
+use super::names::{self, KAFKAS_METADATA, TopicRef};
 use super::{Caller, Intent, change};
 use crate::shard::dynamic::check_deletion;
 use crate::shard::{Shard, default_replication};
@@ -201,13 +201,13 @@ pub(crate) async fn grow(
 pub(crate) async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
-    topic: Asked<'_>,
+    topic: TopicRef<'_>,
 ) -> Result<(String, Option<TopicId>), Refusal> {
     let known = names::find(shard, topic);
     let name = match (&known, topic) {
         (Ok(known), _) => Some(known.name.as_str()),
-        (Err(_), Asked::Name(name)) => Some(name),
-        (Err(_), Asked::Id(_)) => None,
+        (Err(_), TopicRef::Name(name)) => Some(name),
+        (Err(_), TopicRef::Id(_)) => None,
     };
     if let Some(name) = name {
         caller.may_or_with_cluster(Operation::Delete, Resource::topic(name))?;
@@ -216,8 +216,8 @@ pub(crate) async fn delete(
     let (name, id) = match (topic, known) {
         (_, Ok(known)) => (known.name, Some(known.id)),
         // Let the quorum leader decide: this shard may not know a very new topic yet.
-        (Asked::Name(name), Err(_)) => (name.to_owned(), None),
-        (Asked::Id(_), Err(refusal)) => return Err(refusal),
+        (TopicRef::Name(name), Err(_)) => (name.to_owned(), None),
+        (TopicRef::Id(_), Err(refusal)) => return Err(refusal),
     };
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
     change(shard, request, Intent::Make).await?;

@@ -125,8 +125,8 @@ pub(crate) async fn write_markers(
     let is_allowed = caller.broker().is_some() || caller.can(Operation::Alter, Resource::CLUSTER);
     if is_allowed {
         let asker = match caller.broker() {
-            Some(_) => coordinator::Asker::Coordinator,
-            None => coordinator::Asker::Person,
+            Some(_) => coordinator::MarkerOrigin::Coordinator,
+            None => coordinator::MarkerOrigin::Person,
         };
         return coordinator::write_markers(shard, asker, markers).await;
     }

@@ -26,9 +26,9 @@ impl fmt::Display for Step {
 
 /// The source text of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Found<'a>(&'a str);
+pub(super) struct RawValue<'a>(&'a str);
 
-impl<'a> Found<'a> {
+impl<'a> RawValue<'a> {
     pub(super) fn is_number(&self) -> bool {
         self.0.starts_with(|c: char| c == '-' || c.is_ascii_digit())
     }
@@ -47,7 +47,7 @@ impl<'a> Found<'a> {
 }
 
 /// Returns the value at `path`.
-pub(super) fn find<'a>(json: &'a [u8], path: &[Step]) -> Option<Found<'a>> {
+pub(super) fn find<'a>(json: &'a [u8], path: &[Step]) -> Option<RawValue<'a>> {
     let mut walk = Walk { json, at: 0 };
     for step in path {
         match step {
@@ -58,7 +58,9 @@ pub(super) fn find<'a>(json: &'a [u8], path: &[Step]) -> Option<Found<'a>> {
     walk.skip_spaces();
     let begin = walk.at;
     walk.skip_value()?;
-    std::str::from_utf8(&json[begin..walk.at]).ok().map(Found)
+    std::str::from_utf8(&json[begin..walk.at])
+        .ok()
+        .map(RawValue)
 }
 
 struct Walk<'a> {

@@ -28,7 +28,7 @@ use millrace_model::batch::Record;
 
 use decimal::Decimal;
 pub use fuzz::fuzz;
-use json::{Found, Step};
+use json::{RawValue, Step};
 
 /// Maximum length of a query, in bytes.
 pub const MAX_LEN: usize = 4 << 10;
@@ -224,7 +224,7 @@ impl Comparison {
         }
     }
 
-    fn of_json(self, found: Option<&Found<'_>>, text: &str) -> bool {
+    fn of_json(self, found: Option<&RawValue<'_>>, text: &str) -> bool {
         let Some(found) = found else {
             return self == Self::IsNot;
         };

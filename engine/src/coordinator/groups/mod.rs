@@ -32,7 +32,7 @@ use millrace_storage::Guard;
 
 use super::answer::Awaited;
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, News, Replayed};
+use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
 use super::{Coordinators, all_here, code_of};
@@ -131,12 +131,12 @@ impl Machine for GroupMachine {
         self.0.snapshot()
     }
 
-    fn hear(news: News) -> Input {
+    fn hear(news: ShellEvent) -> Input {
         match news {
-            News::Withdrawn(ticket) => Input::Withdrawn(ticket),
-            News::Written(write) => Input::Written(write),
-            News::WriteFailed(write, code) => Input::WriteFailed(write, code),
-            News::Tick => Input::Tick,
+            ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
+            ShellEvent::Written(write) => Input::Written(write),
+            ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
+            ShellEvent::Tick => Input::Tick,
         }
     }
 
@@ -301,7 +301,7 @@ impl<'a> Groups<'a> {
         let hurrying = async move {
             enough.await;
             // The coordinator may have responded already, or be gone.
-            let _ = hurry.try_send(Hurry);
+            let _ = hurry.try_send(ReleaseSignal);
             pending().await
         };
         or(self.ask_with(client, request, Some(hurried)), hurrying).await
@@ -311,7 +311,7 @@ impl<'a> Groups<'a> {
         self,
         client: Client,
         request: Request,
-        hurried: Option<flume::Receiver<Hurry>>,
+        hurried: Option<flume::Receiver<ReleaseSignal>>,
     ) -> Response {
         let answer = match group_of(&request) {
             None => return self.list().await,
@@ -437,7 +437,7 @@ async fn commit_here(
 }
 
 /// A signal to release a held response.
-struct Hurry;
+struct ReleaseSignal;
 
 /// Handles a request on the shard that owns the log.
 async fn answer_here(
@@ -445,7 +445,7 @@ async fn answer_here(
     log: LogId,
     client: Client,
     request: Request,
-    hurried: Option<flume::Receiver<Hurry>>,
+    hurried: Option<flume::Receiver<ReleaseSignal>>,
 ) -> Response {
     let coordinator = match shard
         .coordinators::<GroupMachine>()
@@ -465,7 +465,7 @@ async fn answer_here(
         let told = async { Some((&mut answer).await) };
         let hurry = async {
             match across(hurried.recv_async()).await {
-                Ok(Hurry) => None,
+                Ok(ReleaseSignal) => None,
                 // The requester is gone, so this future is about to be dropped.
                 Err(_) => pending().await,
             }

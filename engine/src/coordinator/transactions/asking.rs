@@ -26,9 +26,9 @@ const PAUSE_FOR_IDS: Duration = Duration::from_millis(5);
 
 /// The kind of client that refers to a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asker {
+enum ClientKind {
     /// A client that only looks up the id, which may not exist.
-    Anybody,
+    Observer,
     /// The producer that owns the id. The topic therefore exists, even if this broker was cut off
     /// before it was created.
     Producer,
@@ -63,8 +63,8 @@ impl<'a> Transactions<'a> {
     pub(crate) async fn ask_here(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
-            (Request::Describe { .. }, Some(id)) => self.log_of(id, Asker::Anybody),
-            (_, Some(id)) => self.log_of(id, Asker::Producer),
+            (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
+            (_, Some(id)) => self.log_of(id, ClientKind::Producer),
             (_, None) => {
                 let message = "it is about no transactional id";
                 Err(Refusal::new(ErrorCode::InvalidRequest, message))
@@ -114,8 +114,8 @@ impl<'a> Transactions<'a> {
         };
         let log = match request {
             TransactionRequest::Begin { .. } => self.begin(id).await,
-            TransactionRequest::Describe { .. } => self.log_of(id, Asker::Anybody),
-            _ => self.log_of(id, Asker::Producer),
+            TransactionRequest::Describe { .. } => self.log_of(id, ClientKind::Observer),
+            _ => self.log_of(id, ClientKind::Producer),
         }?;
         let leader = self.shard.metadata().partition(log)?.leader;
         match leader {
@@ -189,11 +189,11 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the coordinator's log, if the transaction topic exists.
-    fn log_of(self, id: &str, asker: Asker) -> Result<LogId, Refusal> {
+    fn log_of(self, id: &str, asker: ClientKind) -> Result<LogId, Refusal> {
         let topic = TransactionMachine::TOPIC.find(self.shard);
         let unknown = || match asker {
-            Asker::Anybody => refusal_of(ErrorCode::InvalidProducerIdMapping),
-            Asker::Producer => {
+            ClientKind::Observer => refusal_of(ErrorCode::InvalidProducerIdMapping),
+            ClientKind::Producer => {
                 let message = "this broker has not heard of the topic of transactions yet";
                 Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
             }

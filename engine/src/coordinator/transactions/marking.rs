@@ -36,7 +36,7 @@ const MARKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The origin of a request to write markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum MarkerOrigin {
     /// A coordinator, which retries slow markers.
     Coordinator,
     /// An administrator, whose request is sent only once.
@@ -45,16 +45,16 @@ pub(crate) enum Asker {
 
 /// A marker for one partition.
 #[derive(Clone, Copy, Debug)]
-struct Ending {
+struct PendingMarker {
     log: LogId,
     marker: TransactionMarker,
     flow: TransactionFlow,
 }
 
-impl Ending {
+impl PendingMarker {
     /// Returns the marker's key. No other transaction has the same key until this one has ended.
     fn key(&self) -> Key {
-        let Ending { log, marker, .. } = self;
+        let PendingMarker { log, marker, .. } = self;
         let is_committed = marker.result == TransactionResult::Commit;
         let producer = (marker.producer.0, marker.epoch.0);
         (*log, producer, marker.coordinator_epoch.0, is_committed)
@@ -70,11 +70,11 @@ type At = (usize, usize);
 /// ones are durable and committed.
 pub(crate) async fn write_markers(
     shard: &Rc<Shard>,
-    asker: Asker,
+    asker: MarkerOrigin,
     markers: Vec<MarkerToWrite>,
 ) -> Vec<Vec<ErrorCode>> {
     let mut codes: Vec<Vec<ErrorCode>> = Vec::with_capacity(markers.len());
-    let mut of_owner: BTreeMap<ShardId, Vec<(At, Ending)>> = BTreeMap::new();
+    let mut of_owner: BTreeMap<ShardId, Vec<(At, PendingMarker)>> = BTreeMap::new();
     for (at, to_write) in markers.iter().enumerate() {
         let (marker, flow) = marker_of(to_write);
         let mut told = Vec::new();
@@ -82,7 +82,7 @@ pub(crate) async fn write_markers(
             for partition in &topic.partitions {
                 match locate(shard, &topic.topic, *partition) {
                     Some(log) => {
-                        let ending = Ending { log, marker, flow };
+                        let ending = PendingMarker { log, marker, flow };
                         let of_owner = of_owner.entry(shard.owner(log)).or_default();
                         of_owner.push(((at, told.len()), ending));
                         told.push(ErrorCode::NotLeaderOrFollower);
@@ -139,17 +139,21 @@ fn locate(shard: &Shard, topic: &str, partition: u32) -> Option<LogId> {
 
 /// Writes markers to partitions of this shard. A coordinator gets the results of the fast ones
 /// without waiting for slow ones.
-async fn write_here(shard: Rc<Shard>, asker: Asker, endings: Vec<Ending>) -> Vec<ErrorCode> {
-    let begun: Vec<Begun> = endings.iter().map(|ending| begin(&shard, ending)).collect();
-    let is_awaited = |begun: &&Begun| begun.is_new || asker == Asker::Person;
+async fn write_here(
+    shard: Rc<Shard>,
+    asker: MarkerOrigin,
+    endings: Vec<PendingMarker>,
+) -> Vec<ErrorCode> {
+    let begun: Vec<MarkerWrite> = endings.iter().map(|ending| begin(&shard, ending)).collect();
+    let is_awaited = |begun: &&MarkerWrite| begun.is_new || asker == MarkerOrigin::Person;
     let all = async {
-        for Begun { marker, .. } in begun.iter().filter(is_awaited) {
+        for MarkerWrite { marker, .. } in begun.iter().filter(is_awaited) {
             marker.fate.wait().await;
         }
     };
     match asker {
-        Asker::Coordinator => or(all, sleep(MARKERS_TIMEOUT)).await,
-        Asker::Person => all.await,
+        MarkerOrigin::Coordinator => or(all, sleep(MARKERS_TIMEOUT)).await,
+        MarkerOrigin::Person => all.await,
     }
     let fates = begun.iter().map(|begun| begun.marker.fate.raised());
     fates
@@ -158,20 +162,20 @@ async fn write_here(shard: Rc<Shard>, asker: Asker, endings: Vec<Ending>) -> Vec
 }
 
 /// A marker being written for this request or an earlier one.
-struct Begun {
-    marker: Rc<Underway>,
+struct MarkerWrite {
+    marker: Rc<InFlightMarker>,
     is_new: bool,
 }
 
-fn begin(shard: &Rc<Shard>, ending: &Ending) -> Begun {
+fn begin(shard: &Rc<Shard>, ending: &PendingMarker) -> MarkerWrite {
     let all = &shard.coordinators::<TransactionMachine>().shared.underway;
     if let Some(marker) = all.0.borrow().get(&ending.key()) {
-        return Begun {
+        return MarkerWrite {
             marker: Rc::clone(marker),
             is_new: false,
         };
     }
-    let marker = Rc::new_cyclic(|me| Underway {
+    let marker = Rc::new_cyclic(|me| InFlightMarker {
         ending: *ending,
         // In a later epoch it could follow newer records and end the wrong transaction.
         epoch: shard.leader_epoch(ending.log),
@@ -198,16 +202,16 @@ fn begin(shard: &Rc<Shard>, ending: &Ending) -> Begun {
         }
     }
     let is_new = true;
-    Begun { marker, is_new }
+    MarkerWrite { marker, is_new }
 }
 
 /// The markers in flight on a shard. A marker that is resent in the meantime is not written again.
 #[derive(Default)]
-pub(super) struct AllUnderway(RefCell<HashMap<Key, Rc<Underway>>>);
+pub(super) struct InFlightMarkers(RefCell<HashMap<Key, Rc<InFlightMarker>>>);
 
 /// A marker in flight.
-struct Underway {
-    ending: Ending,
+struct InFlightMarker {
+    ending: PendingMarker,
     /// The leader epoch in which it arrived.
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
@@ -215,7 +219,7 @@ struct Underway {
     fate: Signal<ErrorCode>,
 }
 
-impl Underway {
+impl InFlightMarker {
     /// Opens the partition and appends the marker.
     async fn open(&self, shard: &Rc<Shard>) {
         match shard.partition(self.ending.log).await {
@@ -229,7 +233,7 @@ impl Underway {
 
     /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
     async fn tell_groups(&self, shard: &Rc<Shard>) {
-        let Ending { log, marker, flow } = self.ending;
+        let PendingMarker { log, marker, flow } = self.ending;
         self.end(groups::end_transaction(shard, (log, self.epoch), marker, flow).await);
     }
 
@@ -245,7 +249,7 @@ impl Underway {
             receive_nanos: 0,
             whole: now,
             turn: now,
-            teller: me,
+            completion: me,
             place: Place(0),
             acks: match is_planted(Planted::HastyMarker) {
                 true => Acks::Leader,
@@ -267,7 +271,7 @@ impl Underway {
     }
 }
 
-impl Settle for Underway {
+impl Settle for InFlightMarker {
     fn settle(&self, _: Place, outcome: Outcome) {
         let code = ErrorCode::from_i16(outcome.ack.code);
         let shard = self.shard.upgrade().filter(|_| code == ErrorCode::None);

@@ -35,15 +35,15 @@ use millrace_transactions::{
 
 use super::Coordinators;
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, News, Replayed};
+use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
 use crate::metrics::Counter;
 use crate::shard::Shard;
 pub(crate) use asking::{Transactions, refusal_of};
 pub(crate) use joining::{InTransaction, admit};
 use layout::Layout;
-use marking::AllUnderway;
-pub(crate) use marking::{Asker, write_markers};
+use marking::InFlightMarkers;
+pub(crate) use marking::{MarkerOrigin, write_markers};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
@@ -56,7 +56,7 @@ pub(crate) struct TransactionMachine(Machinery);
 #[derive(Default)]
 pub(crate) struct Shared {
     senders: Senders,
-    underway: AllUnderway,
+    underway: InFlightMarkers,
     layout: Layout,
 }
 
@@ -130,12 +130,12 @@ impl Machine for TransactionMachine {
         vec![LogBatch::Records(self.0.snapshot())]
     }
 
-    fn hear(news: News) -> Input {
+    fn hear(news: ShellEvent) -> Input {
         match news {
-            News::Withdrawn(ticket) => Input::Withdrawn(ticket),
-            News::Written(write) => Input::Written(write),
-            News::WriteFailed(write, code) => Input::WriteFailed(write, code),
-            News::Tick => Input::Tick,
+            ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
+            ShellEvent::Written(write) => Input::Written(write),
+            ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
+            ShellEvent::Tick => Input::Tick,
         }
     }
 

@@ -16,7 +16,7 @@ use millrace_runtime::sleep;
 use millrace_transactions::{Input, Marker};
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
-use super::marking::{Asker, write_markers};
+use super::marking::{MarkerOrigin, write_markers};
 use super::{TransactionMachine, wire};
 use crate::coordinator::coordinator::Coordinator;
 use crate::notice::Notice;
@@ -166,7 +166,7 @@ async fn write(
         return Ok(Vec::new());
     }
     if to == shard.broker() {
-        return Ok(write_markers(shard, Asker::Coordinator, markers).await);
+        return Ok(write_markers(shard, MarkerOrigin::Coordinator, markers).await);
     }
     let request = TransactionRequest::WriteMarkers(markers);
     let asked = shard.ask_about_transaction((to, ShardId(0)), request);

@@ -21,8 +21,8 @@ use super::records::next_record;
 use super::{Answer, Request, body, groups, json};
 use crate::clock;
 use crate::operations::Intent;
-use crate::operations::browse::{From, Way};
-use crate::operations::names::Asked;
+use crate::operations::browse::{Direction, From};
+use crate::operations::names::TopicRef;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
 use crate::operations::settings::{Change, Resource, Subject};
@@ -195,7 +195,7 @@ pub(super) async fn delete(request: &Request<'_>, name: &str) -> Answer {
     }
     if intent(request) == Intent::Make {
         let caller = request.caller();
-        topics::delete(request.shard, &caller, Asked::Id(topic.id)).await?;
+        topics::delete(request.shard, &caller, TopicRef::Id(topic.id)).await?;
     }
     Ok(json(&done(request, Some(commands::delete_topic(name)))))
 }
@@ -253,7 +253,11 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
     let cluster_queries = &request.console.cluster_queries;
     let offset = match intent(request) {
         Intent::Rehearse => None,
-        Intent::Make => Some(cluster_queries.produce(&request.caller(), log, &record).await?),
+        Intent::Make => Some(
+            cluster_queries
+                .produce(&request.caller(), log, &record)
+                .await?,
+        ),
     };
     Ok(json(&ProducedRecord {
         done: done(request, command.flatten()),
@@ -342,7 +346,9 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             .collect()
     };
     let found = cluster_queries.find(&caller, everywhere(position)).await;
-    let ends = cluster_queries.find(&caller, everywhere(Position::Latest)).await;
+    let ends = cluster_queries
+        .find(&caller, everywhere(Position::Latest))
+        .await;
     let places = reading.iter().flat_map(|reading| &reading.places);
     let places = places.filter(|place| place.topic == *topic.name);
     let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
@@ -378,7 +384,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             let next = next_record(
                 request,
                 log(row.partition),
-                (Way::Forward, from),
+                (Direction::Forward, from),
                 LISTED_BYTES,
             );
             row.next = next.await.ok().flatten();

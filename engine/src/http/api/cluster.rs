@@ -11,14 +11,14 @@ use millrace_latency::{Counts, TroubleEntry};
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_security::rules::Resource;
-use millrace_wire::Trouble as Ill;
+use millrace_wire::Trouble as PartitionProblem;
 
 use super::{Answer, Request, json};
 use crate::audit::Change;
 use crate::clock;
+use crate::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
 use crate::http::console::Brokers;
-use crate::cluster_queries::{AboutBroker, Question, Unheard};
-use crate::observe::{self, Glance};
+use crate::observe::{self, ClusterSummary};
 use crate::operations;
 use crate::shard::Shard;
 
@@ -151,10 +151,10 @@ fn acknowledged(heard: &Brokers) -> Option<Acknowledged> {
 }
 
 /// Lists the brokers whose data is missing from a response.
-pub(super) fn missing(shard: &Shard, unheard: &[Unheard]) -> Vec<Missing> {
+pub(super) fn missing(shard: &Shard, unheard: &[FailedBroker]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
     let mut all: BTreeMap<BrokerId, Missing> = BTreeMap::new();
-    for Unheard { broker, why, .. } in unheard {
+    for FailedBroker { broker, why, .. } in unheard {
         let endpoint = cluster.broker(*broker);
         let endpoint = endpoint.and_then(|broker| broker.endpoint(QUIC_LISTENER));
         all.entry(*broker).or_insert_with(|| Missing {
@@ -169,12 +169,15 @@ pub(super) fn missing(shard: &Shard, unheard: &[Unheard]) -> Vec<Missing> {
 
 /// `GET changes`: the recent changes on all brokers and the users who made them.
 pub(super) async fn changes(request: &Request<'_>) -> Answer {
-    let (shard, cluster_queries, caller) =
-        (request.shard, &request.console.cluster_queries, request.caller());
+    let (shard, cluster_queries, caller) = (
+        request.shard,
+        &request.console.cluster_queries,
+        request.caller(),
+    );
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let others = cluster_queries.others();
     let (heard, unheard) = cluster_queries
-        .ask_all(&caller, others, &Question::Changes)
+        .ask_all(&caller, others, &ClusterQuery::Changes)
         .await;
     let own = (shard.broker(), shard.audit().lately());
     let told = heard.into_iter().chain([own]);
@@ -210,7 +213,7 @@ fn told_change(broker: BrokerId, change: Change) -> millrace_console::answers::C
 }
 
 /// Returns the cluster's problems, most severe first.
-fn all_troubles(brokers: &[Broker], glance: &Glance, heard: &Brokers) -> Vec<Trouble> {
+fn all_troubles(brokers: &[Broker], glance: &ClusterSummary, heard: &Brokers) -> Vec<Trouble> {
     let gone = brokers.iter().filter(|broker| !broker.answers);
     let gone = gone.map(|broker| Trouble {
         severity: Severity::Warn,
@@ -223,14 +226,21 @@ fn all_troubles(brokers: &[Broker], glance: &Glance, heard: &Brokers) -> Vec<Tro
         broker: Some(broker.id),
         command: Some("millctl cluster describe".to_owned()),
     });
-    let is_warning = |ill: &&observe::IllTopic| ill.trouble == Ill::UnderReplicated;
+    let is_warning =
+        |ill: &&observe::UnhealthyTopic| ill.trouble == PartitionProblem::UnderReplicated;
     let bad = glance.ill.iter().filter(|ill| !is_warning(ill));
     let ill = bad.chain(glance.ill.iter().filter(is_warning));
     let ill = ill.take(MAX_TROUBLES).map(|ill| {
         let (severity, kind) = match ill.trouble {
-            Ill::Leaderless => (Severity::Bad, sentences::Ill::Leaderless),
-            Ill::UnderMinInSync => (Severity::Bad, sentences::Ill::UnderMinInSync),
-            Ill::UnderReplicated => (Severity::Warn, sentences::Ill::UnderReplicated),
+            PartitionProblem::Leaderless => {
+                (Severity::Bad, sentences::PartitionProblem::Leaderless)
+            }
+            PartitionProblem::UnderMinInSync => {
+                (Severity::Bad, sentences::PartitionProblem::UnderMinInSync)
+            }
+            PartitionProblem::UnderReplicated => {
+                (Severity::Warn, sentences::PartitionProblem::UnderReplicated)
+            }
         };
         Trouble {
             severity,

@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
 use millrace_console::sentences::{self, Worst};
-use millrace_console::verdict::{LOOKS, Look, Verdict, judge, speeds};
+use millrace_console::verdict::{LOOKS, Sample, Verdict, judge, speeds};
 use millrace_model::BrokerId;
 use millrace_net::http::Reply;
 use millrace_replication::Refusal;
@@ -20,8 +20,8 @@ use millrace_security::Principal;
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
 use crate::clock;
-use crate::cluster_queries::Unheard;
-use crate::operations::progress::{Place, Reading};
+use crate::cluster_queries::FailedBroker;
+use crate::operations::progress::{GroupSummary, PartitionProgress};
 use crate::shard::pace::{Pace, beside, discard};
 
 /// Maximum age of the cached list of groups.
@@ -42,14 +42,14 @@ type Key = (String, String, u32);
 /// The console's lag samples and cached list of groups.
 #[derive(Default)]
 pub(in crate::http) struct SeenGroups {
-    looks: RefCell<HashMap<Key, VecDeque<Look>>>,
+    looks: RefCell<HashMap<Key, VecDeque<Sample>>>,
     /// The time at which outdated samples were last removed.
     swept_ms: Cell<i64>,
-    all: RefCell<Option<Told>>,
+    all: RefCell<Option<CachedGroups>>,
 }
 
 /// The list of groups, cached for one user.
-struct Told {
+struct CachedGroups {
     whom: Option<Principal>,
     since: Instant,
     groups: Rc<AllGroups>,
@@ -57,8 +57,8 @@ struct Told {
 
 /// The groups of a cluster, and the brokers that did not report theirs.
 pub(super) struct AllGroups {
-    readings: Vec<Reading>,
-    unheard: Vec<Unheard>,
+    readings: Vec<GroupSummary>,
+    unheard: Vec<FailedBroker>,
 }
 
 impl AllGroups {
@@ -73,12 +73,12 @@ impl AllGroups {
 
 impl SeenGroups {
     /// Records a lag sample for a group's partition and returns the recent samples.
-    fn look(&self, group: &str, place: &Place, now: i64) -> Vec<Look> {
+    fn look(&self, group: &str, place: &PartitionProgress, now: i64) -> Vec<Sample> {
         let Some(end) = place.end else {
             return Vec::new();
         };
         let waits = place.committed.is_some_and(|committed| committed < end);
-        let look = Look {
+        let look = Sample {
             at: now,
             committed: place.committed.map(|offset| offset.0),
             end: end.0,
@@ -98,7 +98,7 @@ impl SeenGroups {
         }
         let kept = looks.entry(key).or_default();
         kept.retain(|it| now - it.at < OLDEST_MS);
-        let mut all: Vec<Look> = kept.iter().copied().collect();
+        let mut all: Vec<Sample> = kept.iter().copied().collect();
         if all.last().is_none_or(|last| now - last.at >= APART_MS) {
             kept.push_back(look);
             if kept.len() > LOOKS {
@@ -122,12 +122,16 @@ async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
     {
         return Ok(Rc::clone(&told.groups));
     }
-    let groups = request.console.cluster_queries.groups(&request.caller()).await?;
+    let groups = request
+        .console
+        .cluster_queries
+        .groups(&request.caller())
+        .await?;
     let all = Rc::new(AllGroups {
         readings: groups.0,
         unheard: groups.1,
     });
-    let outdated = seen.all.replace(Some(Told {
+    let outdated = seen.all.replace(Some(CachedGroups {
         whom: user.clone(),
         since: millrace_runtime::now(),
         groups: Rc::clone(&all),
@@ -159,7 +163,7 @@ pub(super) async fn read_by(
     offset: u64,
 ) -> Result<Vec<ReadBy>, Refusal> {
     let all = all(request).await?;
-    let read_by = |reading: &Reading| {
+    let read_by = |reading: &GroupSummary| {
         let mut places = reading.places.iter();
         let place = places.find(|it| it.topic == topic && it.partition == partition)?;
         let committed = place.committed?;
@@ -211,12 +215,12 @@ fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<
     (from, rows.into_iter().skip(from).take(limit).collect())
 }
 
-async fn row(request: &Request<'_>, group: &Reading, now: i64, pace: &mut Pace<'_>) -> Group {
+async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut Pace<'_>) -> Group {
     let look = |place| {
         let looks = request.console.groups.look(&group.group, place, now);
         (!looks.is_empty()).then_some(looks)
     };
-    let looks: Vec<Vec<Look>> = pace.filter_map(&group.places, look).await;
+    let looks: Vec<Vec<Sample>> = pace.filter_map(&group.places, look).await;
     let last = || looks.iter().filter_map(|looks| looks.last());
     let verdicts = looks.iter().map(|looks| judge(looks, group.size > 0));
     Group {
@@ -225,7 +229,7 @@ async fn row(request: &Request<'_>, group: &Reading, now: i64, pace: &mut Pace<'
         kind: group.kind.clone(),
         protocol: group.protocol.clone(),
         members: group.size,
-        lag: last().filter_map(Look::lag).reduce(|sum, lag| sum + lag),
+        lag: last().filter_map(Sample::lag).reduce(|sum, lag| sum + lag),
         behind_ms: last().filter_map(|look| look.behind_ms).max(),
         verdict: verdicts.max().unwrap_or(Verdict::Idle),
     }
@@ -257,8 +261,8 @@ pub(super) async fn one(request: &Request<'_>) -> Answer {
 /// Builds the description of a group from the recent lag samples of its partitions, worst partition
 /// first.
 fn described(
-    group: Reading,
-    looks: Vec<Vec<Look>>,
+    group: GroupSummary,
+    looks: Vec<Vec<Sample>>,
     coordinator: BrokerId,
     missing: Vec<Missing>,
 ) -> OneGroup {
@@ -294,7 +298,7 @@ fn described(
             partition: place.partition,
             committed: place.committed.map(|offset| Long(offset.0)),
             high_watermark: place.end.map(|offset| Long(offset.0)),
-            lag: look.and_then(Look::lag),
+            lag: look.and_then(Sample::lag),
             behind_ms: look.and_then(|look| look.behind_ms),
             verdict: *verdict,
             member: reader.map(|(member, _)| (*member).to_owned()),

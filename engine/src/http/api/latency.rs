@@ -18,10 +18,10 @@ use serde_json::{Map, Value};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
+use crate::cluster_queries::FailedBroker;
 use crate::http::console::Console;
 use crate::join;
-use crate::cluster_queries::Unheard;
-use crate::observe::{self, Unseen};
+use crate::observe::{self, PageError};
 use crate::operations::topics;
 
 /// Time that the first request waits to obtain a second sample to compare with.
@@ -49,7 +49,7 @@ fn check(request: &Request<'_>) -> Result<(), Problem> {
 async fn observed<T: DeserializeOwned>(
     request: &Request<'_>,
     path: &str,
-) -> Result<(BTreeMap<BrokerId, T>, Vec<Unheard>), Problem> {
+) -> Result<(BTreeMap<BrokerId, T>, Vec<FailedBroker>), Problem> {
     let (here, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
     let only: Option<u32> = request.query.number("broker").map_err(Problem::query)?;
     let wanted = |broker: &BrokerId| only.is_none_or(|only| only == broker.0);
@@ -69,7 +69,7 @@ async fn observed<T: DeserializeOwned>(
         let told = told.map_err(|refusal| refusal.message);
         match told.and_then(|text| serde_json::from_str(&text).map_err(|it| it.to_string())) {
             Ok(told) => drop(all.insert(broker, told)),
-            Err(why) => unheard.push(Unheard {
+            Err(why) => unheard.push(FailedBroker {
                 broker,
                 why,
                 is_away: false,
@@ -89,16 +89,16 @@ async fn observed<T: DeserializeOwned>(
     Ok((all, unheard))
 }
 
-fn problem(unseen: Unseen) -> Problem {
+fn problem(unseen: PageError) -> Problem {
     let message = unseen.to_string();
     let (status, code) = match unseen {
-        Unseen::Shard(refusal) => return refusal.into(),
-        Unseen::Query(_) => (StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest),
-        Unseen::Busy(_) => (
+        PageError::Shard(refusal) => return refusal.into(),
+        PageError::Query(_) => (StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest),
+        PageError::Busy(_) => (
             StatusCode::TOO_MANY_REQUESTS,
             ErrorCode::ThrottlingQuotaExceeded,
         ),
-        Unseen::Missing(_) | Unseen::Path(_) => {
+        PageError::Missing(_) | PageError::Path(_) => {
             (StatusCode::NOT_FOUND, ErrorCode::UnknownTopicOrPartition)
         }
     };
@@ -106,7 +106,10 @@ fn problem(unseen: Unseen) -> Problem {
 }
 
 /// Fetches the latency documents of the selected brokers and merges them.
-async fn document(request: &Request<'_>, path: &str) -> Result<(Document, Vec<Unheard>), Problem> {
+async fn document(
+    request: &Request<'_>,
+    path: &str,
+) -> Result<(Document, Vec<FailedBroker>), Problem> {
     let (told, unheard) = observed(request, path).await?;
     Ok((sum(told.into_values()), unheard))
 }
@@ -155,7 +158,7 @@ pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> 
 async fn lately(
     request: &Request<'_>,
     window: Duration,
-) -> Result<(BTreeMap<BrokerId, Document>, Vec<Unheard>), Problem> {
+) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
     let console: &Console = request.console;
     loop {
         let path = "/hist?format=json&per=shard";

@@ -43,7 +43,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::console::Console;
-use super::visitors::Visitor;
+use super::visitors::HttpClient;
 use crate::operations::Caller;
 use crate::shard::Shard;
 pub(super) use groups::SeenGroups;
@@ -65,7 +65,7 @@ type Answer = Result<Reply, Problem>;
 struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
-    visitor: &'a Visitor,
+    visitor: &'a HttpClient,
     asked: &'a Asked,
     query: Query,
 }

@@ -1,7 +1,7 @@
 //! API error responses.
 
 use hyper::StatusCode;
-use millrace_console::answers::{Failed, Problem as Told};
+use millrace_console::answers::{Failed, Problem as ProblemBody};
 use millrace_model::ErrorCode;
 use millrace_net::http::Reply;
 use millrace_replication::Refusal;
@@ -12,7 +12,7 @@ use super::json_with;
 #[derive(Debug)]
 pub(in crate::http) struct Problem {
     status: StatusCode,
-    told: Told,
+    told: ProblemBody,
 }
 
 impl Problem {
@@ -23,7 +23,7 @@ impl Problem {
         ];
         Self {
             status,
-            told: Told {
+            told: ProblemBody {
                 code: code.name(),
                 message: message.into(),
                 hint: hint(code),
@@ -87,7 +87,7 @@ impl Problem {
         self
     }
 
-    pub(super) const fn told(&self) -> &Told {
+    pub(super) const fn told(&self) -> &ProblemBody {
         &self.told
     }
 

@@ -22,7 +22,7 @@ use super::problem::Problem;
 use super::{Answer, Request, json};
 use crate::clock;
 use crate::join;
-use crate::operations::browse::{From, RecordRange, Stretch, Way};
+use crate::operations::browse::{Direction, From, RecordPage, RecordRange};
 use crate::operations::topics;
 
 /// A content type that browsers download instead of rendering.
@@ -51,7 +51,7 @@ const AT_A_TIME: usize = 32;
 const FORWARD: char = 'f';
 
 /// The read state of one partition.
-pub(super) struct Head {
+pub(super) struct PartitionCursor {
     pub(super) log: LogId,
     pub(super) from: From,
     /// Records that have been read but not yet returned.
@@ -67,16 +67,16 @@ pub(super) struct Head {
 }
 
 /// The start positions and direction of a read.
-pub(super) struct Course {
-    way: Way,
+pub(super) struct ReadPlan {
+    way: Direction,
     /// Start offsets by partition. Partitions not listed start at `others`.
     places: Vec<(u32, Offset)>,
     others: Option<From>,
 }
 
-impl Course {
+impl ReadPlan {
     /// Starts all partitions from the same position.
-    pub(super) const fn everywhere(way: Way, from: From) -> Self {
+    pub(super) const fn everywhere(way: Direction, from: From) -> Self {
         Self {
             way,
             places: Vec::new(),
@@ -101,8 +101,8 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
     while told.len() < limit && cost < MAX_TOLD {
         // A partition with nothing buffered may hold the next record, so read it first.
         let unread = heads.iter().position(|head| match course.way {
-            Way::Forward => head.records.is_empty() && !head.is_end,
-            Way::Back => false,
+            Direction::Forward => head.records.is_empty() && !head.is_end,
+            Direction::Back => false,
         });
         let Some(at) = unread.or_else(|| foremost(&heads, course.way)) else {
             break;
@@ -140,8 +140,8 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> Answer {
     }))
 }
 
-impl Head {
-    pub(super) fn take(&mut self, stretch: Stretch) {
+impl PartitionCursor {
+    pub(super) fn take(&mut self, stretch: RecordPage) {
         self.from = From::At(stretch.next);
         self.is_end = stretch.is_end;
         self.is_touched = true;
@@ -157,11 +157,11 @@ impl Head {
     }
 
     /// Returns the offset from which to resume after the records returned so far.
-    fn place(&self, way: Way) -> Option<Offset> {
+    fn place(&self, way: Direction) -> Option<Offset> {
         let next = self.records.front().map(|next| Offset(next.offset.0));
         match (next, way, self.from) {
-            (Some(next), Way::Forward, _) => Some(next),
-            (Some(next), Way::Back, _) => Some(next.plus(1)),
+            (Some(next), Direction::Forward, _) => Some(next),
+            (Some(next), Direction::Back, _) => Some(next.plus(1)),
             (None, _, From::At(offset)) => Some(offset),
             _ => None,
         }
@@ -169,13 +169,13 @@ impl Head {
 }
 
 /// Returns the index of the partition that holds the next record in time order.
-fn foremost(heads: &[Head], way: Way) -> Option<usize> {
+fn foremost(heads: &[PartitionCursor], way: Direction) -> Option<usize> {
     let waiting = heads.iter().enumerate();
     let waiting = waiting.filter(|(_, head)| !head.records.is_empty() || !head.is_end);
-    let time = |head: &Head| head.records.front().map_or(head.latest, |it| it.timestamp);
+    let time = |head: &PartitionCursor| head.records.front().map_or(head.latest, |it| it.timestamp);
     let found = match way {
-        Way::Forward => waiting.min_by_key(|(_, head)| time(head)),
-        Way::Back => waiting.max_by_key(|(_, head)| time(head)),
+        Direction::Forward => waiting.min_by_key(|(_, head)| time(head)),
+        Direction::Back => waiting.max_by_key(|(_, head)| time(head)),
     };
     found.map(|(at, _)| at)
 }
@@ -185,10 +185,10 @@ fn foremost(heads: &[Head], way: Way) -> Option<usize> {
 pub(super) async fn begin(
     request: &Request<'_>,
     topic: &ClusterTopic,
-    course: &Course,
+    course: &ReadPlan,
     only: Option<u32>,
     query: &Query,
-) -> Result<(Vec<Head>, Vec<Ends>, Vec<Missing>), Problem> {
+) -> Result<(Vec<PartitionCursor>, Vec<Ends>, Vec<Missing>), Problem> {
     if let Some(only) = only
         && only as usize >= topic.partitions.len()
     {
@@ -228,7 +228,7 @@ pub(super) async fn begin(
             log_start: Long(known.log_start.0),
             high_watermark: Long(known.high_watermark.0),
         });
-        heads.push(Head {
+        heads.push(PartitionCursor {
             log,
             from: place(&log).expect("others are left out"),
             records: VecDeque::new(),
@@ -247,7 +247,7 @@ pub(super) async fn begin(
         why,
     });
     let mut missing: Vec<Missing> = unheard.collect();
-    if course.way == Way::Forward && heads.len() > SIDE_BY_SIDE {
+    if course.way == Direction::Forward && heads.len() > SIDE_BY_SIDE {
         left += heads.len() - SIDE_BY_SIDE;
         heads.truncate(SIDE_BY_SIDE);
     }
@@ -270,22 +270,22 @@ pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
         .map_err(|fault| Problem::query(format!("letter {}: {}", fault.at + 1, fault.message)))
 }
 
-fn course(request: &Request<'_>) -> Result<Course, Problem> {
+fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
         return going_on(cursor).ok_or_else(|| Problem::query("`cursor` is what `next` was"));
     }
     match request.query.value("from").unwrap_or("newest") {
-        "newest" => Ok(Course::everywhere(Way::Back, From::End)),
-        "oldest" => Ok(Course::everywhere(Way::Forward, From::Start)),
+        "newest" => Ok(ReadPlan::everywhere(Direction::Back, From::End)),
+        "oldest" => Ok(ReadPlan::everywhere(Direction::Forward, From::Start)),
         from => match (from.strip_prefix('@'), from.split_once(':')) {
             (Some(text), _) => {
                 let time = time::parse(text, clock::timestamp().0).map_err(Problem::query)?;
                 let since = From::Since(Timestamp(time));
-                Ok(Course::everywhere(Way::Forward, since))
+                Ok(ReadPlan::everywhere(Direction::Forward, since))
             }
             (None, Some(place)) => match (place.0.parse(), place.1.parse()) {
-                (Ok(partition), Ok(offset)) => Ok(Course {
-                    way: Way::Forward,
+                (Ok(partition), Ok(offset)) => Ok(ReadPlan {
+                    way: Direction::Forward,
                     places: vec![(partition, Offset(offset))],
                     others: None,
                 }),
@@ -303,10 +303,10 @@ fn unknown_place(from: &str) -> Problem {
 }
 
 /// Parses a cursor written by [`cursor`].
-pub(super) fn going_on(text: &str) -> Option<Course> {
+pub(super) fn going_on(text: &str) -> Option<ReadPlan> {
     let (way, text) = match text.strip_prefix(FORWARD) {
-        Some(text) => (Way::Forward, text),
-        None => (Way::Back, text),
+        Some(text) => (Direction::Forward, text),
+        None => (Direction::Back, text),
     };
     let (text, others) = match text.strip_suffix('*') {
         Some(text) => (text.trim_end_matches(','), Some(From::End)),
@@ -319,7 +319,7 @@ pub(super) fn going_on(text: &str) -> Option<Course> {
             let (partition, offset) = place.split_once(':')?;
             Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
         });
-    Some(Course {
+    Some(ReadPlan {
         way,
         places: places.collect::<Option<_>>()?,
         others,
@@ -328,7 +328,7 @@ pub(super) fn going_on(text: &str) -> Option<Course> {
 
 /// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
 /// partitions not started yet. Returns `None` if all records have been returned.
-pub(super) fn cursor(heads: &[Head], way: Way) -> Option<String> {
+pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String> {
     if heads
         .iter()
         .all(|head| head.is_end && head.records.is_empty())
@@ -336,22 +336,22 @@ pub(super) fn cursor(heads: &[Head], way: Way) -> Option<String> {
         return None;
     }
     // With many partitions, list only those that have been read.
-    let is_named = |head: &&Head| heads.len() <= SIDE_BY_SIDE || head.is_touched;
+    let is_named = |head: &&PartitionCursor| heads.len() <= SIDE_BY_SIDE || head.is_touched;
     let places = heads.iter().filter(is_named).filter_map(|head| {
         let place = head.place(way)?;
         let is_told = head.is_end && head.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
-        (!is_told || way == Way::Back).then(|| format!("{}:{place}", head.log.partition))
+        (!is_told || way == Direction::Back).then(|| format!("{}:{place}", head.log.partition))
     });
     let mut places: Vec<String> = places.collect();
-    if way == Way::Back && heads.iter().any(|head| !head.is_touched) {
+    if way == Direction::Back && heads.iter().any(|head| !head.is_touched) {
         places.push("*".to_owned());
     }
     let places = places.join(",");
     Some(match way {
-        Way::Forward => format!("{FORWARD}{places}"),
-        Way::Back => places,
+        Direction::Forward => format!("{FORWARD}{places}"),
+        Direction::Back => places,
     })
 }
 
@@ -388,7 +388,7 @@ fn place(
 pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
-    (way, from): (Way, From),
+    (way, from): (Direction, From),
     shown: usize,
 ) -> Result<Option<Record>, Refusal> {
     let wanted = RecordRange {
@@ -409,7 +409,13 @@ pub(super) async fn next_record(
 pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> Answer {
     let (log, offset) = place(request, name, at)?;
     let _turn = request.console.turn().await?;
-    let found = next_record(request, log, (Way::Forward, From::At(offset)), OPENED_BYTES).await?;
+    let found = next_record(
+        request,
+        log,
+        (Direction::Forward, From::At(offset)),
+        OPENED_BYTES,
+    )
+    .await?;
     let Some(record) = found.filter(|record| record.offset.0 == offset.0) else {
         let message = format!(
             "there is no record at offset {offset} of partition {}",
@@ -417,8 +423,14 @@ pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> 
         );
         return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
     };
-    let previous = next_record(request, log, (Way::Back, From::At(offset)), 0).await?;
-    let next = next_record(request, log, (Way::Forward, From::At(offset.plus(1))), 0).await?;
+    let previous = next_record(request, log, (Direction::Back, From::At(offset)), 0).await?;
+    let next = next_record(
+        request,
+        log,
+        (Direction::Forward, From::At(offset.plus(1))),
+        0,
+    )
+    .await?;
     Ok(json(&OneRecord {
         record,
         previous: previous.map(|it| it.offset),
@@ -452,7 +464,11 @@ pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -
             let told = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             let value = match part.end <= first.len() {
                 true => first.slice(part),
-                false => cluster_queries.value_in(&caller, (log, offset), part).await?,
+                false => {
+                    cluster_queries
+                        .value_in(&caller, (log, offset), part)
+                        .await?
+                }
             };
             Reply::new(StatusCode::PARTIAL_CONTENT, OCTETS, value).with("content-range", told)
         }
@@ -543,9 +559,9 @@ mod tests {
     fn a_place_to_go_on_from_is_read_back() {
         let course = going_on("3:91204117,0:17,*").unwrap();
         assert_eq!(course.places, [(3, Offset(91_204_117)), (0, Offset(17))]);
-        assert!(course.way == Way::Back && course.others == Some(From::End));
+        assert!(course.way == Direction::Back && course.others == Some(From::End));
         let course = going_on("f0:17").unwrap();
-        assert!(course.way == Way::Forward && course.others.is_none());
+        assert!(course.way == Direction::Forward && course.others.is_none());
         for wrong in ["3", "a:1", "1:b", "f1:2;"] {
             assert!(going_on(wrong).is_none(), "{wrong}");
         }

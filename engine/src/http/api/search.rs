@@ -29,13 +29,13 @@ use millrace_runtime::sleep;
 use serde::Serialize;
 
 use super::problem::Problem;
-use super::records::{Course, Head, begin, cursor, going_on, query};
+use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query};
 use super::{Answer, Request};
 use crate::budget::Permit;
 use crate::clock;
 use crate::http::console::Console;
-use crate::http::visitors::Visitor;
-use crate::operations::browse::{From, RecordRange, Way};
+use crate::http::visitors::HttpClient;
+use crate::operations::browse::{Direction, From, RecordRange};
 use crate::operations::topics;
 
 /// Maximum number of matches per search.
@@ -65,8 +65,8 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 /// State common to `search` and `follow`.
 struct Watch {
     console: Rc<Console>,
-    visitor: Visitor,
-    heads: Vec<Head>,
+    visitor: HttpClient,
+    heads: Vec<PartitionCursor>,
     query: Arc<Query>,
     missing: Vec<Missing>,
     told: Instant,
@@ -120,7 +120,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
         Some(cursor) => {
             going_on(cursor).ok_or_else(|| Problem::query("`cursor` is what a search gave"))?
         }
-        None => Course::everywhere(Way::Back, From::End),
+        None => ReadPlan::everywhere(Direction::Back, From::End),
     };
     let search = Search {
         watch: watch(request, name, &course).await?,
@@ -138,7 +138,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
     Ok(Reply::streamed("text/event-stream", events))
 }
 
-async fn watch(request: &Request<'_>, name: &str, course: &Course) -> Result<Watch, Problem> {
+async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<Watch, Problem> {
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     let only = request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
@@ -193,7 +193,7 @@ impl Search {
         let hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
         let watch = &mut self.watch;
         let wanted = RecordRange {
-            way: Way::Back,
+            way: Direction::Back,
             from: watch.heads[at].from,
             since: self.since,
             query: Arc::clone(&watch.query),
@@ -204,7 +204,10 @@ impl Search {
         let shard = &watch.console.shard;
         let caller = watch.visitor.caller(shard);
         let cluster_queries = &watch.console.cluster_queries;
-        let mut stretch = match cluster_queries.read(&caller, watch.heads[at].log, wanted).await {
+        let mut stretch = match cluster_queries
+            .read(&caller, watch.heads[at].log, wanted)
+            .await
+        {
             Ok(stretch) => stretch,
             Err(refusal) => {
                 self.events
@@ -244,7 +247,7 @@ impl Search {
         self.progress.back_to_ms = open.map(|head| head.latest).max();
         let parts: f64 = heads.iter().map(|head| head.part).sum();
         self.progress.part = parts / heads.len().max(1) as f64;
-        let cursor = cursor(heads, Way::Back);
+        let cursor = cursor(heads, Direction::Back);
         let progress = event("progress", cursor.as_deref(), &self.progress);
         self.events.push_back(progress);
     }
@@ -254,7 +257,7 @@ impl Search {
         self.is_over = true;
         let end = SearchEnd {
             why,
-            cursor: cursor(&self.watch.heads, Way::Back).filter(|_| why != "all"),
+            cursor: cursor(&self.watch.heads, Direction::Back).filter(|_| why != "all"),
             records: self.progress.records,
             missing: std::mem::take(&mut self.watch.missing),
         };
@@ -268,7 +271,7 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> Answer {
         Some(cursor) => {
             going_on(cursor).ok_or_else(|| Problem::query("`Last-Event-ID` is none of ours"))?
         }
-        None => Course::everywhere(Way::Forward, From::End),
+        None => ReadPlan::everywhere(Direction::Forward, From::End),
     };
     let follow = Follow {
         watch: watch(request, name, &course).await?,
@@ -304,7 +307,7 @@ impl Follow {
                 continue;
             }
             self.watch.told = millrace_runtime::now();
-            let place = cursor(&self.watch.heads, Way::Forward);
+            let place = cursor(&self.watch.heads, Direction::Forward);
             events.push(event("progress", place.as_deref(), &self.told));
             return events.concat().into();
         }
@@ -321,7 +324,7 @@ impl Follow {
         let caller = watch.visitor.caller(&watch.console.shard);
         for head in &mut watch.heads {
             let wanted = RecordRange {
-                way: Way::Forward,
+                way: Direction::Forward,
                 from: head.from,
                 since: None,
                 query: Arc::clone(&watch.query),
@@ -333,7 +336,10 @@ impl Follow {
             self.told.records += stretch.next.0.saturating_sub(stretch.begun.0);
             if !stretch.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
-                let end = cluster_queries.ends(&caller, head.log).await?.high_watermark;
+                let end = cluster_queries
+                    .ends(&caller, head.log)
+                    .await?
+                    .high_watermark;
                 self.told.records += end.0.saturating_sub(stretch.next.0);
                 head.from = From::At(end);
             } else {

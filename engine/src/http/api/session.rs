@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::problem::Problem;
 use super::{Answer, Request, body, json};
 use crate::http::console::Console;
-use crate::http::visitors::{self, Stranger, Visitor};
+use crate::http::visitors::{self, AuthFailure, HttpClient};
 use crate::shard::Shard;
 
 /// The mechanism name logged for console logins.
@@ -29,10 +29,10 @@ struct Login {
 }
 
 /// Identifies the client of a request.
-pub(super) async fn visitor(console: &Console, asked: &Asked) -> Result<Visitor, Problem> {
+pub(super) async fn visitor(console: &Console, asked: &Asked) -> Result<HttpClient, Problem> {
     let shard = &console.shard;
     let Some(address) = asked.from else {
-        return Err(stranger(Stranger::Refused("the connection has ended")));
+        return Err(stranger(AuthFailure::Refused("the connection has ended")));
     };
     let user = match &asked.authorization {
         Some(authorization) => {
@@ -41,18 +41,18 @@ pub(super) async fn visitor(console: &Console, asked: &Asked) -> Result<Visitor,
         }
         None => token(shard, asked).and_then(|token| console.sessions.user(shard, token)),
     };
-    let ended = || stranger(Stranger::Refused("the connection has ended"));
-    Visitor::of(shard, asked, user).ok_or_else(ended)
+    let ended = || stranger(AuthFailure::Refused("the connection has ended"));
+    HttpClient::of(shard, asked, user).ok_or_else(ended)
 }
 
-fn stranger(stranger: Stranger) -> Problem {
+fn stranger(stranger: AuthFailure) -> Problem {
     match stranger {
-        Stranger::Refused(why) => Problem::new(
+        AuthFailure::Refused(why) => Problem::new(
             StatusCode::UNAUTHORIZED,
             ErrorCode::SaslAuthenticationFailed,
             why,
         ),
-        Stranger::Unjudged => {
+        AuthFailure::Unjudged => {
             let message = "the password cannot be checked now";
             let code = ErrorCode::SaslAuthenticationFailed;
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
@@ -64,7 +64,7 @@ fn stranger(stranger: Stranger) -> Problem {
 pub(super) fn check_login(request: &Request<'_>) -> Result<(), Problem> {
     let visitor = request.visitor;
     match visitor.rules.is_some() && visitor.user.is_none() {
-        true => Err(stranger(Stranger::Refused("log in first"))),
+        true => Err(stranger(AuthFailure::Refused("log in first"))),
         false => Ok(()),
     }
 }
@@ -80,7 +80,7 @@ pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
     }
 }
 
-fn why_not(visitor: &Visitor) -> Option<&'static str> {
+fn why_not(visitor: &HttpClient) -> Option<&'static str> {
     match (&visitor.user, &visitor.rules) {
         (Some(_), _) => None,
         (None, Some(_)) => Some("who changes something has to log in"),
@@ -96,7 +96,7 @@ pub(super) fn told(request: &Request<'_>) -> Reply {
     json(&session(request.shard, request.visitor))
 }
 
-fn session(shard: &Shard, visitor: &Visitor) -> Session {
+fn session(shard: &Shard, visitor: &HttpClient) -> Session {
     let why_not = why_not(visitor);
     let user = visitor.user.as_ref().map(|user| {
         let user = user.as_str();
@@ -129,7 +129,7 @@ pub(super) async fn begin(request: &Request<'_>) -> Answer {
     let user = match visitors::log_in(shard, address, by, MECHANISM).await {
         Ok(user) => user,
         Err(why) => {
-            if matches!(why, Stranger::Refused(_)) {
+            if matches!(why, AuthFailure::Refused(_)) {
                 console.sessions.was_wrong(address);
             }
             return Err(stranger(why));
@@ -140,7 +140,7 @@ pub(super) async fn begin(request: &Request<'_>) -> Answer {
         let code = ErrorCode::UnknownServerError;
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, error.to_string())
     })?;
-    let visitor = Visitor::of(shard, request.asked, Some(user));
+    let visitor = HttpClient::of(shard, request.asked, Some(user));
     let visitor = visitor.ok_or_else(|| Problem::query("the connection has ended"))?;
     let cookie = cookie(request, &token);
     Ok(json(&session(shard, &visitor)).with("set-cookie", cookie))
@@ -151,14 +151,14 @@ pub(super) fn end(request: &Request<'_>) -> Reply {
     if let Some(token) = token(request.shard, request.asked) {
         request.console.sessions.end(token);
     }
-    let nobody = Visitor {
+    let anonymous = HttpClient {
         user: None,
         address: request.visitor.address,
         rules: request.visitor.rules.clone(),
         is_near: request.visitor.is_near,
     };
     let cookie = format!("{}; Max-Age=0", cookie(request, ""));
-    json(&session(request.shard, &nobody)).with("set-cookie", cookie)
+    json(&session(request.shard, &anonymous)).with("set-cookie", cookie)
 }
 
 /// Returns the cookie name. It identifies this broker because browsers send cookies to every port

@@ -47,7 +47,9 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
         .collect();
     let _turn = request.console.turn().await?;
     let cluster_queries = &request.console.cluster_queries;
-    let (all, unheard) = cluster_queries.timeline(&request.caller(), logs, &times).await;
+    let (all, unheard) = cluster_queries
+        .timeline(&request.caller(), logs, &times)
+        .await;
     let mut records = vec![0; bars];
     for offsets in all {
         for (bar, pair) in records.iter_mut().zip(offsets.windows(2)) {

@@ -11,8 +11,8 @@ use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, groups, json};
+use crate::cluster_queries::FailedBroker;
 use crate::http::console::TopicRates;
-use crate::cluster_queries::Unheard;
 use crate::observe::count_partition;
 use crate::operations::figures;
 use crate::operations::listing::{self, TopicFilter};
@@ -182,7 +182,7 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> Answer {
     let (figures, unheard) = cluster_queries.figures(&request.caller(), logs).await?;
     let cluster = shard.metadata().cluster();
     let least = cluster.min_in_sync(&topic);
-    let row = |(log, partition): &(LogId, &Known)| {
+    let row = |(log, partition): &(LogId, &PartitionState)| {
         let trouble = count_partition(partition, least, &mut PartitionCounts::default());
         let figures = figures.get(log);
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|it| it.0).collect();
@@ -217,13 +217,13 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> Answer {
 }
 
 /// A partition's state in the metadata.
-type Known = millrace_replication::cluster::Partition;
+type PartitionState = millrace_replication::cluster::Partition;
 
 /// Returns the brokers that did not respond and lead partitions of these topics.
 fn unheard<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a ClusterTopic>,
-    unheard: &[Unheard],
+    unheard: &[FailedBroker],
 ) -> Vec<Missing> {
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(|it| &**it));
     led_by(shard, partitions, unheard)
@@ -232,8 +232,8 @@ fn unheard<'a>(
 /// Returns the brokers that did not respond and lead any of these partitions.
 fn led_by<'a>(
     shard: &Shard,
-    partitions: impl Iterator<Item = &'a Known>,
-    unheard: &[Unheard],
+    partitions: impl Iterator<Item = &'a PartitionState>,
+    unheard: &[FailedBroker],
 ) -> Vec<Missing> {
     if unheard.is_empty() {
         return Vec::new();

@@ -8,7 +8,7 @@ use millrace_replication::Refusal;
 
 use super::aborted::without_aborted;
 use super::{Source, check_offset, read};
-use crate::operations::readers::{Isolation, ReadSource, Reading};
+use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
 use crate::pages::{Run, count_out};
 use crate::partition::{Partition, end_unknown};
@@ -31,7 +31,7 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     partition: &Partition,
     from: Position,
-    reads: Reading,
+    reads: ConsumeOptions,
 ) -> Result<Opened, Refusal> {
     let start = match (reads.source, from) {
         (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
@@ -77,7 +77,7 @@ async fn find_start(
 pub(crate) struct Cursor<'a> {
     shard: &'a Shard,
     partition: &'a Rc<Partition>,
-    reads: Reading,
+    reads: ConsumeOptions,
     start: Offset,
     position: Offset,
     /// The leader epoch in which the cursor was created.
@@ -91,7 +91,7 @@ impl<'a> Cursor<'a> {
         shard: &'a Shard,
         partition: &'a Rc<Partition>,
         start: Offset,
-        reads: Reading,
+        reads: ConsumeOptions,
     ) -> Self {
         Self {
             shard,
