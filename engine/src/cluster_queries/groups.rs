@@ -7,6 +7,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 
 use super::{ClusterQueries, ClusterQuery, FailedBroker};
+use crate::coordinator::groups::Groups;
 use crate::operations::Caller;
 use crate::operations::progress::{self, GroupSummary, PartitionProgress};
 
@@ -102,7 +103,7 @@ impl ClusterQueries {
             let message = format!("there is no group `{}`", group.escape_debug());
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         }
-        self.shard.groups().coordinator_of(group).await
+        Groups::of(&self.shard).coordinator_of(group).await
     }
 
     /// Returns the other brokers that coordinate groups.

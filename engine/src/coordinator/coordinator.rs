@@ -19,6 +19,7 @@ use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_runtime::collections::HashMap;
 use millrace_storage::Guard;
 
+use super::ShardCoordinators;
 use super::answer::{Answer, Awaited, answer};
 use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};

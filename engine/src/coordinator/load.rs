@@ -11,6 +11,7 @@ use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
 
+use super::ShardCoordinators;
 use super::checkpoint::{Checkpoints, least_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;

@@ -145,8 +145,13 @@ impl<M: Machine> Service for Coordinators<M> {
     }
 }
 
-impl Shard {
+/// Gives access to a shard's coordinators.
+trait ShardCoordinators {
     /// Returns this shard's coordinators of one kind.
+    fn coordinators<M: Machine>(&self) -> &Coordinators<M>;
+}
+
+impl ShardCoordinators for Shard {
     fn coordinators<M: Machine>(&self) -> &Coordinators<M> {
         self.service()
     }

@@ -19,7 +19,7 @@ use millrace_security::{Principal, Secret};
 use super::assets::CONSOLE;
 use crate::audit::Attempt;
 use crate::config::Security;
-use crate::operations::logins::{self, NoLogin};
+use crate::operations::logins::{self, Logins, NoLogin};
 use crate::operations::{Caller, CallerIdentity, Protocol, Rights};
 use crate::shard::Shard;
 
@@ -152,7 +152,8 @@ pub(super) async fn log_in(
         protocol: Protocol::Http.name(),
         mechanism,
     };
-    match shard.logins().log_in(shard, name, password).await {
+    let logins = shard.service::<Logins>();
+    match logins.log_in(shard, name, password).await {
         Ok(user) => {
             shard.audit().logged_in(attempt);
             Ok(user)

@@ -89,13 +89,6 @@ impl Service for NativeConnections {
     }
 }
 
-impl Shard {
-    /// The native connections that this shard serves.
-    pub(super) fn native(&self) -> &NativeConnections {
-        self.service()
-    }
-}
-
 impl NativeConnections {
     /// Registers a connection. It stays registered while the returned handle is alive.
     pub(super) fn add(

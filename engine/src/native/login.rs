@@ -17,7 +17,8 @@ use millrace_security::sasl::{BoundLogin, LoginFailure, Mechanism};
 use millrace_wire::{LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Response};
 
 use crate::audit::Attempt;
-use crate::operations::{Protocol, logins};
+use crate::operations::Protocol;
+use crate::operations::logins::{self, Logins};
 use crate::shard::Shard;
 
 /// The login state of a connection.
@@ -128,7 +129,7 @@ impl Login {
         let mut key = [0; LOGIN_KEY_LEN];
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
-        let begun = shard.logins().begin_bound(shard, message, &key);
+        let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
         let begun = begun.map_err(|error| {
             tracing::error!(%error, "a login cannot be judged");
             Refusal::new(ErrorCode::UnknownServerError, "the login cannot be judged")

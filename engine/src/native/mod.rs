@@ -74,7 +74,9 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     if proven.is_some() {
         windows::widen_for_peer(&connection);
     }
-    let known = shard.native().add(&connection, proven);
+    let known = shard
+        .service::<NativeConnections>()
+        .add(&connection, proven);
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {
             turn_away(send, recv, ErrorCode::NotLeaderOrFollower);

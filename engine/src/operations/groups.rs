@@ -8,6 +8,7 @@ use millrace_security::rules::Resource;
 
 use super::Caller;
 use super::group_rights::{Withheld, judge, refused};
+use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
 use crate::shard::Shard;
 
@@ -25,7 +26,7 @@ pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Req
         Request::Delete { group } => Some(group.clone()),
         _ => None,
     };
-    let response = shard.groups().ask(client(caller), request).await;
+    let response = Groups::of(shard).ask(client(caller), request).await;
     if let (Some(group), Response::Done) = (deleted, &response) {
         let deed = ("a group is deleted", Operation::Delete, "group");
         caller.has(deed, group.escape_debug());
@@ -72,7 +73,7 @@ pub(crate) async fn ask_until(
     if let Err(refusal) = judge(caller, &mut request) {
         return refused(refusal);
     }
-    let groups = shard.groups();
+    let groups = Groups::of(shard);
     groups.ask_until(client(caller), request, enough).await
 }
 
@@ -98,7 +99,7 @@ pub(crate) async fn commit_in_transaction(
     let Request::CommitInTransaction(commit) = request else {
         unreachable!("it is judged, not exchanged");
     };
-    let groups = shard.groups();
+    let groups = Groups::of(shard);
     let committed = groups.commit_in_transaction(client(caller), transaction, commit);
     withheld.told_in(caller, committed.await)
 }

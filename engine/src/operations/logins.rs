@@ -74,13 +74,6 @@ impl Default for Logins {
 
 impl Service for Logins {}
 
-impl Shard {
-    /// Returns the authentication state shared by all protocols.
-    pub(crate) fn logins(&self) -> &Logins {
-        self.service()
-    }
-}
-
 impl Logins {
     /// Runs `judge` with verifiers for the current users.
     ///

@@ -10,7 +10,7 @@ use millrace_transactions::{ListFilter, ListedTransaction, Request, Response};
 use millrace_wire::{MarkerToWrite, TransactionRequest, TransactionResponse};
 
 use super::Caller;
-use crate::coordinator::transactions as coordinator;
+use crate::coordinator::transactions::{self as coordinator, Transactions};
 use crate::shard::Shard;
 use crate::shard::pace::beside;
 
@@ -24,7 +24,7 @@ pub(crate) async fn coordinator_of(
     id: &str,
 ) -> Result<BrokerId, Refusal> {
     caller.may(Operation::Describe, Resource::transactional_id(id))?;
-    shard.transactions().coordinator_of(id).await
+    Transactions::of(shard).coordinator_of(id).await
 }
 
 /// Sends a request to its coordinator, which must be on this broker.
@@ -35,7 +35,7 @@ pub(crate) async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Re
     };
     let id = request.transactional_id().map(Resource::transactional_id);
     match id.map_or(Ok(()), |id| caller.may(operation, id)) {
-        Ok(()) => shard.transactions().ask_here(request).await,
+        Ok(()) => Transactions::of(shard).ask_here(request).await,
         Err(refusal) => Response::Failed(refusal.code),
     }
 }
@@ -60,7 +60,7 @@ pub(crate) async fn ask(
     if let Some((operation, id)) = needed {
         caller.may(operation, Resource::transactional_id(id))?;
     }
-    shard.transactions().ask(request).await
+    Transactions::of(shard).ask(request).await
 }
 
 /// Lists the transactions that this broker coordinates and the caller may describe.
@@ -72,7 +72,7 @@ pub(crate) async fn list(
     caller: &Caller<'_>,
     filter: &ListFilter,
 ) -> Result<Vec<ListedTransaction>, Refusal> {
-    let listed = shard.transactions().list(filter).await?;
+    let listed = Transactions::of(shard).list(filter).await?;
     let known = |transaction| may_know(caller, &transaction).then_some(transaction);
     Ok(shard.pace().filter_map(listed, known).await)
 }
@@ -91,7 +91,7 @@ pub(crate) async fn page(
     let (mut after, mut pace) = (after.to_owned(), shard.pace());
     loop {
         let filter = ListFilter::page(&after, limit);
-        let mut listed = shard.transactions().list(&filter).await?;
+        let mut listed = Transactions::of(shard).list(&filter).await?;
         let mut listed = beside(listed.len(), move || {
             listed.sort_by(|one, other| one.transactional_id.cmp(&other.transactional_id));
             listed.truncate(limit);

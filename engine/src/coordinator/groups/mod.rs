@@ -35,7 +35,7 @@ use super::coordinator::Coordinator;
 use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
-use super::{Coordinators, all_here, code_of};
+use super::{Coordinators, ShardCoordinators, all_here, code_of};
 use crate::metrics::Counter;
 use crate::partition::PartitionLog;
 use crate::shard::Shard;
@@ -266,13 +266,6 @@ pub(super) async fn end_transaction(
     }
 }
 
-impl Shard {
-    /// Returns a handle to the consumer groups on all shards.
-    pub(crate) fn groups(self: &Rc<Self>) -> Groups<'_> {
-        Groups::of(self)
-    }
-}
-
 /// Routes group requests from one shard to the owning shard.
 #[derive(Clone, Copy)]
 pub(crate) struct Groups<'a> {
@@ -280,7 +273,8 @@ pub(crate) struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    fn of(shard: &'a Rc<Shard>) -> Self {
+    /// Returns a handle to the consumer groups on all shards.
+    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 

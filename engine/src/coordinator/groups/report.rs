@@ -13,6 +13,7 @@ use millrace_model::{LogId, Offset, PartitionId, ShardId};
 use millrace_replication::Refusal;
 
 use super::{GroupMachine, ask};
+use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
 use crate::metrics::{GroupProgress, GroupsInState, GroupsReport};
 use crate::shard::{Shard, partition_count};

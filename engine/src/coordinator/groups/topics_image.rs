@@ -21,7 +21,7 @@ use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use millrace_runtime::{sleep, yield_to_all};
 
 use super::GroupMachine;
-use crate::coordinator::{Coordinator, Coordinators};
+use crate::coordinator::{Coordinator, Coordinators, ShardCoordinators};
 use crate::shard::Shard;
 
 /// The interval between images while topics keep changing. Groups learn of a new partition at most

@@ -13,7 +13,7 @@ use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::{TransactionMachine, wire};
 use crate::coordinator::machine::Machine;
-use crate::coordinator::{all_here, code_of};
+use crate::coordinator::{ShardCoordinators, all_here, code_of};
 use crate::shard::Shard;
 
 /// Timeout for a coordinator on another broker. A request that waits there for a transaction to end
@@ -41,7 +41,8 @@ pub(crate) struct Transactions<'a> {
 }
 
 impl<'a> Transactions<'a> {
-    pub(super) fn of(shard: &'a Rc<Shard>) -> Self {
+    /// Returns a handle to the transaction coordinators on all shards and brokers.
+    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 

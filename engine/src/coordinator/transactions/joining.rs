@@ -8,7 +8,7 @@ use millrace_model::{ErrorCode, ProducerStamp, TransactionFlow};
 use millrace_storage::{Guard, Verification};
 use millrace_wire::{ProducerIdentity, TopicPartitions, TransactionRequest};
 
-use super::layout;
+use super::{Transactions, layout};
 use crate::clock;
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -54,7 +54,7 @@ pub(crate) async fn admit(
         },
         joins: transaction.flow == TransactionFlow::Tv2,
     };
-    match shard.transactions().ask(request).await {
+    match Transactions::of(shard).ask(request).await {
         // The guard is invalid if the log has followed another leader in the meantime, which is not
         // the producer's fault.
         Ok(_) if partition.leader_epoch() != epoch => Err(ErrorCode::NotLeaderOrFollower),

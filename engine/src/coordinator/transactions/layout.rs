@@ -8,6 +8,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 
 use super::TransactionMachine;
+use crate::coordinator::ShardCoordinators;
 use crate::data_dir::admit_transactions;
 use crate::shard::Shard;
 

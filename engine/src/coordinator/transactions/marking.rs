@@ -22,7 +22,7 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_wire::MarkerToWrite;
 
 use super::TransactionMachine;
-use crate::coordinator::groups;
+use crate::coordinator::{ShardCoordinators, groups};
 use crate::join::Together;
 use crate::lane::{Outcome, Place, Settle};
 use crate::notice::Signal;

@@ -33,10 +33,10 @@ use millrace_transactions::{
     TransactionSettings, TransactionVersion,
 };
 
-use super::Coordinators;
 use super::coordinator::Coordinator;
 use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
+use super::{Coordinators, ShardCoordinators};
 use crate::metrics::Counter;
 use crate::shard::Shard;
 pub(crate) use asking::{Transactions, refusal_of};
@@ -226,13 +226,6 @@ impl Machine for TransactionMachine {
         for coordinator in coordinators.all_loaded() {
             coordinator.machine(|machine| machine.0.configure(settings(shard)));
         }
-    }
-}
-
-impl Shard {
-    /// Returns a handle to the transaction coordinators on all shards and brokers.
-    pub(crate) fn transactions(self: &Rc<Self>) -> Transactions<'_> {
-        Transactions::of(self)
     }
 }
 

@@ -18,6 +18,7 @@ use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::marking::{MarkerOrigin, write_markers};
 use super::{TransactionMachine, wire};
+use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
 use crate::notice::Notice;
 use crate::peers::strange;
