@@ -190,12 +190,13 @@ pub(crate) async fn set_feature_level(
 /// Sets Kafka's `transaction.version` feature. It can be raised and lowered.
 ///
 /// # Errors
-/// A broker of the cluster does not support transactions.
+/// The caller may not alter the cluster, or a broker does not support transactions.
 pub(crate) async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u8,
 ) -> Result<(), Refusal> {
+    caller.may(Operation::Alter, Resource::CLUSTER)?;
     let now = shard.metadata().cluster().feature_level();
     let level_of_cluster = now.max(TRANSACTIONS);
     if now < level_of_cluster {
