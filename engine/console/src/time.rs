@@ -1,5 +1,7 @@
 //! Parses times: milliseconds since the Unix epoch, RFC 3339, or a duration before now.
 
+use time::{Date, Month, OffsetDateTime};
+
 /// Units of relative times, in milliseconds.
 const UNITS: [(&str, i64); 5] = [
     ("ms", 1),
@@ -57,7 +59,7 @@ fn date(text: &str) -> Option<i64> {
             if sign == "-" { -minutes } else { minutes }
         }
     };
-    let seconds = ((days(year, month, day) * 24 + hours) * 60 + minutes - offset) * 60 + seconds;
+    let seconds = ((days(year, month, day)? * 24 + hours) * 60 + minutes - offset) * 60 + seconds;
     Some(seconds * 1_000 + millis.parse::<i64>().ok()?)
 }
 
@@ -67,12 +69,12 @@ fn number(text: &str, least: i64, most: i64) -> Option<i64> {
     (least..=most).contains(&number).then_some(number)
 }
 
-/// Returns the days from 1970-01-01 to a Gregorian date. Years start in March, so that the leap day
-/// comes last.
-const fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    365 * year + year / 4 - year / 100 + year / 400 + day_of_year - 719_468
+/// Returns the days from 1970-01-01 to a date. A day beyond the end of the month carries over into
+/// the next month.
+fn days(year: i64, month: i64, day: i64) -> Option<i64> {
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let first = Date::from_calendar_date(i32::try_from(year).ok()?, month, 1).ok()?;
+    Some((first - OffsetDateTime::UNIX_EPOCH.date()).whole_days() + day - 1)
 }
 
 #[cfg(test)]
@@ -93,6 +95,7 @@ mod tests {
             ("2023-11-14T23:13:20.0129+01:00", 1_700_000_000_012),
             ("2023-11-14T22:13Z", 1_699_999_980_000),
             ("2024-02-29T00:00:00Z", 1_709_164_800_000),
+            ("2024-02-30T00:00:00Z", 1_709_251_200_000),
         ] {
             assert_eq!(parse(text, now), Ok(time), "{text}");
         }

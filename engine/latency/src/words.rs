@@ -1,5 +1,9 @@
 //! Formats values for display.
 
+use std::time::Duration;
+
+use time::OffsetDateTime;
+
 /// Formats 1 / (1 - quantile) as a percentile.
 #[must_use]
 pub fn percentile(odds: f64) -> String {
@@ -106,25 +110,15 @@ pub fn visible(text: &str, most: usize) -> String {
     out
 }
 
-/// Formats seconds since the Unix epoch as a UTC date and time, using Howard Hinnant's
-/// civil-from-days algorithm.
+/// Formats seconds since the Unix epoch as a UTC date and time.
 #[must_use]
 pub fn utc(seconds: u64) -> String {
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute) = (rest / 3_600, rest / 60 % 60);
+    // `time` ends with the year 9999, but the calendar repeats every 400 years.
+    const CYCLE_SECONDS: u64 = 146_097 * 86_400;
+    let at = OffsetDateTime::UNIX_EPOCH + Duration::from_secs(seconds % CYCLE_SECONDS);
+    let year = u64::from(at.year().unsigned_abs()) + seconds / CYCLE_SECONDS * 400;
+    let (month, day) = (u8::from(at.month()), at.day());
+    let (hour, minute) = (at.hour(), at.minute());
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}")
 }
 
@@ -171,6 +165,7 @@ mod tests {
         assert_eq!(age(90_000.0), "1d01h");
         assert_eq!(utc(0), "1970-01-01 00:00");
         assert_eq!(utc(1_709_210_096), "2024-02-29 12:34");
+        assert_eq!(utc(253_402_300_800), "10000-01-01 00:00");
     }
 
     #[test]
