@@ -120,7 +120,7 @@ pub fn delete_group(group: &str) -> String {
 pub fn produce(
     topic: &str,
     partition: Option<u32>,
-    (key, value): (Option<&str>, Option<&str>),
+key: Option<&str>, value: Option<&str>,
     headers: &[(String, Option<String>)],
 ) -> Option<String> {
     let value = value?;
@@ -146,14 +146,14 @@ pub fn produce(
     })
 }
 
-/// Returns the command that resets a group's offsets. `to` is a flag of
-/// `millctl group reset-offsets` and its optional value.
+/// Returns the command that resets a group's offsets. `flag` and `value` select the new offset,
+/// as in `millctl group reset-offsets`.
 #[must_use]
 pub fn reset_group(
     group: &str,
     topic: &str,
     partitions: Option<&[u32]>,
-    to: (&str, Option<&str>),
+    flag: &str, value: Option<&str>,
 ) -> String {
     let scope = match partitions {
         Some(partitions) => {
@@ -164,9 +164,7 @@ pub fn reset_group(
     };
     let command = Command::new("group reset-offsets", group);
     let command = command.flag("--topic", &scope);
-    let command = match to {
-        (flag, Some(value)) => command.flag(flag, value),
-        (flag, None) => command.option(flag),
+    let command = match value { Some(value) => command.flag(flag, value), None => command.option(flag),
     };
     command.option("--execute").text()
 }
@@ -199,20 +197,20 @@ mod tests {
             "millctl topic alter orders --config retention.ms=2 --reset segment.ms"
         );
         assert_eq!(
-            reset_group("a b", "orders", Some(&[0, 3]), ("--to-earliest", None)),
+            reset_group("a b", "orders", Some(&[0, 3]), "--to-earliest", None),
             "millctl group reset-offsets 'a b' --topic orders:0,3 --to-earliest --execute"
         );
         assert_eq!(
-            produce("t", Some(1), (None, Some("{}")), &[]).as_deref(),
+            produce("t", Some(1), None, Some("{}"), &[]).as_deref(),
             Some("printf '%s\\n' '{}' | millctl produce t --partition 1")
         );
-        assert_eq!(produce("t", None, (None, Some("a\nb")), &[]), None);
+        assert_eq!(produce("t", None, None, Some("a\nb"), &[]), None);
         assert_eq!(
             alter_topic("-x", None, &[("a".to_owned(), Some("-1".to_owned()))]),
             "millctl topic alter --config a=-1 -- -x"
         );
         assert_eq!(
-            reset_group("--all", "-x", None, ("--to-latest", None)),
+            reset_group("--all", "-x", None, "--to-latest", None),
             "millctl group reset-offsets --topic=-x --to-latest --execute -- --all"
         );
     }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use millrace_model::batch;
 use millrace_model::batch::BatchHeader;
+use millrace_model::text::hex;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -79,31 +80,6 @@ impl Shown {
     fn of_any(bytes: Option<&[u8]>, most: usize) -> Self {
         bytes.map_or_else(Self::default, |bytes| Self::of(bytes, most))
     }
-}
-
-/// Encodes bytes as hexadecimal.
-#[must_use]
-pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(|digit| char::from(DIGITS[usize::from(digit)]));
-    digits.collect()
-}
-
-/// Decodes hexadecimal digits, or returns `None` if they are invalid.
-#[must_use]
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |digit: char| {
-        digit
-            .to_digit(16)
-            .and_then(|digit| u8::try_from(digit).ok())
-    };
-    let digits: Vec<u8> = text.chars().map(digit).collect::<Option<_>>()?;
-    let (pairs, rest) = digits.as_chunks::<2>();
-    let bytes = pairs.iter().map(|[high, low]| high << 4 | low);
-    rest.is_empty().then(|| bytes.collect())
 }
 
 /// A record.
@@ -202,6 +178,8 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use millrace_model::text::unhex;
+
     use super::*;
 
     #[test]

@@ -133,17 +133,17 @@ impl Audit {
         });
     }
 
-    /// Records a denied operation. `told` is the reason for the log, and `rule` describes the
+    /// Records a denied operation. `reason` is for the log, and `rule` describes the
     /// deciding access rule.
     pub(crate) fn refused(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
         denied: Denied<'_>,
-        (told, rule): (&str, impl FnOnce() -> String),
+        reason: &str, rule: impl FnOnce() -> String,
     ) {
         self.metrics.refused_operation(denied.resource);
-        let why = short(told);
+        let why = short(reason);
         let from = origin.address;
         if let Some(times) = self.note(format!("{from:?} {why}")) {
             tracing::info!(%why, %by, times, "an operation is refused");

@@ -59,7 +59,7 @@ impl ClusterQueries {
     pub(crate) async fn value(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        (log, offset): (LogId, Offset),
+log: LogId, offset: Offset,
         from: usize,
     ) -> Result<Option<(Bytes, usize)>, Refusal> {
         let Some(broker) = self.holder(log)? else {
@@ -81,13 +81,13 @@ impl ClusterQueries {
     pub(crate) async fn value_in(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        place: (LogId, Offset),
+        log: LogId, offset: Offset,
         range: std::ops::Range<usize>,
     ) -> Result<Bytes, Refusal> {
         let mut found = BytesMut::new();
         while found.len() < range.len() {
             let from = range.start + found.len();
-            match self.value(caller, place, from).await? {
+            match self.value(caller, log, offset, from).await? {
                 Some((part, _)) if !part.is_empty() => {
                     let left = range.len() - found.len();
                     found.extend_from_slice(&part[..part.len().min(left)]);

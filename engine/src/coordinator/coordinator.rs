@@ -45,7 +45,7 @@ pub(crate) struct Coordinator<M: Machine> {
     next_ticket: Cell<u64>,
     coordinator_log: CoordinatorLog,
     /// Receives the results of appends.
-    completion: Rc<dyn Settle>,
+    teller: Rc<dyn Settle>,
     checkpoints: Checkpoints,
     deadline_timer: DeadlineTimer,
 }
@@ -96,7 +96,7 @@ impl<M: Machine> Coordinator<M> {
             waiting: RefCell::default(),
             next_ticket: Cell::new(0),
             coordinator_log,
-            completion: Rc::new(Completion(weak.clone())),
+            teller: Rc::new(Completion(weak.clone())),
             checkpoints,
             deadline_timer: DeadlineTimer::default(),
         });
@@ -260,7 +260,7 @@ impl<M: Machine> Coordinator<M> {
                 Effect::Append { write, batch } => {
                     let purpose = Purpose::Machine(write);
                     self.coordinator_log
-                        .append(purpose, &batch, now, &self.completion);
+                        .append(purpose, &batch, now, &self.teller);
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
                 Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
@@ -291,7 +291,7 @@ impl<M: Machine> Coordinator<M> {
         let now = shard.coordinators::<M>().now();
         for part in self.checkpoints.next_parts() {
             self.coordinator_log
-                .append(Purpose::Checkpoint, &part, now, &self.completion);
+                .append(Purpose::Checkpoint, &part, now, &self.teller);
         }
         self.advance_log_start(shard);
     }

@@ -111,7 +111,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
         receive_nanos: 0,
         whole: now,
         turn: now,
-        completion: Rc::new(IgnoreResult),
+        teller: Rc::new(IgnoreResult),
         place: Place(0),
         acks: Acks::All,
     };

@@ -93,14 +93,14 @@ impl CoordinatorLog {
         self.guard.set(guard);
     }
 
-    /// Appends a batch. The result goes to `completion`; an immediate failure is available from
+    /// Appends a batch. The result goes to `teller`; an immediate failure is available from
     /// [`CoordinatorLog::next_result`] instead.
     pub(super) fn append(
         &self,
         purpose: Purpose,
         batch: &LogBatch,
         now: Timestamp,
-        completion: &Rc<dyn Settle>,
+        teller: &Rc<dyn Settle>,
     ) {
         let number = self.first.get() + self.appends.borrow().len() as u64;
         let result = None;
@@ -109,7 +109,7 @@ impl CoordinatorLog {
             .push_back(Append { purpose, result });
         let appended = match self.failed.get() {
             Some(code) => Err(code),
-            None => self.send(batch, now, (completion, Place(number))),
+            None => self.send(batch, now, teller, Place(number)),
         };
         if let Err(code) = appended {
             self.settle(number, Err(code));
@@ -120,7 +120,7 @@ impl CoordinatorLog {
         &self,
         batch: &LogBatch,
         now: Timestamp,
-        (completion, place): (&Rc<dyn Settle>, Place),
+teller: &Rc<dyn Settle>, place: Place,
     ) -> Result<(), ErrorCode> {
         let built;
         let sent = match batch {
@@ -147,7 +147,7 @@ impl CoordinatorLog {
             receive_nanos: 0,
             whole: begun,
             turn: begun,
-            completion: Rc::clone(completion),
+            teller: Rc::clone(teller),
             place,
             acks: Acks::All,
         };

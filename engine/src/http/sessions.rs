@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use millrace_console::record::hex;
+use millrace_model::text::hex;
 use millrace_replication::cluster::UserCredential;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::random_bits;

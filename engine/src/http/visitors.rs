@@ -136,14 +136,14 @@ pub(super) async fn by_password(
         let why = "a user and a password are wanted, as Basic has them";
         return Err(AuthFailure::Refused(why));
     };
-    log_in(shard, address, (&name, &password), "Basic").await
+    log_in(shard, address, &name, &password, "Basic").await
 }
 
 /// Authenticates a user by name and password.
 pub(super) async fn log_in(
     shard: &Shard,
     address: IpAddr,
-    (name, password): (&str, &Secret),
+name: &str, password: &Secret,
     mechanism: &'static str,
 ) -> Result<Principal, AuthFailure> {
     let attempt = Attempt {

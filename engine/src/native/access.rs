@@ -73,7 +73,7 @@ pub(super) async fn answer(
                 address: address.unwrap_or(caller.address),
             };
             let with = Resource { kind, name: &name };
-            let explained = rules::explain(shard, caller, who, (operation, with))?;
+            let explained = rules::explain(shard, caller, who, operation, with)?;
             let rules_hold = shard.access().rules().is_some();
             AccessTold::Explained(told_explanation(explained, rules_hold))
         }

@@ -87,11 +87,11 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 /// Serves a consume stream until it ends.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-    (caller, spending): (Caller<'_>, QuotaMeter),
-    (open, kind): (ConsumeOpen, StreamKind),
-    (mut incoming, mut send): (Incoming, SendStream),
+caller: Caller<'_>, spending: QuotaMeter,
+open: ConsumeOpen, kind: StreamKind,
+mut incoming: Incoming, mut send: SendStream,
 ) {
-    let source = match open_source(&shard, (open, reading(kind))).await {
+    let source = match open_source(&shard, open, reading(kind)).await {
         Ok(source) => source,
         Err(refusal) => {
             incoming.stop(refusal.code);
@@ -99,7 +99,7 @@ pub(super) async fn serve(
         }
     };
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
-    let ending = serve_from(&shard, source, (kind, &spending), &mut send);
+    let ending = serve_from(&shard, source, kind, &spending, &mut send);
     let need = need(&open);
     let ending = or(ending, need.lost(&shard, &caller)).await;
     shard.metrics().lower(Gauge::ConsumeStreams, 1);
@@ -124,7 +124,7 @@ enum Source {
 
 async fn open_source(
     shard: &Rc<Shard>,
-    (open, reads): (ConsumeOpen, ConsumeOptions),
+open: ConsumeOpen, reads: ConsumeOptions,
 ) -> Result<Source, Refusal> {
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
@@ -140,7 +140,7 @@ async fn open_source(
 async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
-    (kind, spending): (StreamKind, &QuotaMeter),
+kind: StreamKind, spending: &QuotaMeter,
     send: &mut SendStream,
 ) -> AbortReason {
     let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
@@ -150,8 +150,8 @@ async fn serve_from(
     let work = async {
         match &source {
             Source::Here(partition, opened) => {
-                let from = (opened.start, reading(kind));
-                push(shard, partition, from, &mut QuicSink::new(send, spending)).await
+                let mut sink = QuicSink::new(send, spending);
+push(shard, partition, opened.start, reading(kind), &mut sink).await
             }
             Source::Elsewhere(link, _) => relay(link, spending, send).await,
         }
@@ -235,7 +235,7 @@ pub(super) trait FrameSink {
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    (start, reads): (Offset, ConsumeOptions),
+start: Offset, reads: ConsumeOptions,
     sink: &mut impl FrameSink,
 ) -> Result<(), AbortReason> {
     let pushing = async {

@@ -36,12 +36,12 @@ use crate::shard::{Shard, overrides, topic_settings_of};
 /// Handles one request and ends its stream.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-    (caller, from): (Caller<'_>, &NativeConnection),
+caller: Caller<'_>, from: &NativeConnection,
     request: Request,
     mut send: SendStream,
 ) {
     let encoded = async {
-        let response = answer(&shard, (&caller, from), request).await?;
+        let response = answer(&shard, &caller, from, request).await?;
         let encoding = beside(items(&response), move || {
             encode(StreamKind::Control, &response)
         });
@@ -89,7 +89,7 @@ fn items(response: &Response) -> usize {
 
 async fn answer(
     shard: &Rc<Shard>,
-    (caller, from): (&Caller<'_>, &NativeConnection),
+caller: &Caller<'_>, from: &NativeConnection,
     request: Request,
 ) -> Result<Response, Refusal> {
     match request {
@@ -200,14 +200,14 @@ async fn alter_topic(
     let is_known = topics::describe(shard, caller, &name).is_ok();
     if let Some(total) = partitions.filter(|_| changes_settings && is_known) {
         // Validate first, so that both changes are applied or neither.
-        topics::grow(shard, caller, (&name, total), None, Intent::Rehearse).await?;
+        topics::grow(shard, caller, &name, total, None, Intent::Rehearse).await?;
     }
     if changes_settings {
         let settings = settings::Resource::of(shard, Subject::Topic(name.clone()));
         settings.change(caller, configs, Intent::Make).await?;
     }
     if let Some(total) = partitions {
-        topics::grow(shard, caller, (&name, total), None, Intent::Make).await?;
+        topics::grow(shard, caller, &name, total, None, Intent::Make).await?;
     }
     Ok(Response::Done)
 }

@@ -195,7 +195,7 @@ async fn own_produce(shard: Rc<Shard>, forwarded: ForwardedProduce) {
         or(
             append_all(
                 &shard,
-                (&partition, acks, transaction.as_ref()),
+                &partition, acks, transaction.as_ref(),
                 &lane,
                 &frames,
             ),
@@ -217,7 +217,7 @@ async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<(Rc<Partition>, 
 
 async fn append_all(
     shard: &Rc<Shard>,
-    (partition, acks, transaction): (&Rc<Partition>, Acks, Option<&InTransaction>),
+partition: &Rc<Partition>, acks: Acks, transaction: Option<&InTransaction>,
     lane: &Rc<Lane>,
     frames: &flume::Receiver<ForwardedFrame>,
 ) {
@@ -334,7 +334,7 @@ async fn own_consume(shard: Rc<Shard>, forwarded: ForwardedConsume) {
         runs,
         client,
     };
-    let pushed = consume::push(&shard, &partition, (opened.start, reads), &mut sink).await;
+    let pushed = consume::push(&shard, &partition, opened.start, reads, &mut sink).await;
     if let Err(AbortReason::Reset(code)) = pushed {
         // The client may have disconnected in the meantime.
         let _ = across(sink.runs.send_async(Err(code))).await;

@@ -92,10 +92,10 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         let counted = allowance.opened(&connection);
         known.stream_began();
         let known = Rc::clone(&known);
-        let (serving_shard, begun, streams) = (Rc::clone(&shard), begun.clone(), (send, recv));
+        let (serving_shard, begun) = (Rc::clone(&shard), begun.clone());
         shard.spawn_session(async move {
             let _counted = counted;
-            serve_stream(serving_shard, &known, streams, begun).await;
+            serve_stream(serving_shard, &known, send, recv, begun).await;
             known.stream_ended();
         });
     }
@@ -115,7 +115,7 @@ fn turn_away(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
 async fn serve_stream(
     shard: Rc<Shard>,
     known: &NativeConnection,
-    (mut send, recv): (SendStream, RecvStream),
+mut send: SendStream, recv: RecvStream,
     begun: MemoryBudget,
 ) {
     let mut incoming = Incoming::new(&shard, recv, begun);
@@ -160,22 +160,20 @@ async fn serve_stream(
             }
             (request, _) => {
                 known.note(&request);
-                let answering = control::serve(shard, (caller, known), request, send);
+                let answering = control::serve(shard, caller, known, request, send);
                 named(Work::Control, Box::pin(answering)).await;
             }
         },
         Opened::Produce((open, rest)) => {
             let doing = Work::Produce.on(open.log());
             let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
-            let client = (caller, spending);
-            let serving = produce::serve(shard, client, open, (incoming, send), rest);
+            let serving = produce::serve(shard, caller, spending, open, incoming, send, rest);
             named(doing, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
             let doing = Work::Consume.on(open.log);
             let spending = QuotaMeter::of(&shard, known, &caller, Direction::Out);
-            let client = (caller, spending);
-            let serving = consume::serve(shard, client, (open, kind), (incoming, send));
+            let serving = consume::serve(shard, caller, spending, open, kind, incoming, send);
             named(doing, Box::pin(serving)).await;
         }
         Opened::Quorum((open, rest)) => {

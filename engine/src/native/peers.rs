@@ -59,7 +59,7 @@ pub(super) async fn serve_quorum(
 ) {
     let from = open.broker;
     let claim = open.founding.as_ref().map(FoundingClaim::from_bytes);
-    let receiving = receive(shard.controller(), (from, claim), &mut incoming, rest);
+    let receiving = receive(shard.controller(), from, claim, &mut incoming, rest);
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {
@@ -75,7 +75,7 @@ pub(super) async fn serve_quorum(
 
 async fn receive(
     controller: &ControllerClient,
-    (from, claim): (BrokerId, Option<FoundingClaim>),
+from: BrokerId, claim: Option<FoundingClaim>,
     incoming: &mut Incoming,
     rest: ChunkQueue,
 ) -> Result<(), AbortReason> {

@@ -89,18 +89,17 @@ impl Caller<'_> {
 
     /// Records a change by this caller in the audit log: a log message, the operation and the
     /// resource type.
-    pub(super) fn has(
+    pub(super) fn audit_change(
         &self,
-        (told, operation, resource): (&'static str, Operation, &'static str),
+message: &'static str, operation: Operation, resource: &'static str,
         what: impl fmt::Display,
     ) {
         let operation = operation.name();
-        let deed = ChangeKind {
-            told,
+        let kind = ChangeKind { message,
             operation,
             resource,
         };
-        self.audit.changed(self, self.origin(), deed, &what);
+        self.audit.changed(self, self.origin(), kind, &what);
     }
 
     /// Returns the caller's details for the audit file.

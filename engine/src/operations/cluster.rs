@@ -39,12 +39,9 @@ pub(crate) async fn reassign(
         target,
     };
     shard.controller().propose(command).await?;
-    let deed = (
-        "a partition gets other replicas",
+    caller.audit_change("a partition gets other replicas",
         Operation::Alter,
-        "partition",
-    );
-    caller.has(deed, told);
+        "partition", told);
     Ok(())
 }
 
@@ -83,12 +80,9 @@ pub(crate) async fn elect(
     }
     let elected = results.iter().filter(|result| result.is_ok()).count();
     if elected > 0 {
-        let deed = (
-            "partitions have other leaders",
+        caller.audit_change("partitions have other leaders",
             Operation::Alter,
-            "partition",
-        );
-        caller.has(deed, elected);
+            "partition", elected);
     }
     results
 }
@@ -128,7 +122,7 @@ pub(crate) async fn cordon(
         true => "a broker is cordoned",
         false => "a broker is cordoned no more",
     };
-    caller.has((done, Operation::Alter, "broker"), broker);
+    caller.audit_change(done, Operation::Alter, "broker", broker);
     Ok(())
 }
 
@@ -144,8 +138,7 @@ pub(crate) async fn unregister(
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let command = Command::Unregister { broker };
     shard.controller().propose(command).await?;
-    let deed = ("a broker is struck off", Operation::Delete, "broker");
-    caller.has(deed, broker);
+    caller.audit_change("a broker is struck off", Operation::Delete, "broker", broker);
     Ok(())
 }
 
@@ -160,8 +153,7 @@ pub(crate) async fn change_voters(
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
-    let deed = ("the metadata has other voters", Operation::Alter, "voters");
-    caller.has(deed, format_args!("{change:?}"));
+    caller.audit_change("the metadata has other voters", Operation::Alter, "voters", format_args!("{change:?}"));
     Ok(())
 }
 
@@ -178,12 +170,9 @@ pub(crate) async fn set_feature_level(
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
     shard.controller().propose(command).await?;
-    let deed = (
-        "the cluster has another feature level",
+    caller.audit_change("the cluster has another feature level",
         Operation::Alter,
-        "feature",
-    );
-    caller.has(deed, level);
+        "feature", level);
     Ok(())
 }
 
@@ -210,12 +199,9 @@ pub(crate) async fn set_transaction_version(
         }],
     };
     shard.controller().propose(command).await?;
-    caller.has(
-        (
-            "transactions are carried on otherwise",
+    caller.audit_change("transactions are carried on otherwise",
             Operation::Alter,
             "feature",
-        ),
         format_args!("version {level}"),
     );
     Ok(())

@@ -63,7 +63,7 @@ pub(crate) fn find_for(
 ) -> Result<ResolvedTopic, Refusal> {
     let found = find(shard, asked);
     match (&found, asked) {
-        (Ok(known), _) => caller.may_with_topic(operation, (known.id, &known.name))?,
+        (Ok(known), _) => caller.may_with_topic(operation, known.id, &known.name)?,
         (Err(_), TopicRef::Name(name)) => caller.may(operation, Resource::topic(name))?,
         // Ids cannot be guessed, so the error reveals nothing.
         (Err(_), TopicRef::Id(_)) => {}
@@ -86,7 +86,7 @@ pub(crate) fn may_use(
     }
     let cluster = shard.metadata().cluster();
     match cluster.topic(topic) {
-        Some(known) => caller.may_with_topic(operation, (topic, &known.name)),
+        Some(known) => caller.may_with_topic(operation, topic, &known.name),
         None => Ok(()),
     }
 }

@@ -58,7 +58,7 @@ impl Caller<'_> {
     pub(crate) fn may_with_topic(
         &self,
         operation: Operation,
-        (id, name): (TopicId, &str),
+id: TopicId, name: &str,
     ) -> Result<(), Refusal> {
         let Some(Rights { rules, remembered }) = self.rights else {
             return Ok(());
@@ -121,8 +121,7 @@ impl Caller<'_> {
             });
             explained.unwrap_or_default()
         };
-        let told = (refusal.message.as_str(), rule);
-        self.audit.refused(self, self.origin(), denied, told);
+        self.audit.refused(self, self.origin(), denied, &refusal.message, rule);
         refusal
     }
 

@@ -13,10 +13,8 @@ use super::Caller;
 use super::users::allow_access_control;
 use crate::shard::Shard;
 
-/// The entries for the log and the audit file.
-pub(super) const ADDED: (&str, Operation, &str) =
-    ("an access rule is added", Operation::Create, "rule");
-const REMOVED: (&str, Operation, &str) = ("an access rule is removed", Operation::Delete, "rule");
+/// The log message for a new ACL.
+pub(super) const ADDED: &str = "an access rule is added";
 
 /// Returns the ACLs that match a filter.
 ///
@@ -65,10 +63,10 @@ pub(crate) async fn exchange(
         }
     };
     for rule in added {
-        caller.has(ADDED, rule);
+        caller.audit_change(ADDED, Operation::Create, "rule", rule);
     }
     for rule in removed.iter().flatten() {
-        caller.has(REMOVED, told(rule));
+        caller.audit_change("an access rule is removed", Operation::Delete, "rule", told(rule));
     }
     Ok(removed)
 }
@@ -82,7 +80,7 @@ pub(crate) fn explain(
     shard: &Shard,
     caller: &Caller<'_>,
     who: Subject<'_>,
-    (operation, with): (Operation, Resource<'_>),
+operation: Operation, with: Resource<'_>,
 ) -> Result<Explanation, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();

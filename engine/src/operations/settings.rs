@@ -157,8 +157,7 @@ impl<'a> Resource<'a> {
         change(self.shard, request, intent).await?;
         if intent == Intent::Make && !names.is_empty() {
             let subject = &self.subject;
-            caller.has(
-                ("settings are changed", Operation::Alter, "setting"),
+            caller.audit_change("settings are changed", Operation::Alter, "setting",
                 format_args!("{subject}: {names}"),
             );
         }

@@ -30,7 +30,7 @@ pub(crate) async fn of(
         let finding = async move {
             let (mut found, mut from) = (Vec::with_capacity(times.len()), Offset::ZERO);
             for time in times {
-                from = offset_at(&partition, (time, apart), from).await;
+                from = offset_at(&partition, time, apart, from).await;
                 found.push(from.0);
             }
             Ok(found)
@@ -44,7 +44,7 @@ pub(crate) async fn of(
 /// Finds the first offset at or after `time`, not below `from`, by binary search over the index.
 /// The final block is read only if it spans more than half the interval (`apart`) between
 /// timestamps.
-async fn offset_at(partition: &Partition, (time, apart): (Timestamp, i64), from: Offset) -> Offset {
+async fn offset_at(partition: &Partition, time: Timestamp, apart: i64, from: Offset) -> Offset {
     let log = partition.log();
     let end = Isolation::Uncommitted.end(partition);
     let mut low = from.max(log.log_start());

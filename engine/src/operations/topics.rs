@@ -116,8 +116,7 @@ pub(crate) async fn create(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.has(
-            ("a topic is created", Operation::Create, "topic"),
+        caller.audit_change("a topic is created", Operation::Create, "topic",
             &topic.name,
         );
     }
@@ -173,7 +172,7 @@ pub(crate) fn describe(
 pub(crate) async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
-    (name, total): (&str, u32),
+name: &str, total: u32,
     assignments: Option<Vec<Vec<BrokerId>>>,
     intent: Intent,
 ) -> Result<(), Refusal> {
@@ -185,8 +184,7 @@ pub(crate) async fn grow(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.has(
-            ("a topic has more partitions", Operation::Alter, "topic"),
+        caller.audit_change("a topic has more partitions", Operation::Alter, "topic",
             format_args!("{name}: {total}"),
         );
     }
@@ -221,6 +219,6 @@ pub(crate) async fn delete(
     };
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
     change(shard, request, Intent::Make).await?;
-    caller.has(("a topic is deleted", Operation::Delete, "topic"), &name);
+    caller.audit_change("a topic is deleted", Operation::Delete, "topic", &name);
     Ok((name, id))
 }

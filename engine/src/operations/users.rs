@@ -191,7 +191,7 @@ pub(crate) async fn alter(
         // Add the ACLs first: a crash in between must not lock everyone out.
         change(shard, request, Intent::Make).await?;
         for rule in told {
-            caller.has(super::rules::ADDED, rule);
+            caller.audit_change(super::rules::ADDED, Operation::Create, "rule", rule);
         }
     }
     let is_gone = changes.iter().all(|change| change.credential.is_none());
@@ -200,11 +200,11 @@ pub(crate) async fn alter(
         changes,
     };
     change(shard, request, Intent::Make).await?;
-    let done = match is_gone {
-        true => ("a user loses a password", Operation::Delete, "user"),
-        false => ("a user has another password", Operation::Alter, "user"),
+    let (message, operation) = match is_gone {
+        true => ("a user loses a password", Operation::Delete),
+        false => ("a user has another password", Operation::Alter),
     };
-    caller.has(done, name.escape_debug());
+    caller.audit_change(message, operation, "user", name.escape_debug());
     if is_first {
         tracing::info!(
             user = name,

@@ -11,8 +11,8 @@ use super::sender::attributes_of;
 /// OTLP's cumulative aggregation temporality: sums count from broker startup.
 const CUMULATIVE: u8 = 2;
 
-/// Converts a metrics page. `times` holds the broker's start time and the current time.
-pub(super) fn of_text(page: &str, times: &(String, String)) -> Vec<Value> {
+/// Converts a metrics page. `started` is the broker's start time.
+pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
     let (mut metrics, mut family, mut help) = (Vec::new(), Family::default(), "");
     for line in page.lines() {
         if let Some(said) = line.strip_prefix("# HELP ") {
@@ -26,12 +26,12 @@ pub(super) fn of_text(page: &str, times: &(String, String)) -> Vec<Value> {
                 help: help.to_owned(),
                 ..Family::default()
             };
-            metrics.extend(std::mem::replace(&mut family, next).told(times));
+            metrics.extend(std::mem::replace(&mut family, next).told(started, now));
         } else if let Some(sample) = Sample::read(line) {
             family.take(sample);
         }
     }
-    metrics.extend(family.told(times));
+    metrics.extend(family.told(started, now));
     metrics
 }
 
@@ -148,7 +148,7 @@ impl Family {
         }
     }
 
-    fn told(self, (started, now): &(String, String)) -> Option<Value> {
+    fn told(self, started: &str, now: &str) -> Option<Value> {
         if self.samples.is_empty() && self.histograms.is_empty() {
             return None;
         }
@@ -223,7 +223,7 @@ c_seconds_count{stage="ack"} 6
 
     #[test]
     fn each_kind_becomes_its_own() {
-        let all = of_text(PAGE, &("1".to_owned(), "2".to_owned()));
+        let all = of_text(PAGE, "1", "2");
         assert_eq!(all.len(), 3);
         let (sum, gauge, histogram) = (&all[0]["sum"], &all[1]["gauge"], &all[2]["histogram"]);
         assert_eq!(all[0]["description"], "All of it.");

@@ -46,14 +46,13 @@ impl Sender {
 
     pub(super) fn send(&mut self, gathered: &Gathered) {
         let now = nanos(SystemTime::now());
-        let times = (nanos(self.started), now);
-        let own = metrics::of_text(&gathered.metrics, &times);
+        let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
         let mut all = vec![self.scoped("scopeMetrics", "metrics", own)];
         for client in &gathered.clients {
             let mut told = self.scoped(
                 "scopeMetrics",
                 "metrics",
-                metrics::of_client(client, &times.1),
+                metrics::of_client(client, &now),
             );
             told["resource"] = json!({ "attributes": metrics::resource_of(client) });
             all.push(told);

@@ -249,7 +249,7 @@ fn ask(
 /// with the error.
 pub(super) async fn end_transaction(
     shard: &Rc<Shard>,
-    (log, epoch): (LogId, LeaderEpoch),
+log: LogId, epoch: LeaderEpoch,
     marker: TransactionMarker,
     flow: TransactionFlow,
 ) -> ErrorCode {

@@ -82,9 +82,8 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
             continue;
         };
         for group in listed {
-            let state = (group.group_type, group.state);
             let before = here.offsets();
-            look_at((shard, &coordinator), group.group, state, &mut here).await;
+            look_at(shard, &coordinator, group.group, group.group_type, group.state, &mut here).await;
             pace.steps(1 + here.offsets() - before).await;
         }
     }
@@ -92,9 +91,9 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
 }
 
 async fn look_at(
-    (shard, coordinator): (&Shard, &Rc<Coordinator<GroupMachine>>),
+shard: &Shard, coordinator: &Rc<Coordinator<GroupMachine>>,
     group: String,
-    (group_type, state): (GroupType, GroupState),
+group_type: GroupType, state: GroupState,
     here: &mut GroupsHere,
 ) {
     let describe = Request::Describe {

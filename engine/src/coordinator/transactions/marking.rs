@@ -234,7 +234,7 @@ impl InFlightMarker {
     /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
     async fn tell_groups(&self, shard: &Rc<Shard>) {
         let PendingMarker { log, marker, flow } = self.ending;
-        self.end(groups::end_transaction(shard, (log, self.epoch), marker, flow).await);
+        self.end(groups::end_transaction(shard, log, self.epoch, marker, flow).await);
     }
 
     fn append(&self, partition: &Rc<Partition>) {
@@ -249,7 +249,7 @@ impl InFlightMarker {
             receive_nanos: 0,
             whole: now,
             turn: now,
-            completion: me,
+            teller: me,
             place: Place(0),
             acks: match is_planted(Planted::HastyMarker) {
                 true => Acks::Leader,

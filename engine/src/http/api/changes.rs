@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
-use millrace_console::record::{LISTED_BYTES, Long, unhex};
+use millrace_console::record::{LISTED_BYTES, Long};
+use millrace_model::text::unhex;
 use millrace_console::time;
 use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, Timestamp, is_internal_topic, partition_of_key,
@@ -175,13 +176,13 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
     // Validate the partition count first, so that an invalid one does not leave only the settings
     // changed.
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, (name, total), None, Intent::Rehearse).await?;
+        topics::grow(shard, &caller, name, total, None, Intent::Rehearse).await?;
     }
     if !changes.is_empty() {
         resource.change(&caller, changes, intent(request)).await?;
     }
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, (name, total), None, intent(request)).await?;
+        topics::grow(shard, &caller, name, total, None, intent(request)).await?;
     }
     Ok(json(&done(request, Some(command))))
 }
@@ -221,7 +222,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
     let headers: Vec<(String, Option<String>)> = produce.headers.into_iter().collect();
     let is_text = produce.key_hex.is_none() && produce.value_hex.is_none();
     let command =
-        is_text.then(|| commands::produce(name, produce.partition, (key, value), &headers));
+        is_text.then(|| commands::produce(name, produce.partition, key, value, &headers));
     let record = NewRecord {
         key: bytes(key, produce.key_hex.as_deref())?,
         value: bytes(value, produce.value_hex.as_deref())?,
@@ -374,8 +375,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         });
     }
     let plan = fingerprint(group, &rows);
-    let to = (flag, value.as_deref());
-    let command = commands::reset_group(group, &topic.name, reset.partitions.as_deref(), to);
+    let command = commands::reset_group(group, &topic.name, reset.partitions.as_deref(), flag, value.as_deref());
     if intent(request) == Intent::Rehearse {
         for row in &mut rows {
             pace.step().await;
@@ -384,7 +384,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             let next = next_record(
                 request,
                 log(row.partition),
-                (Direction::Forward, from),
+                Direction::Forward, from,
                 LISTED_BYTES,
             );
             row.next = next.await.ok().flatten();

@@ -134,10 +134,10 @@ async fn respond(console: &Rc<Console>, asked: &Asked) -> Answer {
         ("GET", ["topics", name, "partitions"]) => topics::partitions(&request, name).await,
         ("GET", ["topics", name, "records"]) => records::list(&request, name).await,
         ("GET", ["topics", name, "records", partition, offset]) => {
-            records::one(&request, name, (partition, offset)).await
+            records::one(&request, name, partition, offset).await
         }
         ("GET", ["topics", name, "records", partition, offset, "value"]) => {
-            records::value(&request, name, (partition, offset)).await
+            records::value(&request, name, partition, offset).await
         }
         ("GET", ["topics", name, "timeline"]) => timeline::answer(&request, name).await,
         ("GET", ["topics", name, "search"]) => search::search(&request, name).await,

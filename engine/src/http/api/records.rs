@@ -359,7 +359,7 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
 fn place(
     request: &Request<'_>,
     name: &str,
-    (partition, offset): (&str, &str),
+partition: &str, offset: &str,
 ) -> Result<(LogId, Offset), Problem> {
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     let number = |text: &str| text.parse::<u64>().ok();
@@ -388,7 +388,7 @@ fn place(
 pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
-    (way, from): (Direction, From),
+way: Direction, from: From,
     shown: usize,
 ) -> Result<Option<Record>, Refusal> {
     let wanted = RecordRange {
@@ -406,13 +406,13 @@ pub(super) async fn next_record(
 }
 
 /// `GET topics/NAME/records/P/OFFSET`.
-pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> Answer {
-    let (log, offset) = place(request, name, at)?;
+pub(super) async fn one(request: &Request<'_>, name: &str, partition: &str, offset: &str) -> Answer {
+    let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let found = next_record(
         request,
         log,
-        (Direction::Forward, From::At(offset)),
+        Direction::Forward, From::At(offset),
         OPENED_BYTES,
     )
     .await?;
@@ -423,11 +423,11 @@ pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> 
         );
         return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
     };
-    let previous = next_record(request, log, (Direction::Back, From::At(offset)), 0).await?;
+    let previous = next_record(request, log, Direction::Back, From::At(offset), 0).await?;
     let next = next_record(
         request,
         log,
-        (Direction::Forward, From::At(offset.plus(1))),
+        Direction::Forward, From::At(offset.plus(1)),
         0,
     )
     .await?;
@@ -435,16 +435,16 @@ pub(super) async fn one(request: &Request<'_>, name: &str, at: (&str, &str)) -> 
         record,
         previous: previous.map(|it| it.offset),
         next: next.map(|it| it.offset),
-        read_by: read_by(request, (name, log.partition.0), offset.0).await?,
+        read_by: read_by(request, name, log.partition.0, offset.0).await?,
     }))
 }
 
 /// `GET topics/NAME/records/P/OFFSET/value`.
-pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -> Answer {
-    let (log, offset) = place(request, name, at)?;
+pub(super) async fn value(request: &Request<'_>, name: &str, partition: &str, offset: &str) -> Answer {
+    let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let Some((first, len)) = cluster_queries.value(&caller, (log, offset), 0).await? else {
+    let Some((first, len)) = cluster_queries.value(&caller, log, offset, 0).await? else {
         let message = "the record has no value: it deletes its key";
         return Err(Problem::new(
             StatusCode::NOT_FOUND,
@@ -459,14 +459,14 @@ pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -
         .and_then(|range| part(range, len))
     {
         None if first.len() == len => Reply::new(StatusCode::OK, OCTETS, first),
-        None => streamed(request, (log, offset), (first, len)),
+        None => streamed(request, log, offset, first, len),
         Some(Ok(part)) => {
             let told = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             let value = match part.end <= first.len() {
                 true => first.slice(part),
                 false => {
                     cluster_queries
-                        .value_in(&caller, (log, offset), part)
+                        .value_in(&caller, log, offset, part)
                         .await?
                 }
             };
@@ -483,7 +483,7 @@ pub(super) async fn value(request: &Request<'_>, name: &str, at: (&str, &str)) -
 
 /// Streams a value from another broker in chunks. If a chunk fails, the body ends before its
 /// `Content-Length`, which browsers report as an error.
-fn streamed(request: &Request<'_>, place: (LogId, Offset), (first, len): (Bytes, usize)) -> Reply {
+fn streamed(request: &Request<'_>, log: LogId, offset: Offset, first: Bytes, len: usize) -> Reply {
     let (console, visitor) = (Rc::clone(request.console), request.visitor.clone());
     let pieces = unfold(
         (Some(first), 0),
@@ -495,7 +495,7 @@ fn streamed(request: &Request<'_>, place: (LogId, Offset), (first, len): (Bytes,
                     None if at >= len => return None,
                     None => {
                         let caller = visitor.caller(&console.shard);
-                        let piece = console.cluster_queries.value(&caller, place, at).await;
+                        let piece = console.cluster_queries.value(&caller, log, offset, at).await;
                         let (piece, _) = piece
                             .ok()
                             .flatten()

@@ -125,8 +125,7 @@ pub(super) async fn begin(request: &Request<'_>) -> Answer {
         return Err(problem.hinting("try again in a minute"));
     }
     let password = Secret::from(login.password);
-    let by = (login.user.as_str(), &password);
-    let user = match visitors::log_in(shard, address, by, MECHANISM).await {
+    let user = match visitors::log_in(shard, address, &login.user, &password, MECHANISM).await {
         Ok(user) => user,
         Err(why) => {
             if matches!(why, AuthFailure::Refused(_)) {
