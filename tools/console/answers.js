@@ -56,7 +56,7 @@ export const cluster = {
   ],
   moving: 2, moves: [{ topic: 'clicks', partition: 3, adding: [1], removing: [2] }, { topic: 'clicks', partition: 9, adding: [0], removing: [2] }],
   console_ms: 41.5,
-  missing: [{ broker: 2, address: '10.0.0.12:9644', why: 'broker 2 is away' }],
+  missing: [{ broker: 2, address: '10.0.0.12:9644', why: 'broker 2 is unavailable' }],
 }
 
 const change = (ago, user, text, resource, operation, name) => ({ at_ms: NOW - ago, user, address: '10.0.0.31', text, resource, operation, name, broker: 0 })
@@ -71,7 +71,7 @@ const rule = (text, permission = 'Allow') => ({ text, permission, principal: `Us
 export const access = {
   logins: true, rules_hold: true, total_users: 3, total_rules: 4,
   users: [{ name: 'ann', mechanisms: ['SCRAM-SHA-256', 'SCRAM-SHA-512'], is_super_user: true }, { name: 'ben', mechanisms: ['SCRAM-SHA-512'], is_super_user: false }, { name: MARKUP, mechanisms: ['SCRAM-SHA-512'], is_super_user: false }],
-  rules: [rule('ben may read each topic that begins with orders'), rule('ben may read group billing'), rule('Nobody may delete every topic', 'Deny'), rule(`${TURNED} may write topic audit`)],
+  rules: [rule('ben may read each topic that begins with orders'), rule('ben may read group billing'), rule('No user may delete every topic', 'Deny'), rule(`${TURNED} may write topic audit`)],
 }
 
 /** A strip with a gap, and a peak behind it. */
@@ -110,7 +110,7 @@ export const billing = {
 }
 
 const STAGES = [
-  ['receive', 'from its first byte to its last', 0.8, 1.0, 1.2, 1.3, 96], ['queue', 'until its turn came', 1.1, 2.4, 6.1, 12.8, 410], ['append', 'copied and checked', 8.2, 11.4, 15.6, 18.1, 730], ['device', 'until it is on the device', 902, 1052, 1720, 4254, 11_900],
+  ['receive', 'from its first byte to its last', 0.8, 1.0, 1.2, 1.3, 96], ['queue', 'waiting in the queue', 1.1, 2.4, 6.1, 12.8, 410], ['append', 'copied and checked', 8.2, 11.4, 15.6, 18.1, 730], ['device', 'until it is on the device', 902, 1052, 1720, 4254, 11_900],
   ['replicate', 'until all replicas in sync have it', 12, 16.4, 41, 96, 2_100], ['ack', 'until its acknowledgement leaves', 0.6, 0.9, 1.4, 2.2, 71], ['deliver', 'until a waiting consumer gets it', 2.1, 4.8, 9.4, 31, 1_250],
 ]
 const stage = factor => ([name, words, ...us]) => ({ stage: name, words, count: 61_240, ...Object.fromEntries(['p10_us', 'p50_us', 'p90_us', 'p99_us', 'max_us'].map((field, index) => [field, us[index] * factor])), counts: [] })

@@ -179,7 +179,7 @@ export const withBroker = [
       }, 'the group')
       await page.goto(`${base}group?id=audit`)
       await page.getByRole('link', { name: 'Reset offsets' }).click()
-      await page.getByLabel('only what comes from now on').check()
+      await page.getByLabel('the latest offset').check()
       // At once: it is the new plan that is carried out, not the one that was shown before.
       await page.getByRole('button', { name: /Reset \d partitions? of audit/ }).click()
       await page.waitForURL('**/group?id=audit')
@@ -203,7 +203,7 @@ export const withBroker = [
   {
     name: 'every other screen is whole',
     async test({ page, base }) {
-      for (const [path, words] of [['', 'All is well'], ['topics', 'orders'], ['topics/orders/partitions', 'partitions are well'], ['groups', 'audit'], ['latency', 'Where the time goes'], ['brokers', 'One broker'], ['topics?match=ordr', 'Near']]) {
+      for (const [path, words] of [['', 'Healthy'], ['topics', 'orders'], ['topics/orders/partitions', 'partitions are healthy'], ['groups', 'audit'], ['latency', 'Latency by stage'], ['brokers', 'One broker'], ['topics?match=ordr', 'Similar']]) {
         await page.goto(base + path)
         await says(page, words)
         await sound(page)
@@ -215,7 +215,7 @@ export const withBroker = [
     async test({ page, base, broker }) {
       await page.goto(`${base}topics/odd/delete`)
       await page.getByLabel('Type the topic').fill('odd')
-      await page.getByRole('button', { name: 'Delete odd for good' }).click()
+      await page.getByRole('button', { name: 'Delete odd permanently' }).click()
       await page.waitForURL('**/ui/topics')
       ok(!(await broker.shell('millctl topic list')).includes('odd'))
     },
@@ -259,7 +259,7 @@ export const withBroker = [
       await says(page, 'topics')
       const ports = Object.fromEntries(['quic', 'http', 'kafka'].map(name => [name, broker.addresses[name].split(':').at(-1)]))
       await broker.end('SIGKILL')
-      await says(page, 'The broker does not answer', '#stale')
+      await says(page, 'The broker is not responding', '#stale')
       await broker.run(ports)
       await until(async () => !await page.locator('#stale').isVisible(), 'it is back')
       await sound(page)

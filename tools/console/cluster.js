@@ -52,7 +52,7 @@ export const withCluster = [
           await page.goto(base + path)
           await page.locator('main h1').first().waitFor({ state: 'attached' })
           // One that was busy is heard at the next look.
-          await until(async () => !(await text(page)).includes('Not all is here'), `all of ${path}`)
+          await until(async () => !(await text(page)).includes('Some data is missing'), `all of ${path}`)
           await sound(page)
         }
         equal(await rows(page, 'Brokers').count(), 3)
@@ -73,7 +73,7 @@ export const withCluster = [
       }
       for (const group of ['billing', 'audit', 'reports']) {
         await page.goto(`${base}group?id=${group}&do=reset`)
-        await page.getByLabel('only what comes from now on').check()
+        await page.getByLabel('the latest offset').check()
         await page.getByRole('button', { name: `Reset ${PARTITIONS} partitions of ${group}` }).click()
         await page.waitForURL(`**/group?id=${group}`)
         ok(cluster.millctl(`--json group describe ${group}`).includes('"lag":0'))
@@ -88,11 +88,11 @@ export const withCluster = [
       await page.goto(base)
       await says(page, '3 of 3')
       process.kill(cluster.brokers[2].pid, 'SIGKILL')
-      await says(page, 'Broker 3 is away')
+      await says(page, 'Broker 3 is unavailable')
       await says(page, '2 of 3')
       await page.goto(`${base}topics/orders`)
       await until(async () => await rows(page, 'Records').count() === 50, 'what others have')
-      match(await text(page, '.progress'), /Not all is here/)
+      match(await text(page, '.progress'), /Some data is missing/)
       await page.goto(`${base}topics`)
       await says(page, 'no leader')
       await sound(page)

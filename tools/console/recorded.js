@@ -36,7 +36,7 @@ export const recorded = require => [
       const sizes = []
       page.on('response', response => sizes.push(response.body().then(body => body.length, () => 0)))
       await page.goto(base)
-      await says(page, 'Topics written most')
+      await says(page, 'Busiest topics')
       const sum = (await Promise.all(sizes)).reduce((a, b) => a + b)
       ok(sum < FIRST_PAGE_BYTES, `it has ${sum} bytes`)
     },
@@ -68,8 +68,8 @@ export const recorded = require => [
       await page.goto(base)
       await says(page, 'payments: 2 of 12 partitions')
       match(await text(page, '.figures'), /brokers 2 of 3 answer topics 10,012 .* 41.2 MB\/s .* 1.08 ms/)
-      match(await text(page, 'table[aria-label="Groups that fall behind"]'), /billing 4.1 million 12 min behind, growing/)
-      await page.getByRole('link', { name: 'Look' }).first().click()
+      match(await text(page, 'table[aria-label="Groups with lag"]'), /billing 4.1 million 12 min behind, growing/)
+      await page.getByRole('link', { name: 'View' }).first().click()
       await says(page, '2 of 12 partitions need attention')
       equal(new URL(page.url()).pathname, '/ui/topics/payments/partitions')
     },
@@ -100,7 +100,7 @@ export const recorded = require => [
       await until(async () => (await text(page, 'main tbody tr')).startsWith('orders'), 'the largest first')
       const field = page.getByLabel('Filter by name')
       await field.fill('ordr')
-      await says(page, 'Near: orders')
+      await says(page, 'Similar: orders')
       await field.fill('0417')
       await until(async () => await rows(page, 'Topics').count() === 1, 'one row')
       match(page.url(), /match=0417/)
@@ -194,7 +194,7 @@ export const recorded = require => [
       await says(page, 'key is user-17', '.chips')
       await field.press('Enter')
       await says(page, '60 found in the 38 % that were read')
-      await page.getByRole('button', { name: 'Go on' }).click()
+      await page.getByRole('button', { name: 'Continue' }).click()
       await says(page, 'All 8,412,090 records were read')
       await field.fill('nothing')
       await field.press('Enter')
@@ -244,7 +244,7 @@ export const recorded = require => [
     name: 'a thousand partitions',
     async test({ page, base }) {
       await page.goto(`${base}topics/sensors.raw/partitions`)
-      await says(page, 'All 1,000 partitions are well')
+      await says(page, 'All 1,000 partitions are healthy')
       equal(await page.locator('.map path').count(), 1)
       equal(await rows(page, 'Partitions').count(), 100)
       await page.getByRole('button', { name: '100 more' }).click()
@@ -301,7 +301,7 @@ export const recorded = require => [
       await page.getByLabel('Name', { exact: true }).fill('refunds')
       await page.getByLabel('Partitions').fill('6')
       await says(page, 'millctl topic create refunds --partitions 6 --replication-factor 3')
-      await page.getByLabel('Keep records').selectOption('-1')
+      await page.getByLabel('Retention').selectOption('-1')
       await page.getByRole('button', { name: 'Create refunds' }).click()
       await until(() => changes(mock).length === 1, 'the topic')
       deepEqual(changes(mock)[0].body, { name: 'refunds', partitions: 6, replication_factor: 3, configs: { 'retention.ms': '-1' } })
@@ -312,7 +312,7 @@ export const recorded = require => [
     async test({ page, base, mock }) {
       await page.goto(`${base}topics/returns/settings`)
       await page.getByRole('link', { name: 'Delete returns' }).click()
-      const button = page.getByRole('button', { name: 'Delete returns for good' })
+      const button = page.getByRole('button', { name: 'Delete returns permanently' })
       const field = page.getByLabel('Type the topic')
       await field.fill('return')
       await page.waitForTimeout(300)
@@ -340,7 +340,7 @@ export const recorded = require => [
       await page.goto(`${base}group?id=nightly&do=reset`)
       await says(page, 'Reset 12 partitions of nightly')
       await page.getByLabel('Partitions').fill('3, 7')
-      await page.getByLabel('only what comes from now on').check()
+      await page.getByLabel('the latest offset').check()
       await page.getByRole('button', { name: 'Reset 2 partitions of nightly' }).click()
       await page.waitForURL('**/group?id=nightly')
       deepEqual(changes(mock)[0].body, { topic: 'orders', partitions: [3, 7], to: 'latest', plan: 'f3a9' })
@@ -375,8 +375,8 @@ export const recorded = require => [
     name: 'who may do what, and who has changed what',
     async test({ page, base }) {
       await page.goto(`${base}brokers`)
-      await says(page, '2 partitions on their way to other brokers')
-      await page.getByRole('link', { name: 'Users and rules' }).click()
+      await says(page, '2 partitions being reassigned')
+      await page.getByRole('link', { name: 'Users and ACLs' }).click()
       await says(page, 'ben may read each topic that begins with orders')
       await page.goto(base)
       await says(page, 'Settings are changed: topic "orders": retention.ms by ann at 10.0.0.31')
@@ -389,7 +389,7 @@ export const recorded = require => [
       // On the first page the second one is named as away.
       for (const [path, who] of [['', 'Broker 1'], ['groups', 'Brokers 1, 2']]) {
         await page.goto(base + path)
-        await says(page, `Not all is here. ${who}: they have another release, which does not tell others.`)
+        await says(page, `Some data is missing. ${who}: they have another release, which does not tell others.`)
       }
     },
   },
@@ -429,7 +429,7 @@ export const recorded = require => [
     prefix: '/tools/millrace',
     async test({ page, base }) {
       await page.goto(`${base}topics/orders/partitions`)
-      await says(page, 'All 12 partitions are well')
+      await says(page, 'All 12 partitions are healthy')
       await page.getByRole('link', { name: 'Groups' }).first().click()
       await says(page, 'billing')
       ok(page.url().startsWith(base), page.url())
@@ -443,17 +443,17 @@ export const recorded = require => [
     fixed: false,
     async test({ page, base, mock }) {
       await page.goto(base)
-      await says(page, 'Topics written most')
+      await says(page, 'Busiest topics')
       mock.down = true
-      await says(page, 'The broker does not answer. What you see is of', '#stale')
+      await says(page, 'The broker is not responding. Showing data from', '#stale')
       await says(page, '10,012')
       mock.down = false
       await until(async () => !await page.locator('#stale').isVisible(), 'it is back')
       mock.down = true
       await page.getByRole('link', { name: 'Latency' }).click()
-      await says(page, 'The broker does not answer')
+      await says(page, 'The broker is not responding')
       mock.down = false
-      await says(page, 'Where the time goes')
+      await says(page, 'Latency by stage')
     },
   },
   {
@@ -461,7 +461,7 @@ export const recorded = require => [
     clipboard: true,
     async test({ page, base }) {
       await page.goto(base)
-      await says(page, 'Topics written most')
+      await says(page, 'Busiest topics')
       await page.keyboard.press('g')
       await page.keyboard.press('t')
       await says(page, '__consumer_offsets')
@@ -487,7 +487,7 @@ export const recorded = require => [
       await says(page, 'The address is copied', '.said')
       equal(await copied(page), page.url())
       await page.keyboard.press('?')
-      await page.getByLabel('These keys work').uncheck()
+      await page.getByLabel('Enable shortcuts').uncheck()
       await page.getByRole('button', { name: 'Close' }).click()
       await page.keyboard.press('z')
       equal(await page.locator('#zone').innerText(), 'UTC')

@@ -17,7 +17,7 @@ export class Refusal extends Error {
 
 export const address = path => new URL(path, api).href
 
-const noAnswer = () => new Refusal(0, { code: 'NO_ANSWER', message: 'The broker does not answer.', hint: 'It may have been stopped, or the way to it is cut.', again: true })
+const noAnswer = () => new Refusal(0, { code: 'NO_ANSWER', message: 'The broker is not responding.', hint: 'It may have been stopped, or it is unreachable.', again: true })
 
 async function ask(path, { method = 'GET', body, signal, ...more } = {}) {
   const headers = { Accept: 'application/json', ...more.headers }
@@ -53,7 +53,7 @@ export async function send(method, path, body, signal) {
 
 /**
  * Reads server-sent events until the broker ends them or `signal` does. `hear` has a function for each kind. `place` keeps the id of
- * the last one, and whoever listens again with it goes on from there.
+ * the last one, so that a later call can resume from it.
  */
 export async function listen(path, hear, signal, place = {}) {
   const answer = await ask(path, { signal, headers: { Accept: 'text/event-stream', ...(place.id && { 'Last-Event-ID': place.id }) } })

@@ -14,26 +14,26 @@ export async function brokers(page) {
     const rows = cluster.brokers
     const most = Math.max(...rows.map(row => row.leaders), 1)
     page.show('Brokers',
-      h('div.head', h('h1', 'Brokers'), h('nav.tabs', { 'aria-label': 'Of the cluster' }, h('a', { href: 'brokers', 'aria-current': 'page' }, 'Brokers'), h('a', { href: 'access' }, 'Users and rules')), h('span.soft', `Cluster ${cluster.cluster_id} · this page comes from broker ${cluster.broker}, Millrace ${cluster.version}, up for ${lasting(Date.now() - cluster.started_ms)}`)),
+      h('div.head', h('h1', 'Brokers'), h('nav.tabs', { 'aria-label': 'Cluster' }, h('a', { href: 'brokers', 'aria-current': 'page' }, 'Brokers'), h('a', { href: 'access' }, 'Users and ACLs')), h('span.soft', `Cluster ${cluster.cluster_id} · this page comes from broker ${cluster.broker}, Millrace ${cluster.version}, up for ${lasting(Date.now() - cluster.started_ms)}`)),
       missing(cluster, rows),
       table({
         label: 'Brokers', rows, key: row => row.id,
         columns: [
           { label: 'Broker', id: true, cell: row => row.id },
-          { label: 'State', cell: row => [state(row.answers ? row.state : 'unreachable', row.answers ? row.state : 'does not answer'), row.cordoned && h('small.tag', 'gets no new partitions'), row.id === cluster.controller && h('small.tag', 'controller'), row.version && row.version !== cluster.version && h('small.tag', `Millrace ${row.version}`)] },
+          { label: 'State', cell: row => [state(row.answers ? row.state : 'unreachable', row.answers ? row.state : 'not responding'), row.cordoned && h('small.tag', 'cordoned'), row.id === cluster.controller && h('small.tag', 'controller'), row.version && row.version !== cluster.version && h('small.tag', `Millrace ${row.version}`)] },
           { label: 'Kafka clients', mono: true, cell: row => strange(row.kafka ?? '–') },
           { label: 'Brokers and millctl', minor: true, mono: true, cell: row => strange(row.address ?? '–') },
           { label: 'Rack', cell: row => strange(row.rack ?? '–') },
           { label: 'Cores', minor: true, num: true, cell: row => row.shards ?? '' },
-          { label: 'Leads', num: true, cell: row => whole(row.leaders) },
+          { label: 'Leaders', num: true, cell: row => whole(row.leaders) },
           { label: '', cell: row => bar(row.leaders / most) },
-          { label: 'Holds', num: true, cell: row => whole(row.replicas) },
+          { label: 'Replicas', num: true, cell: row => whole(row.replicas) },
           { label: 'Written', num: true, cell: row => (row.rates ? `${bytes(row.rates.in_bytes)}/s` : h('span.soft', '–')) },
           { label: 'Read', num: true, cell: row => (row.rates ? `${bytes(row.rates.out_bytes)}/s` : h('span.soft', '–')) },
-          { label: 'Votes', minor: true, cell: row => (row.voter ? 'yes' : 'no') },
+          { label: 'Voter', minor: true, cell: row => (row.voter ? 'yes' : 'no') },
         ],
       }),
-      cluster.moving > 0 && h('section', h('h2', `${many(cluster.moving, 'partition')} on their way to other brokers`), table({
+      cluster.moving > 0 && h('section', h('h2', `${many(cluster.moving, 'partition')} being reassigned`), table({
         label: 'Moves', rows: cluster.moves, key: row => `${row.topic}/${row.partition}`, href: row => topicPath(row.topic, 'partitions'),
         columns: [
           { label: 'Topic', wide: true, cell: row => strange(row.topic) },
@@ -43,7 +43,7 @@ export async function brokers(page) {
         ],
       })),
       rows.length === 1
-        ? h('section', h('h2', 'One broker. How to grow it'), h('p', 'It becomes a cluster without copying its data. Certificates for three brokers come first; the command says how to start each.'), command(`millctl certs --cluster-id ${cluster.cluster_id} --nodes ${rows[0].id},${rows[0].id + 1},${rows[0].id + 2}`))
+        ? h('section', h('h2', 'One broker: expand to a cluster'), h('p', 'It becomes a cluster without copying its data. Certificates for three brokers come first; the command says how to start each.'), command(`millctl certs --cluster-id ${cluster.cluster_id} --nodes ${rows[0].id},${rows[0].id + 1},${rows[0].id + 2}`))
         : command('millctl cluster describe'))
   })
 }

@@ -4,7 +4,7 @@
 const DEEPEST = 200
 
 /**
- * Takes JSON apart: `{ kind: 'object' | 'array' | 'string' | 'number' | 'word', ... }`. Numbers stay text, for they may have more digits
+ * Takes JSON apart: `{ kind: 'object' | 'array' | 'string' | 'number' | 'word', ... }`. Numbers stay text, because they may have more digits
  * than JavaScript can count. Text that was cut gives what there is of it, with `cut`. Anything else gives null.
  */
 export function parseJson(text, cutShort = false) {

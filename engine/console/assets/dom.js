@@ -69,7 +69,7 @@ function change(old, next) {
     if (old.data !== next.data) old.data = next.data
     return
   }
-  // Whoever opened or closed a part of the page decides about it.
+  // Keep the open or closed state that the user chose.
   const theirs = name => name === 'open' && old.nodeName === 'DETAILS'
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name) && !theirs(name)) old.removeAttribute(name)
   for (const { name, value } of next.attributes) {
@@ -104,7 +104,7 @@ export function theirs(text, most = 200) {
   return h('bdi', seen(short.replace(/[\t\n]+/g, ' ')))
 }
 
-/** Our own prose, in which `names` stand between backticks. */
+/** Our own prose, in which `names` are between backticks. */
 export const prose = text => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part))
 
 /** Copies text, also where the page came without TLS and browsers offer no clipboard. */

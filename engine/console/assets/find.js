@@ -87,7 +87,7 @@ export function finder(input, list, page) {
       draw()
     } else if (event.key === 'Enter') {
       event.preventDefault()
-      // Whoever types quickly does not wait for the list.
+      // The user may press Enter before the list has loaded.
       await look()
       take(choices[chosen] ?? { href: at('topics', { match: input.value.trim() }) })
     }

@@ -120,12 +120,12 @@ export function meaning(name, value) {
   if (!/^-?\d{1,18}$/.test(value)) return null
   const number = Number(value)
   if (/\.ms$/.test(name)) {
-    if (number < 0) return 'without limit'
-    if (number > 3.2e14) return 'as good as never'
+    if (number < 0) return 'unlimited'
+    if (number > 3.2e14) return 'effectively never'
     return number >= 1000 ? lasting(number) : null
   }
   if (/bytes$/.test(name)) {
-    if (number < 0) return 'without limit'
+    if (number < 0) return 'unlimited'
     if (number < 1024) return null
     for (const [size, unit] of [[2 ** 40, 'TiB'], [2 ** 30, 'GiB'], [2 ** 20, 'MiB'], [1024, 'KiB']]) if (number % size === 0) return `${number / size} ${unit}`
     return bytes(number)

@@ -1,4 +1,4 @@
-// Who reads, and how late.
+// Consumer groups and their lag.
 
 import { at, get, send, topicPath } from './api.js'
 import { h, settled } from './dom.js'
@@ -41,10 +41,10 @@ export async function groups(page) {
           label: 'Groups', rows: answer.groups, key: row => row.group, href: row => at('group', { id: row.group }),
           columns: [
             { label: 'Group', wide: true, cell: row => strange(row.group) },
-            { label: 'Behind', num: true, cell: late },
+            { label: 'Lag (time)', num: true, cell: late },
             { label: '', cell: row => row.behind_ms > 0 && !WELL.includes(row.verdict) && bar(row.behind_ms / worst, 'f1') },
-            { label: 'Records', num: true, cell: row => (row.lag === null ? '' : count(Number(row.lag))) },
-            { label: 'How it does', cell: verdict },
+            { label: 'Lag (records)', num: true, cell: row => (row.lag === null ? '' : count(Number(row.lag))) },
+            { label: 'Status', cell: verdict },
             { label: 'Members', minor: true, num: true, cell: row => whole(row.members) },
             { label: 'State', minor: true, cell: row => h('span.soft', row.state) },
           ],
@@ -78,18 +78,18 @@ export async function group(page) {
         h('a.button', { href: at('group', { id, do: 'delete' }) }, 'Delete'))),
       missing(about),
       about.sentence && h('p.sentence', h('bdi', about.sentence)),
-      rows.length === 0 ? empty('It has committed nothing yet.') : table({
+      rows.length === 0 ? empty('The group has no committed offsets.') : table({
         label: 'Partitions', rows: shown, key: row => `${row.topic}/${row.partition}`, href: row => at(topicPath(row.topic), { partition: row.partition, from: row.committed === null ? 'oldest' : `${row.partition}:${row.committed}` }),
         columns: [
           { label: 'Topic', wide: topics.size > 1, cell: row => strange(row.topic) },
-          { label: 'Part', num: true, cell: row => row.partition },
-          { label: 'How it does', cell: verdict },
-          { label: 'Behind', num: true, cell: late },
+          { label: 'Partition', num: true, cell: row => row.partition },
+          { label: 'Status', cell: verdict },
+          { label: 'Lag (time)', num: true, cell: late },
           { label: '', cell: row => row.behind_ms > 0 && !WELL.includes(row.verdict) && bar(row.behind_ms / worst, 'f1') },
-          { label: 'Records', num: true, cell: row => (row.lag === null || row.lag === undefined ? '' : whole(row.lag)) },
+          { label: 'Lag (records)', num: true, cell: row => (row.lag === null || row.lag === undefined ? '' : whole(row.lag)) },
           { label: 'Committed', minor: true, num: true, cell: row => (row.committed === null ? h('span.soft', 'none') : whole(row.committed)) },
-          { label: 'End', minor: true, num: true, cell: row => whole(row.high_watermark ?? '') },
-          { label: 'Read by', cell: row => (row.member ? [strange(about.members.find(each => each.member === row.member)?.client_id || row.member, 40), ' ', h('span.soft', strange(row.host ?? '', 60))] : h('span.soft', 'nobody')) },
+          { label: 'End offset', minor: true, num: true, cell: row => whole(row.high_watermark ?? '') },
+          { label: 'Consumer', cell: row => (row.member ? [strange(about.members.find(each => each.member === row.member)?.client_id || row.member, 40), ' ', h('span.soft', strange(row.host ?? '', 60))] : h('span.soft', 'none')) },
         ],
       }),
       shown.length < rows.length && h('p', `${many(rows.length - shown.length, 'more partition')} keep up. `, h('button.small', { onclick: () => { all = true; page.attempt(look) } }, 'Show')),
@@ -112,7 +112,7 @@ async function reset(page, id, head) {
   const about = await get(page.source, page.signal)
   if (!session.state.may_change) return page.show(`${id}, reset`, head(about), refused())
   const topics = [...new Set(about.offsets.map(row => row.topic))]
-  if (topics.length === 0) return page.show(`${id}, reset`, head(about), empty('It has committed nothing, so there is nothing to reset.'))
+  if (topics.length === 0) return page.show(`${id}, reset`, head(about), empty('The group has no committed offsets to reset.'))
   const choice = (name, label, value, more) => h('label', h('input', { type: 'radio', name, value, checked: value === 'earliest' }), ` ${label}`, more)
   const time = h('input', { type: 'datetime-local', step: 1, value: forField(Date.now() - 3600_000), 'aria-label': `Time, ${zone.name()}` })
   const offset = h('input.short', { inputmode: 'numeric', placeholder: 'offset', 'aria-label': 'Offset' })
@@ -162,12 +162,12 @@ async function reset(page, id, head) {
           { label: 'Reads next', wide: true, mono: true, cell: row => (row.next ? h('div.line', { title: hover(row.next.timestamp) }, h('span.soft', moment(row.next.timestamp), ' '), brief(row.next.key, row.next.key_hex, 40), ' ', brief(row.next.value, row.next.value_hex, 200)) : h('span.soft', 'what comes next')) },
         ],
       }),
-      waits > 0 && notice('warn', `Stop its ${many(waits, 'member')} first: they would go on where they are.`, h('button', { onclick: () => go(location.href) }, 'Look again')),
+      waits > 0 && notice('warn', `Stop its ${many(waits, 'member')} first: they would overwrite the new offsets.`, h('button', { onclick: () => go(location.href) }, 'Reload')),
       answer.command && command(answer.command),
       h('div.buttons', button))
   }
   const soon = settled(250, look)
-  // What the old plan shows is no longer what is wanted: nobody may carry it out.
+  // Disable the outdated plan so that it cannot be applied.
   const outdated = () => {
     wanted += 1
     for (const button of plan.querySelectorAll('button')) button.disabled = true
@@ -175,7 +175,7 @@ async function reset(page, id, head) {
   }
   const form = h('form.deed', { onsubmit: event => event.preventDefault(), oninput: outdated },
     h('div.side', field('Topic', topic), field('Partitions', partitions)),
-    h('fieldset', h('legend', 'Read next'), choice('to', 'all that is kept', 'earliest'), choice('to', 'only what comes from now on', 'latest'), choice('to', 'from a time ', 'time', time), choice('to', 'from an offset ', 'offset', offset)))
+    h('fieldset', h('legend', 'Read next'), choice('to', 'the earliest offset', 'earliest'), choice('to', 'the latest offset', 'latest'), choice('to', 'from a time ', 'time', time), choice('to', 'from an offset ', 'offset', offset)))
   for (const [input, value] of [[time, 'time'], [offset, 'offset']]) input.addEventListener('focus', () => {
     form.querySelector(`input[value=${value}]`).checked = true
     outdated()
@@ -207,7 +207,7 @@ async function remove(page, id, head) {
       }
     },
   }, 'Delete ', strange(id, 60))
-  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', `It forgets where it was in ${many(about.offsets.length, 'partition')}. Whoever reads under this name again begins anew.`),
+  const form = h('section.narrow', h('h2', 'Delete the group'), h('p', `This deletes its committed offsets for ${many(about.offsets.length, 'partition')}. Consumers that use this group id later start without offsets.`),
     about.members.length > 0 ? notice('warn', `Stop its ${many(about.members.length, 'member')} first.`) : [field('Type the group\u2019s name', typed)], says, command(naming('millctl group delete', id)), h('div.buttons', button))
   form.kept = true
   page.show(title, head(about), form)

@@ -84,7 +84,7 @@ function show(page, { found, slow, cores }, window, topic, ids) {
     missing(found),
     h('p.sentence', found.sentence),
     produce.length === 0 ? empty('Nothing was written in this time.', window !== 'start' && h('a', { href: at('latency', { window: 'start', topic }) }, 'Since the start')) : [
-      h('section', h('h2', 'Where the time goes'),
+      h('section', h('h2', 'Latency by stage'),
         composition(produce)),
       h('section', table({
         label: 'Stages', rows: stages, key: stage => stage.stage,
@@ -92,10 +92,10 @@ function show(page, { found, slow, cores }, window, topic, ids) {
           { label: 'Stage', cell: stage => [h('span.dot', { class: fill(stage.stage) }), stage.stage] },
           { label: h('span.ticks', scale.ticks.slice(0, -1).map(tick => h('span', { style: { left: scale.at(tick) } }, micros(tick)))), wide: true, cell: stage => row(stage, scale) },
           { label: 'Median', num: true, cell: stage => micros(stage.p50_us) },
-          { label: '99 % within', num: true, cell: stage => micros(stage.p99_us) },
-          { label: 'Longest', minor: true, num: true, cell: stage => micros(stage.max_us) },
+          { label: 'p99', num: true, cell: stage => micros(stage.p99_us) },
+          { label: 'Max', minor: true, num: true, cell: stage => micros(stage.max_us) },
           { label: 'Batches', minor: true, num: true, cell: stage => whole(stage.count) },
-          { label: 'In words', minor: true, cell: stage => h('span.soft', stage.words) },
+          { label: 'Description', minor: true, cell: stage => h('span.soft', stage.words) },
         ],
       }), h('p.soft.small', 'Band: from the fastest tenth to 99 %. Stroke: the median. Dot: the longest.')),
     ],
@@ -132,7 +132,7 @@ function slowest(batches, several) {
       { label: 'Time', cell: row => h('span', { title: hover(row.at_ms) }, clockMs(row.at_ms)) },
       { label: 'Took', num: true, cell: row => h('b', micros(row.total_us)) },
       {
-        label: 'Of that', wide: true, cell: row => h('span.stack', { title: stagesOf(row).map(([stage, us]) => `${stage} ${micros(us)}`).join('\n') },
+        label: 'Stages', wide: true, cell: row => h('span.stack', { title: stagesOf(row).map(([stage, us]) => `${stage} ${micros(us)}`).join('\n') },
           stagesOf(row).map(([stage, us]) => h('span', { class: fill(stage), style: { width: `${(us / most) * 100}%` } }))),
       },
       { label: 'Mostly', cell: row => { const [stage, us] = stagesOf(row).reduce((most, each) => (each[1] > most[1] ? each : most), ['', 0]); return `${stage} ${Math.round((us / row.total_us) * 100)} %` } },
@@ -154,15 +154,15 @@ function works({ shards, seconds }, one) {
         label: '', wide: true, cell: row => h('span.stack.cores', { 'aria-hidden': 'true' },
           h('span.f0', { style: { width: `${row.busy_percent}%` } }), h('span.f0.hatched', { style: { width: `${row.spin_percent}%` } })),
       },
-      { label: 'Works', num: true, cell: row => `${Math.round(row.busy_percent)} %` },
-      { label: 'Looks for work', num: true, cell: row => `${Math.round(row.spin_percent)} %` },
-      { label: 'Sleeps', num: true, cell: row => `${Math.round(row.sleep_percent)} %` },
+      { label: 'Busy', num: true, cell: row => `${Math.round(row.busy_percent)} %` },
+      { label: 'Polling', num: true, cell: row => `${Math.round(row.spin_percent)} %` },
+      { label: 'Idle', num: true, cell: row => `${Math.round(row.sleep_percent)} %` },
       { label: 'In', minor: true, num: true, cell: row => `${bytes(row.in_bytes)}/s` },
       { label: 'Out', minor: true, num: true, cell: row => `${bytes(row.out_bytes)}/s` },
       { label: 'Memory', minor: true, num: true, cell: row => `${Math.round(row.memory_percent)} %` },
       { label: 'Connections', minor: true, num: true, cell: row => whole(row.connections) },
       { label: 'Stalls', num: true, cell: row => (row.stalls > 0 ? state('behind', row.stalls) : h('span.soft', '0')) },
     ].filter(Boolean),
-  }), h('p.soft.small', `Of the last ${Math.round(seconds)} s. Looking for work is not load: it ends as soon as there is some.`)]
+  }), h('p.soft.small', `Of the last ${Math.round(seconds)} s. Polling is not load: it stops when work arrives.`)]
 }
 

@@ -121,7 +121,7 @@ function help() {
   render(dialog,
     h('h2', 'Keys'),
     h('dl.keys', KEYS.map(([keys, does]) => [h('dt', keys.split(/ +/).map(key => h('kbd', key))), h('dd', does)])),
-    h('label', h('input', { type: 'checkbox', checked: on, onchange: event => memory.set('keys', event.target.checked ? 'on' : 'off') }), ' These keys work'),
+    h('label', h('input', { type: 'checkbox', checked: on, onchange: event => memory.set('keys', event.target.checked ? 'on' : 'off') }), ' Enable shortcuts'),
     h('button', { onclick: () => dialog.close() }, 'Close'))
   if (!dialog.open) dialog.showModal()
 }

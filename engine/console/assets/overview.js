@@ -40,12 +40,12 @@ const figure = (label, value, more = {}) => h('div.figure', { title: more.title,
 export function behind({ behind_ms: ms, verdict, lag }) {
   if (verdict === 'never read') return 'nothing committed yet'
   const late = ms === null || ms === undefined ? (lag === null || lag === undefined ? 'behind' : `${many(lag, 'record')} behind`) : `${lasting(ms)} behind`
-  return { 'falling back': `${late}, growing`, stuck: `${late}, stands still` }[verdict] ?? late
+  return { 'falling back': `${late}, growing`, stuck: `${late}, not advancing` }[verdict] ?? late
 }
 
 function trouble({ severity, text, topic, group, broker, command: remedy }) {
   const where = group ? at('group', { id: group }) : topic ? topicPath(topic, 'partitions') : broker !== null && broker !== undefined ? 'brokers' : null
-  return notice(severity, h('bdi', text), where && h('a.button', { href: where }, 'Look'), remedy && copies('Copy command', () => remedy, { title: remedy }))
+  return notice(severity, h('bdi', text), where && h('a.button', { href: where }, 'View'), remedy && copies('Copy command', () => remedy, { title: remedy }))
 }
 
 /** Who did what, and when. */
@@ -54,16 +54,16 @@ function change({ at_ms: ms, user, address, text, operation, resource, name }) {
   // Settings are named behind what they are of.
   const topic = operation === 'Delete' ? null : resource === 'topic' ? name : /^topic "([\w.-]+)"/.exec(name)?.[1]
   return h('li', { key: `${ms}/${text}/${name}` }, h('span.soft', { title: hover(ms) }, moment(ms)), ' ', sentence(text).replace(/\.$/, ''), ': ', topic ? h('a', { href: topicPath(topic, 'settings') }, what) : what,
-    h('span.soft', ' by ', user ? strange(user, 80) : 'somebody who had not logged in', address && ` at ${address}`))
+    h('span.soft', ' by ', user ? strange(user, 80) : 'an unauthenticated client', address && ` at ${address}`))
 }
 
 function nothingYet(cluster) {
   const kafka = cluster.kafka ?? '127.0.0.1:9092'
   return h('section.start',
     h('h2', 'No topics yet'),
-    h('p', 'Any Kafka client can write to ', h('code', kafka), '; a topic is made when somebody first writes to it. With Kafka\u2019s own tool:'),
+    h('p', 'Any Kafka client can write to ', h('code', kafka), '; a topic is created on the first write. With Kafka\u2019s own tool:'),
     command(`kafka-console-producer.sh --bootstrap-server ${kafka} --topic events`),
-    h('p', 'or with the one that came along:'),
+    h('p', 'or with millctl:'),
     command('echo \'hello\' | millctl produce events'),
     actions(h('a.button.primary', { href: 'create-topic' }, 'Create a topic')))
 }
@@ -81,7 +81,7 @@ export async function overview(page) {
       get('groups?limit=6', page.signal).catch(error => ({ error })),
       get('topics?sort=rate&limit=6', page.signal).catch(error => ({ error })),
       session.known,
-      // Not at the first look, which everybody waits for.
+      // Skipped on the first refresh, which delays the page.
       looks++ % LATENCY_EACH === 1 && lately(),
       done(),
     ])
@@ -99,40 +99,40 @@ export async function overview(page) {
       // Those that are away are named as troubles.
       missing(cluster, brokers),
       cluster.troubles.length > 0
-        ? h('section.troubles', { 'aria-label': 'What needs a person' }, cluster.troubles.map(trouble))
-        : h('p.well', state('fine', 'All is well'), h('span.soft', alone ? 'One broker, nothing waits for anybody.' : 'All partitions have a leader and all their replicas.')),
+        ? h('section.troubles', { 'aria-label': 'Problems' }, cluster.troubles.map(trouble))
+        : h('p.well', state('fine', 'Healthy'), h('span.soft', alone ? 'One broker, no problems.' : 'All partitions have a leader and all their replicas.')),
       h('section.figures', { 'aria-label': 'Figures' },
         figure(alone ? 'broker' : 'brokers', alone ? `${brokers[0].id}` : `${answering} of ${brokers.length}`, { under: alone ? `Millrace ${cluster.version}` : 'answer' }),
         figure('topics', whole(cluster.topics), { under: many(cluster.partitions, 'partition') }),
         figure('written', rates ? `${bytes(rates.in_bytes)}/s` : '–', { under: rates && `${count(rates.in_records)} records/s`, line: seen.in, title: 'What producers sent in the last seconds' }),
         figure('read', rates ? `${bytes(rates.out_bytes)}/s` : '–', { under: rates && `${count(rates.out_records)} records/s`, line: seen.out, title: 'What consumers got in the last seconds' }),
-        figure('acknowledged after', acknowledged?.p50_us ? micros(acknowledged.p50_us) : '–', { under: acknowledged?.p99_us ? `99 % within ${micros(acknowledged.p99_us)}` : rates && 'nothing written lately' })),
+        figure('produce latency', acknowledged?.p50_us ? micros(acknowledged.p50_us) : '–', { under: acknowledged?.p99_us ? `99 % within ${micros(acknowledged.p99_us)}` : rates && 'nothing written lately' })),
       cluster.topics === 0 ? nothingYet(cluster) : h('div.halves',
-        h('section', h('h2', h('a', { href: 'groups' }, 'Groups that fall behind')),
+        h('section', h('h2', h('a', { href: 'groups' }, 'Groups with lag')),
           missing(groups, brokers),
           groups.error ? notice('warn', groups.error.message, groups.error.hint)
             : late.length === 0 ? h('p.soft', groups.total ? `None: ${groups.total === 1 ? 'the one group' : `all ${whole(groups.total)} groups`}${groups.missing?.length ? ' that could be asked' : ''} keep${groups.total === 1 ? 's' : ''} up.` : groups.missing?.length ? 'None that could be asked.' : 'No group has committed anything yet.')
               : table({
-                label: 'Groups that fall behind', rows: late, key: row => row.group, href: row => at('group', { id: row.group }),
+                label: 'Groups with lag', rows: late, key: row => row.group, href: row => at('group', { id: row.group }),
                 columns: [
                   { label: 'Group', cell: row => strange(row.group), wide: true },
-                  { label: 'Records', num: true, cell: row => (row.lag === null ? '' : count(Number(row.lag))) },
+                  { label: 'Lag (records)', num: true, cell: row => (row.lag === null ? '' : count(Number(row.lag))) },
                   { label: 'State', cell: row => state(row.verdict, behind(row)) },
                 ],
               })),
-        h('section', h('h2', h('a', { href: 'topics?sort=rate' }, 'Topics written most, now')),
+        h('section', h('h2', h('a', { href: 'topics?sort=rate' }, 'Busiest topics')),
           topics.error ? notice('warn', topics.error.message, topics.error.hint)
-            : written.length === 0 ? h('p.soft', rates?.in_bytes === 0 ? 'Nobody writes at the moment.' : 'Measuring \u2026')
+            : written.length === 0 ? h('p.soft', rates?.in_bytes === 0 ? 'No current writes.' : 'Measuring \u2026')
               : table({
-                label: 'Topics written most', rows: written, key: row => row.name, href: row => topicPath(row.name),
+                label: 'Busiest topics', rows: written, key: row => row.name, href: row => topicPath(row.name),
                 columns: [
                   { label: 'Topic', cell: row => strange(row.name), wide: true },
                   { label: 'Written', num: true, cell: row => `${bytes(row.in_bytes)}/s` },
                   { label: '', cell: row => bar(row.in_bytes / most) },
                 ],
               }))),
-      stages.length > 0 && h('section', h('h2', h('a', { href: 'latency' }, 'Where the time of a write goes')), h('p', latency.sentence), composition(stages)),
-      changes.changes.length > 0 && h('section', h('h2', 'Changed lately'), h('ul.lately', changes.changes.map(change))))
+      stages.length > 0 && h('section', h('h2', h('a', { href: 'latency' }, 'Produce latency by stage')), h('p', latency.sentence), composition(stages)),
+      changes.changes.length > 0 && h('section', h('h2', 'Recent changes'), h('ul.lately', changes.changes.map(change))))
     return rates ? EVERY_MS : FIRST_MS
   })
 }

@@ -20,7 +20,7 @@ const STATES = {
 const kinds = new Map(Object.entries(STATES).flatMap(([kind, names]) => names.map(name => [name, kind])))
 
 // What Kafka calls them is for those who search its documentation.
-const WORDS = { 'under-min-isr': 'too few in sync', 'under-replicated': 'replicas missing', leaderless: 'no leader' }
+const WORDS = { 'under-min-isr': 'under min ISR', 'under-replicated': 'under-replicated', leaderless: 'no leader' }
 
 /** A state: always a word, its colour beside. */
 export const state = (name, text = WORDS[name] ?? name) => h('span.state', { class: kinds.get(name) ?? 'plain', title: name in WORDS ? name : null }, String(text))
@@ -79,7 +79,7 @@ export function missing(answer, brokers = []) {
     const who = [lost, ids.length > 0 && `${ids.length === 1 ? 'broker' : 'brokers'} ${ids.join(', ')}`].filter(Boolean)
     return who.length > 0 ? `${who.join(' of ')}: ${why}` : why
   })
-  return notice('warn', `Not all is here. ${reasons.map(sentence).join(' ')}`)
+  return notice('warn', `Some data is missing. ${reasons.map(sentence).join(' ')}`)
 }
 
 let fields = 0
@@ -99,10 +99,10 @@ export function field(label, input, hint) {
 /**
  * A form for something that changes the cluster. `wants()` gives `{ method, path, body }`, or null while something is
  * missing. The broker's own plan says beforehand what it would answer, and which command does the same. `outdated()` shows anew what the
- * form is about, where somebody has changed that meanwhile.
+ * form is about, if another user has changed it.
  */
 export function deed({ label, danger = false, fields, wants, done, outdated = null, ready = () => true }) {
-  const again = error => error.status === 409 && outdated && h('button', { type: 'button', onclick: outdated }, 'Look again')
+  const again = error => error.status === 409 && outdated && h('button', { type: 'button', onclick: outdated }, 'Reload')
   const says = h('div.says')
   const button = h('button', { type: 'submit', class: danger ? 'danger' : 'primary' }, label())
   let asked = 0

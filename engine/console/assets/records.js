@@ -126,7 +126,7 @@ export async function records(page, about, frame) {
 
   const layout = h('div.records',
     h('div.rows', h('div.table', h('table', { 'aria-label': 'Records' },
-      h('thead', h('tr', h('th', { scope: 'col' }, `Time (${zone.name()})`), h('th', { scope: 'col' }, 'Place'), h('th', { scope: 'col' }, 'Key'), h('th', { scope: 'col' }, 'Value'))), list)), more),
+      h('thead', h('tr', h('th', { scope: 'col' }, `Time (${zone.name()})`), h('th', { scope: 'col' }, 'Partition @ offset'), h('th', { scope: 'col' }, 'Key'), h('th', { scope: 'col' }, 'Value'))), list)), more),
     aside)
   layout.kept = true
 
@@ -209,7 +209,7 @@ export async function records(page, about, frame) {
     newestFirst()
     draw()
     const part = at_?.part ? ` in the ${Math.floor(at_.part * 100)} % that were read` : ''
-    const goOn = ended?.cursor && h('button.small', { onclick: () => look(ended.cursor) }, 'Go on')
+    const goOn = ended?.cursor && h('button.small', { onclick: () => look(ended.cursor) }, 'Continue')
     const lacks = ended && missing(ended)
     const many = `${rows.length ? found() : 'None'}${part}.`
     if (ended?.error) tell(`${many} ${ended.error.message}`, goOn)
@@ -250,7 +250,7 @@ export async function records(page, about, frame) {
         tell()
       } else take()
     }, DRAW_MS)
-    // Nobody sees a hidden page: after a minute it gives its connection back, for a browser has few. Shown again, it goes on.
+    // Browsers allow few connections, so a hidden page closes its stream after a minute and resumes when shown.
     let stream = new AbortController()
     let hidden = null
     const look = () => {

@@ -62,7 +62,7 @@ class Page {
     }
   }
 
-  /** Does `work` now and again each `ms`, or when it says, not while nobody looks. A broker that is away leaves what is shown, and says so. */
+  /** Does `work` now and again each `ms`, or when it says, except while the page is hidden. A broker that is away leaves what is shown, and says so. */
   async live(ms, work) {
     const next = await work()
     this.again(ms, work, next)
@@ -84,7 +84,7 @@ class Page {
         if (error.status === 401) return logIn(this)
         since ??= Date.now() - wait
         wait = Math.min(wait * 2, SLOWEST_RETRY_MS)
-        stale.textContent = `${error.message} What you see is of ${clock(since)}; trying again.`
+        stale.textContent = `${error.message} Showing data from ${clock(since)}; trying again.`
         stale.hidden = this.failed
         if (!(error instanceof Refusal)) throw error
       }
@@ -103,7 +103,7 @@ export function pause(ms, signal) {
   })
 }
 
-/** Waits until somebody looks, or `signal`. */
+/** Waits until the page is visible, or `signal`. */
 export function visible(signal) {
   return new Promise(done => {
     const look = () => {

@@ -1,4 +1,4 @@
-// Who looks at the page, and what they may change.
+// The current user and their permissions.
 
 import { at, get, root, send } from './api.js'
 import { h } from './dom.js'
@@ -67,7 +67,7 @@ export async function login(page) {
       }),
     }, 'Log out')))
   }
-  if (!logins) return page.show('Log in', h('section.narrow', h('h1', 'Nobody has to log in'), h('p', 'This broker knows no users yet: whoever reaches it may read, and change what its own machine may change.')))
+  if (!logins) return page.show('Log in', h('section.narrow', h('h1', 'Authentication is not required'), h('p', 'This broker has no users yet. Any client may read, and changes are allowed only from the broker\u2019s machine.')))
   const name = h('input', { name: 'user', autocomplete: 'username', required: true })
   const password = h('input', { name: 'password', type: 'password', autocomplete: 'current-password', required: true })
   const says = h('div')
@@ -88,6 +88,6 @@ export async function login(page) {
   }, field('User', name), field('Password', password), says, h('div.buttons', h('button.primary', { type: 'submit' }, 'Log in')))
   form.kept = true
   const open = location.protocol === 'http:' && !['localhost', '127.0.0.1', '[::1]'].includes(location.hostname)
-  page.show('Log in', h('section.narrow', h('h1', 'Log in'), h('p.soft', 'The same users and rights as for Kafka clients.'), open && notice('warn', 'This page came without TLS: the password travels openly.'), form))
+  page.show('Log in', h('section.narrow', h('h1', 'Log in'), h('p.soft', 'The same users and rights as for Kafka clients.'), open && notice('warn', 'This page came without TLS: the password is sent unencrypted.'), form))
   name.focus()
 }

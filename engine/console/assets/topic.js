@@ -27,7 +27,7 @@ export async function topic(page) {
   const frame = (...nodes) => page.show(tab ? `${name}, ${tab}` : name,
     h('div.head.topic',
       h('h1', strange(name)),
-      h('nav.tabs', { 'aria-label': 'Of this topic' }, TABS.map(([path, label]) => h('a', { href: topicPath(name, path), 'aria-current': path === tab ? 'page' : null }, label))),
+      h('nav.tabs', { 'aria-label': 'Topic' }, TABS.map(([path, label]) => h('a', { href: topicPath(name, path), 'aria-current': path === tab ? 'page' : null }, label))),
       h('span.soft.about', [about.in_bytes > 0 && `${bytes(about.in_bytes)}/s`, about.bytes !== null && bytes(about.bytes), kept(about) && `kept ${kept(about)}`].filter(Boolean).join(' · ')),
       about.state !== 'fine' && state(about.state),
       actions(h('a.button', { href: topicPath(name, 'produce') }, 'Produce'))),
@@ -77,19 +77,19 @@ async function partitions(page, about, frame) {
     const most = Math.max(...rows.map(row => row.bytes ?? 0), 1)
     frame(
       missing(answer),
-      h('p', unwell ? `${whole(unwell)} of ${many(rows.length, 'partition')} need${unwell === 1 ? 's' : ''} attention.` : rows.length === 1 ? 'The one partition is well.' : `All ${whole(rows.length)} partitions are well.`, answer.total > rows.length && ` ${whole(answer.total - rows.length)} more are not shown.`),
+      h('p', unwell ? `${whole(unwell)} of ${many(rows.length, 'partition')} need${unwell === 1 ? 's' : ''} attention.` : rows.length === 1 ? 'The one partition is healthy.' : `All ${whole(rows.length)} partitions are healthy.`, answer.total > rows.length && ` ${whole(answer.total - rows.length)} more are not shown.`),
       rows.length > 12 && map(answer.partitions),
       table({
         label: 'Partitions', rows: rows.slice(0, shown), key: row => row.partition, href: row => at(topicPath(about.name), { partition: row.partition }),
         columns: [
           { label: 'Partition', id: true, cell: row => row.partition },
           { label: 'State', cell: row => state(row.state) },
-          { label: 'Led by', num: true, cell: row => (row.leader === null || row.leader < 0 ? 'nobody' : row.leader) },
+          { label: 'Leader', num: true, cell: row => (row.leader === null || row.leader < 0 ? 'none' : row.leader) },
           { label: 'Replicas', cell: row => row.replicas.map((id, index) => [index > 0 && ' ', h('span', { class: row.isr.includes(id) ? '' : 'lost', title: row.isr.includes(id) ? `Broker ${id} is in sync` : `Broker ${id} is not in sync` }, id)]) },
-          { label: 'From', num: true, minor: true, cell: row => whole(row.log_start ?? '') },
-          { label: 'To', num: true, minor: true, cell: row => whole(row.high_watermark ?? '') },
+          { label: 'Start offset', num: true, minor: true, cell: row => whole(row.log_start ?? '') },
+          { label: 'End offset', num: true, minor: true, cell: row => whole(row.high_watermark ?? '') },
           { label: 'Records', num: true, cell: row => held(row) },
-          { label: 'Size', num: true, cell: row => (row.bytes === null ? h('span.soft', 'asleep') : bytes(row.bytes)) },
+          { label: 'Size', num: true, cell: row => (row.bytes === null ? h('span.soft', 'not open') : bytes(row.bytes)) },
           { label: '', cell: row => row.bytes > 0 && bar(row.bytes / most) },
         ],
       }),
@@ -122,7 +122,7 @@ async function groups(page, about, frame) {
         columns: [
           { label: 'Group', wide: true, cell: row => strange(row.name) },
           { label: 'Members', num: true, cell: row => row.members ?? '' },
-          { label: 'Records behind', num: true, cell: row => (row.error ? '' : whole(row.lag)) },
+          { label: 'Lag (records)', num: true, cell: row => (row.error ? '' : whole(row.lag)) },
           { label: 'State', cell: row => (row.error ? h('span.warn', row.error.message) : row.worst ? state(row.worst.verdict, ['keeps up', 'idle'].includes(row.worst.verdict) ? row.worst.verdict : behind(row.worst)) : '') },
         ],
       }), names.length > MOST_GROUPS && h('p.soft', `${names.length - MOST_GROUPS} more read it.`))
@@ -147,13 +147,13 @@ async function settings(page, about, frame) {
   const idle = others.filter(setting => !takesEffect(setting))
   const usual = ({ name }) => (USUAL.includes(name) ? USUAL.indexOf(name) : USUAL.length)
   frame(
-    h('section', h('h2', 'Differ from the default'),
+    h('section', h('h2', 'Non-default settings'),
       changed.length ? h('div.settings', changed.map(row)) : h('p.soft', 'None.')),
-    h('section', h('h2', 'All others'), h('div.settings', others.filter(takesEffect).sort((a, b) => usual(a) - usual(b)).map(row))),
+    h('section', h('h2', 'Default settings'), h('div.settings', others.filter(takesEffect).sort((a, b) => usual(a) - usual(b)).map(row))),
     idle.length > 0 && h('details', h('summary', `${idle.length} settings of Kafka that have no effect here`), h('div.settings', idle.map(row))),
     h('section', h('h2', 'Partitions'), h('p', `${many(about.partitions, 'partition')}, ${many(about.replication_factor, 'replica')} each.`),
       may && (open === 'partitions' ? growing(page, about) : h('a.button', { href: at(topicPath(about.name, 'settings'), { change: 'partitions' }) }, 'Add partitions'))),
-    may && h('section', h('h2', 'The end'), h('a.button.danger', { href: topicPath(about.name, 'delete') }, `Delete ${about.name}`)))
+    may && h('section', h('h2', 'Delete topic'), h('a.button.danger', { href: topicPath(about.name, 'delete') }, `Delete ${about.name}`)))
 }
 
 function changing(page, about, setting) {
@@ -175,7 +175,7 @@ function changing(page, about, setting) {
     label: () => (value() === null ? `Reset ${setting.name}` : setting.name === 'retention.ms' && meaning(setting.name, value()) ? `Keep ${about.name} for ${meaning(setting.name, value())}` : `Set ${setting.name}`),
     fields: [field(`New value of ${setting.name}`, input, means), back && h('label', back, ' the default again')],
     wants: () => (value() === setting.value ? null : { method: 'PATCH', path: topicPath(about.name), body: { id: about.id, configs: { [setting.name]: value() }, seen: { [setting.name]: setting.value } } }),
-    // Somebody else was faster: what he has set is shown before it is set again.
+    // Show another user's concurrent change before overwriting it.
     outdated: () => page.set({ change: setting.name }),
     done: () => {
       say(`${setting.name} is changed.`)
@@ -191,7 +191,7 @@ function growing(page, about) {
   queueMicrotask(() => input.focus())
   return deed({
     label: () => `Grow to ${input.value} partitions`,
-    fields: [field('Partitions', input, 'They cannot be taken away again, and keys will go to other partitions than before.')],
+    fields: [field('Partitions', input, 'Partitions cannot be removed, and adding them changes which partition a key maps to.')],
     wants: () => input.valueAsNumber > about.partitions && { method: 'PATCH', path: topicPath(about.name), body: { id: about.id, partitions: input.valueAsNumber } },
     done: () => {
       say(`${about.name} has ${input.value} partitions.`)
@@ -235,7 +235,7 @@ async function remove(page, about, frame) {
   const typed = h('input', { autocomplete: 'off', spellcheck: 'false', onkeydown: event => event.key === 'Enter' && event.preventDefault() })
   const form = deed({
     danger: true,
-    label: () => `Delete ${about.name} for good`,
+    label: () => `Delete ${about.name} permanently`,
     fields: [field(`Type the topic\u2019s name`, typed)],
     wants: () => typed.value === about.name && { method: 'DELETE', path: topicPath(about.name), body: { id: about.id, name: typed.value } },
     done: () => {
@@ -245,7 +245,7 @@ async function remove(page, about, frame) {
   })
   frame(h('section.narrow',
     h('h2', 'Delete ', strange(about.name)),
-    h('p', 'Its records go with it, and nobody can bring them back.'),
+    h('p', 'All its records are deleted permanently.'),
     facts([
       ['Records', `${known.length < total ? 'at least ' : ''}${whole(held)}`],
       ['Size', now.bytes === null ? 'not known' : bytes(now.bytes)],

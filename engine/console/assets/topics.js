@@ -12,12 +12,12 @@ const A_PAGE = 100
 
 /** For how long, or up to what, a topic keeps its records. */
 export function kept({ retention_ms: ms, cleanup_policy: policy = 'delete' }) {
-  const time = ms === null || ms === undefined || Number(ms) < 0 ? 'for ever' : lasting(Number(ms))
+  const time = ms === null || ms === undefined || Number(ms) < 0 ? 'forever' : lasting(Number(ms))
   if (policy === 'compact') return 'newest of each key'
   return policy.includes('compact') ? `${time}, newest of each key` : time
 }
 
-const asleep = () => h('span.soft', { title: 'Nobody has touched it since the broker started, and looking does not wake it' }, 'asleep')
+const asleep = () => h('span.soft', { title: 'Not used since the broker started; viewing statistics does not open it' }, 'not open')
 
 export async function topics(page) {
   await session.known
@@ -34,8 +34,8 @@ export async function topics(page) {
       h('div.head', h('h1', 'Topics'), h('span.soft', match ? `${whole(answer.total)} with \u201c${match}\u201d` : whole(answer.total)), field, actions(h('a.button', { href: 'create-topic' }, 'Create topic'))),
       missing(answer),
       answer.topics.length === 0
-        ? match ? empty(h('span', 'No topic has ', h('code', match), ' in its name.'), answer.near?.length > 0 && h('p', 'Near: ', answer.near.map((near, index) => [index > 0 && ', ', h('a', { href: topicPath(near) }, near)])))
-          : empty(after ? 'No more topics.' : 'No topics yet. A topic is made when a client first writes to it, or here.')
+        ? match ? empty(h('span', 'No topic has ', h('code', match), ' in its name.'), answer.near?.length > 0 && h('p', 'Similar: ', answer.near.map((near, index) => [index > 0 && ', ', h('a', { href: topicPath(near) }, near)])))
+          : empty(after ? 'No more topics.' : 'No topics yet. A topic is created when a client first writes to it, or here.')
         : table({
           label: 'Topics', rows: answer.topics, key: row => row.name, href: row => topicPath(row.name), sort,
           sorts: sorted => at('topics', { match, sort: sorted === 'name' ? null : sorted }),
@@ -45,7 +45,7 @@ export async function topics(page) {
             { label: 'Replicas', num: true, minor: true, cell: row => row.replication_factor },
             { label: 'Written', sort: 'rate', num: true, cell: row => (row.bytes === null ? asleep() : row.in_bytes > 0 ? `${bytes(row.in_bytes)}/s` : h('span.soft', row.in_bytes === null ? '–' : '0')) },
             { label: 'Size', sort: 'bytes', num: true, cell: row => (row.bytes === null ? asleep() : bytes(row.bytes)) },
-            { label: 'Kept', minor: true, cell: kept },
+            { label: 'Retention', minor: true, cell: kept },
             { label: 'State', cell: row => state(row.state) },
           ],
         }),
@@ -87,11 +87,11 @@ export async function createTopic(page) {
   const name = h('input', { required: true, maxlength: 249, pattern: '[a-zA-Z0-9._\\-]+', autocomplete: 'off', spellcheck: 'false' })
   const partitions = h('input', { type: 'number', min: 1, max: 10_000, value: 1 })
   const replicas = h('input', { type: 'number', min: 1, max: brokers.length, value: Math.min(3, brokers.length) })
-  const keep = h('select', [['', 'as the broker\u2019s default'], ['86400000', '1 day'], ['604800000', '7 days'], ['2592000000', '30 days'], ['-1', 'for ever'], ['compact', 'the newest of each key']].map(([value, text]) => h('option', { value }, text)))
+  const keep = h('select', [['', 'as the broker\u2019s default'], ['86400000', '1 day'], ['604800000', '7 days'], ['2592000000', '30 days'], ['-1', 'forever'], ['compact', 'the newest of each key']].map(([value, text]) => h('option', { value }, text)))
   const configs = () => (keep.value === 'compact' ? { 'cleanup.policy': 'compact' } : keep.value ? { 'retention.ms': keep.value } : {})
   const form = deed({
     label: () => `Create ${name.value || 'the topic'}`,
-    fields: [field('Name', name, 'Letters, digits, dots, underscores and hyphens'), h('div.side', field('Partitions', partitions, 'More can be added later, none taken away'), field('Replicas', replicas, `At most ${plurals(brokers.length, 'broker')}`)), field('Keep records', keep)],
+    fields: [field('Name', name, 'Letters, digits, dots, underscores and hyphens'), h('div.side', field('Partitions', partitions, 'More can be added later, none taken away'), field('Replicas', replicas, `At most ${plurals(brokers.length, 'broker')}`)), field('Retention', keep)],
     wants: () => name.value && { method: 'POST', path: 'topics', body: { name: name.value, partitions: partitions.valueAsNumber || 1, replication_factor: replicas.valueAsNumber || 1, configs: configs() } },
     done: () => go(topicPath(name.value)),
   })

@@ -16,7 +16,7 @@ const UNUSUAL_US: f64 = 100.0;
 pub const fn words(stage: Stage) -> &'static str {
     match stage {
         Stage::Receive => "from its first byte to its last",
-        Stage::Queue => "until its turn came",
+        Stage::Queue => "waiting in the queue",
         Stage::Append => "copied and checked",
         Stage::Device => "until it is on the device",
         Stage::Replicate => "until all replicas in sync have it",
@@ -46,14 +46,14 @@ pub fn ill(topic: &str, ill: PartitionProblem, count: u32, partitions: u32) -> S
     let whom = format!("{topic}: {count} of {partitions} partitions");
     match ill {
         PartitionProblem::Leaderless => {
-            format!("{whom} {have} no leader. Nobody can read or write {them}.")
+            format!("{whom} {have} no leader. Clients cannot read or write {them}.")
         }
         PartitionProblem::UnderMinInSync => {
             format!("{whom} {have} too few replicas in sync. Producers with acks=all are refused.")
         }
         PartitionProblem::UnderReplicated => {
             format!(
-                "{whom} {are} not on all of their brokers. One more failure may cost the leader."
+                "{whom} {are} under-replicated. Another failure may leave no leader."
             )
         }
     }
@@ -79,8 +79,8 @@ pub struct Worst<'a> {
 pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
     let Some(worst) = worst else {
         return match members {
-            0 => "Nobody is in it, and it has committed nothing.".to_owned(),
-            _ => "It has committed nothing yet.".to_owned(),
+            0 => "The group has no members and no committed offsets.".to_owned(),
+            _ => "The group has no committed offsets.".to_owned(),
         };
     };
     let place = format!(
@@ -99,15 +99,15 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
         )
     });
     match worst.verdict {
-        Verdict::Idle => "Nobody is in it, and nothing waits to be read.".to_owned(),
+        Verdict::Idle => "The group has no members and no lag.".to_owned(),
         Verdict::KeepsUp => "It keeps up.".to_owned(),
         Verdict::NeverRead => format!("It has never read {place}."),
-        Verdict::Stuck => format!("{late}, and standing still in {place}."),
+        Verdict::Stuck => format!("{late}, and not advancing in {place}."),
         Verdict::FallingBack => match speeds {
             Some(speeds) => format!("{late} and falling further: {speeds}."),
             None => format!("{late} and falling further in {place}."),
         },
-        Verdict::Behind if members == 0 => format!("{late} in {place}, and nobody is in it."),
+        Verdict::Behind if members == 0 => format!("{late} in {place}, and the group has no members."),
         Verdict::Behind => match worst.speeds {
             Some((come, read)) if read > come => format!("{late} in {place}, and catching up."),
             _ => format!("{late} in {place}."),
@@ -138,13 +138,13 @@ pub struct Rule<'a> {
 #[must_use]
 pub fn rule(rule: Rule<'_>) -> String {
     let who = match rule.principal.strip_prefix("User:") {
-        Some("*") => "Everybody".to_owned(),
+        Some("*") => "All users".to_owned(),
         Some(user) => visible(user, NAME),
         None => visible(rule.principal, NAME),
     };
     let (who, may) = match (rule.is_allowed, rule.principal) {
         (true, _) => (who, "may"),
-        (false, "User:*") => ("Nobody".to_owned(), "may"),
+        (false, "User:*") => ("No user".to_owned(), "may"),
         (false, _) => (who, "may never"),
     };
     let what = match rule.operation {
@@ -258,8 +258,8 @@ fn capital(text: &str) -> String {
 
 const fn named(stage: Stage) -> &'static str {
     match stage {
-        Stage::Receive => "Its way in",
-        Stage::Queue => "Waiting for its turn",
+        Stage::Receive => "Receiving",
+        Stage::Queue => "Queueing",
         Stage::Append => "Checking and copying",
         Stage::Device => "The device",
         Stage::Replicate => "Replication",
@@ -313,7 +313,7 @@ mod tests {
         ]);
         let told = latency(&even, None);
         assert!(
-            told.ends_with("Its way in takes 40 % of that, waiting for its turn 35 %."),
+            told.ends_with("Receiving takes 40 % of that, queueing 35 %."),
             "{told}"
         );
         assert_eq!(latency(&[], None), "Nothing was produced in this time.");
@@ -338,11 +338,11 @@ mod tests {
         );
         assert_eq!(
             group(0, Some(worst(Verdict::Behind, None))),
-            "12 minutes behind in partition 3 of orders, and nobody is in it."
+            "12 minutes behind in partition 3 of orders, and the group has no members."
         );
         assert_eq!(
             group(0, None),
-            "Nobody is in it, and it has committed nothing."
+            "The group has no members and no committed offsets."
         );
     }
 
@@ -369,7 +369,7 @@ mod tests {
         };
         assert_eq!(
             rule(never),
-            "Nobody may change the settings of each topic that begins with pay, from 10.0.0.0/8"
+            "No user may change the settings of each topic that begins with pay, from 10.0.0.0/8"
         );
     }
 
@@ -381,7 +381,7 @@ mod tests {
         );
         assert!(
             ill("t", PartitionProblem::Leaderless, 1, 1)
-                .contains("has no leader. Nobody can read or write it.")
+                .contains("has no leader. Clients cannot read or write it.")
         );
     }
 }

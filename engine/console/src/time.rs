@@ -20,7 +20,7 @@ pub fn parse(text: &str, now: i64) -> Result<i64, String> {
     let known = known.or_else(|| Some(now.saturating_sub(ago(text)?)));
     known.or_else(|| date(text)).ok_or_else(|| {
         format!(
-            "`{text}` is no time: milliseconds since 1970, 2026-12-21T13:22:00Z, or 15m for that long ago"
+            "`{text}` is not a valid time: use milliseconds since 1970, 2026-12-21T13:22:00Z, or a duration such as 15m"
         )
     })
 }

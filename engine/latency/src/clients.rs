@@ -110,7 +110,7 @@ impl fmt::Display for ClientsDocument {
         if self.clients.is_empty() {
             return writeln!(
                 f,
-                "no client tells of its work: make a subscription with kafka-client-metrics.sh, and clients that connect from then on do"
+                "no client reports metrics: create a subscription with kafka-client-metrics.sh; it applies to clients that connect afterwards"
             );
         }
         write!(f, "{:>6}", "TOLD")?;
@@ -139,10 +139,10 @@ impl fmt::Display for ClientsDocument {
         match self.broker_us {
             Some(us) => writeln!(
                 f,
-                "means, as clients tell them; this broker takes {:.1} ms for a produced batch",
+                "means reported by clients; this broker takes {:.1} ms for a produced batch",
                 us / 1e3
             ),
-            None => writeln!(f, "means, as clients tell them"),
+            None => writeln!(f, "means reported by clients"),
         }
     }
 }

@@ -157,7 +157,7 @@ impl Document {
     /// Describes the window, for a heading.
     pub(crate) fn time_in_words(&self) -> String {
         let what = match (self.window.as_str(), &self.topic) {
-            ("start", Some(_)) => "Since the topic is watched".to_owned(),
+            ("start", Some(_)) => "Since recording of the topic started".to_owned(),
             ("start", None) => "Since the start".to_owned(),
             (window, _) => format!("The last {window}"),
         };

@@ -96,7 +96,7 @@ impl Audit {
             ..
         } = attempt;
         let (user, address) = (user.unwrap_or_default(), address.to_canonical());
-        tracing::debug!(?user, %address, mechanism, "a user has logged in");
+        tracing::debug!(?user, %address, mechanism, "user authenticated");
         self.login(attempt, None);
     }
 

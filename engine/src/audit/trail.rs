@@ -238,13 +238,13 @@ impl AuditWriter {
             Ok(()) => {
                 self.told = lost;
                 if std::mem::take(&mut self.has_failed) {
-                    tracing::info!(%file, "the audit file is written again");
+                    tracing::info!(%file, "writing to the audit file has resumed");
                 }
             }
             Err(error) => {
                 self.shared.lost.fetch_add(lines, Ordering::Relaxed);
                 if !std::mem::replace(&mut self.has_failed, true) {
-                    tracing::error!(%file, %error, "the audit file cannot be written, and its events are lost");
+                    tracing::error!(%file, %error, "the audit file cannot be written; events are being lost");
                 }
                 // Reopen the file on the next attempt.
                 self.file = None;

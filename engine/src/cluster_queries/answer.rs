@@ -42,7 +42,7 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
         Ok(asked) => asked,
         // The query is from a later release.
         Err(error) => {
-            let message = format!("this broker does not know the question: {error}");
+            let message = format!("this broker does not support the query: {error}");
             return Some(Err(Refusal::new(ErrorCode::InvalidRequest, message)));
         }
     };
@@ -70,7 +70,7 @@ pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<Strin
         true => Ok(text),
         false => Err(Refusal::new(
             ErrorCode::MessageTooLarge,
-            "there is more than one answer holds",
+            "the result is too large for one response",
         )),
     })
 }

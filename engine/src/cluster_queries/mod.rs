@@ -207,7 +207,7 @@ impl ClusterQueries {
     ) -> Result<Response, Refusal> {
         let late = async {
             sleep(timeout).await;
-            let message = format!("broker {broker} does not answer");
+            let message = format!("broker {broker} is not responding");
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
         let Some(peers) = self.shard.peers() else {
@@ -223,7 +223,7 @@ impl ClusterQueries {
         };
         let too_far = async {
             sleep(QUICK).await;
-            let message = format!("broker {broker} does not answer");
+            let message = format!("broker {broker} is not responding");
             Err(Refusal::new(ErrorCode::BrokerNotAvailable, message))
         };
         let answer = match or(reached, too_far).await {
@@ -251,7 +251,7 @@ impl ClusterQueries {
         };
         if state.is_none_or(|state| state == BrokerState::Fenced) {
             self.away.borrow_mut().remove(&broker);
-            let message = format!("broker {broker} is away");
+            let message = format!("broker {broker} is unavailable");
             return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
         }
         let mut all = self.away.borrow_mut();
@@ -292,7 +292,7 @@ impl ClusterQueries {
         };
         let host = host.unwrap_or_else(|| "its machine".to_owned());
         let message = format!(
-            "broker {broker} has another release and tells only its own console, by default http://{CONSOLE}/ on {host}"
+            "broker {broker} runs a different release; use its own console, by default http://{CONSOLE}/ on {host}"
         );
         Refusal::new(ErrorCode::UnsupportedVersion, message)
     }
@@ -317,7 +317,7 @@ impl ClusterQueries {
             Some(leader) if leader == self.shard.broker() => Ok(None),
             Some(leader) => Ok(Some(leader)),
             None => {
-                let message = "nobody leads the partition at present";
+                let message = "the partition currently has no leader";
                 Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
             }
         }

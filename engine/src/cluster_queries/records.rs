@@ -162,7 +162,7 @@ log: LogId, offset: Offset,
                 found[at] = Some(answer);
             }
         }
-        let unanswered = || Refusal::new(ErrorCode::UnknownServerError, "the leader has not said");
+        let unanswered = || Refusal::new(ErrorCode::UnknownServerError, "the leader returned no result");
         let found = found.into_iter();
         found
             .map(|answer| answer.unwrap_or_else(|| Err(unanswered())))

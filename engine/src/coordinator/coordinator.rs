@@ -285,7 +285,7 @@ impl<M: Machine> Coordinator<M> {
             if !self.checkpoints.begin(state, bytes, start) {
                 return;
             }
-            tracing::debug!(log = %self.log, bytes, %start, what = M::WHAT, "a checkpoint of a coordinator begins");
+            tracing::debug!(log = %self.log, bytes, %start, what = M::WHAT, "starting a coordinator checkpoint");
             self.coordinator_log.begin_checkpoint();
         }
         let now = shard.coordinators::<M>().now();
@@ -311,7 +311,7 @@ impl<M: Machine> Coordinator<M> {
             partition.write();
             if let Err(error) = moved {
                 // The next checkpoint tries again.
-                tracing::warn!(partition = partition.name(), %error, "the log of a coordinator stays long");
+                tracing::warn!(partition = partition.name(), %error, "cannot advance the start offset of a coordinator log");
             }
         });
     }
@@ -321,7 +321,7 @@ impl<M: Machine> Coordinator<M> {
     fn end(self: &Rc<Self>, shard: &Rc<Shard>, why: ErrorCode) {
         let partition = self.coordinator_log.partition().name();
         let what = M::WHAT;
-        tracing::warn!(partition, error = %why, "{what} could not be written and are loaded again");
+        tracing::warn!(partition, error = %why, "{what} could not be written and are being reloaded");
         self.retire();
         shard.metrics().count(M::COUNTERS.write_failures);
         shard.coordinators::<M>().reload(shard, self, why);

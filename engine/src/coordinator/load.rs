@@ -117,7 +117,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
     };
     if let Err(refusal) = partition.append(produced) {
         // With too few in-sync replicas, the coordinator still serves requests that need no write.
-        tracing::debug!(log = %partition.id(), %refusal, "a coordinator begins without a record");
+        tracing::debug!(log = %partition.id(), %refusal, "cannot write the coordinator's initial record");
     }
 }
 

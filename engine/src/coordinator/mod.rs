@@ -184,7 +184,7 @@ impl<M: Machine> Coordinators<M> {
         let too_long = async {
             sleep(LOAD_WAIT).await;
             let message = format!(
-                "the {} of this coordinator are being read; try again",
+                "the {} of this coordinator are being loaded; try again",
                 M::WHAT
             );
             Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
@@ -339,7 +339,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     match shard.log_directories().await {
         Ok(logs) => logs.into_iter().filter(is_ours).collect(),
         Err(error) => {
-            tracing::warn!(%error, "coordinators were not looked for; they are loaded when asked for");
+            tracing::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
             Vec::new()
         }
     }

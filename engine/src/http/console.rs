@@ -234,6 +234,6 @@ impl Console {
 }
 
 fn crowded(_: BudgetError) -> Refusal {
-    let message = "too many read records by the console already; try again";
+    let message = "too many concurrent record reads in the console; try again";
     Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
 }

@@ -74,7 +74,7 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
         true => clock(),
         false => refused(
             StatusCode::BAD_REQUEST,
-            "the clock can be turned by a hundred years, all in all",
+            "the clock can be advanced by at most a hundred years in total",
         ),
     }
 }
@@ -86,7 +86,7 @@ fn plant(body: &[u8]) -> Reply {
         Err(error) => return refused(StatusCode::BAD_REQUEST, &format!("{error}; {FORM}")),
     };
     let Some(error) = error_named(&wanted.error) else {
-        let message = format!("`{}` is no error of Kafka's protocol; {FORM}", wanted.error);
+        let message = format!("`{}` is not a Kafka error code; {FORM}", wanted.error);
         return refused(StatusCode::BAD_REQUEST, &message);
     };
     let fault = Fault {
@@ -99,7 +99,7 @@ fn plant(body: &[u8]) -> Reply {
         true => json(StatusCode::OK, &faults::left()),
         false => refused(
             StatusCode::TOO_MANY_REQUESTS,
-            "there are too many faults; \"count\": 0 takes one back",
+            "too many faults; \"count\": 0 removes one",
         ),
     }
 }

@@ -47,10 +47,10 @@ const PAGES: &[(&str, &str)] = &[
         "/metrics",
         "counters, gauges and histograms, for Prometheus",
     ),
-    ("/healthz", "alive: every part of the broker answers"),
+    ("/healthz", "liveness: all parts of the broker respond"),
     (
         "/readyz",
-        "whether the broker takes work, and which partitions are in trouble; all of them with ?verbose; ?in-sync: and whether its replicas have caught up",
+        "readiness and unhealthy partitions; ?verbose lists all of them, ?in-sync also requires its replicas to be in sync",
     ),
     (
         "/troubles",
@@ -58,19 +58,19 @@ const PAGES: &[(&str, &str)] = &[
     ),
     (
         "/connections",
-        "who is connected, and what they do; ?format=json",
+        "client connections and their activity; ?format=json",
     ),
     (
         "/clients",
-        "what clients say of their own work, beside how long the broker takes; ?format=json",
+        "metrics reported by clients, with the broker's latency; ?format=json",
     ),
     (
         "/held-back",
-        "partitions whose readers of committed records wait for the end of a transaction; ?format=json",
+        "partitions where an open transaction blocks read_committed consumers; ?format=json",
     ),
     (
         "/hist",
-        "how long batches spend in each stage of their way; ?format=html, ?topic=NAME",
+        "batch latency by stage; ?format=html, ?topic=NAME",
     ),
     ("/slow", "the slowest batches of the last ten minutes"),
 ];

@@ -133,7 +133,7 @@ pub(super) async fn by_password(
     authorization: &Secret,
 ) -> Result<Principal, AuthFailure> {
     let Some((name, password)) = credentials(authorization) else {
-        let why = "a user and a password are wanted, as Basic has them";
+        let why = "HTTP Basic authentication is required";
         return Err(AuthFailure::Refused(why));
     };
     log_in(shard, address, &name, &password, "Basic").await
@@ -161,7 +161,7 @@ name: &str, password: &Secret,
         Err(NoLogin::Refused(failure)) => {
             shard.audit().login_refused(attempt, &failure);
             sleep(logins::REFUSAL_DELAY).await;
-            let why = "the user does not exist, or the password is another one";
+            let why = "invalid user name or password";
             Err(AuthFailure::Refused(why))
         }
         Err(NoLogin::Unjudged(error)) => {

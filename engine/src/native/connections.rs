@@ -65,7 +65,7 @@ impl Service for NativeConnections {
         let users = shard.metadata().cluster();
         for connection in self.alive().iter().filter_map(Weak::upgrade) {
             if connection.login.is_revoked(&users) {
-                login::close(&connection.connection, b"the user is gone");
+                login::close(&connection.connection, b"the user was deleted");
             }
         }
     }

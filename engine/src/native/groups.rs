@@ -217,7 +217,7 @@ fn told(
                 .iter()
                 .any(|offset| offset.error == ErrorCode::UnstableOffsetCommit) =>
         {
-            let message = "an open transaction has offsets of the group; try again";
+            let message = "an open transaction has pending offsets for the group; try again";
             Err(Refusal::new(ErrorCode::UnstableOffsetCommit, message))
         }
         groups::Response::Offsets(offsets) => Ok(GroupResponse::Offsets(
@@ -237,7 +237,7 @@ fn told(
         | groups::Response::Joined(_)
         | groups::Response::Synced { .. }
         | groups::Response::Left(_) => {
-            let message = "the coordinator has answered another request";
+            let message = "unexpected response from the coordinator";
             Err(Refusal::new(ErrorCode::UnknownServerError, message))
         }
     }
@@ -249,12 +249,12 @@ fn reason(code: ErrorCode) -> &'static str {
         ErrorCode::GroupIdNotFound => "there is no such group",
         ErrorCode::NonEmptyGroup => "the group has members",
         ErrorCode::UnknownMemberId => {
-            "the group has no such member, or has members while none was named"
+            "unknown member id, or no member id was given for a group that has members"
         }
         ErrorCode::FencedMemberEpoch => "the member was fenced",
-        ErrorCode::UnreleasedInstanceId => "a living member has this instance id",
-        ErrorCode::InvalidGroupId => "the group's id is not a legal one",
-        _ => "the coordinator refuses it",
+        ErrorCode::UnreleasedInstanceId => "the instance id is in use by an active member",
+        ErrorCode::InvalidGroupId => "invalid group id",
+        _ => "the coordinator rejected the request",
     }
 }
 

@@ -78,7 +78,7 @@ impl Login {
             // A broker that has not joined its cluster does not know the users yet.
             shard.check_joined()?;
             if !shard.access().asks_for_logins() {
-                return Err(out_of_turn("nobody has to log in here"));
+                return Err(out_of_turn("this broker does not require authentication"));
             }
         }
         let before = self.0.replace(State::Refused);
@@ -94,7 +94,7 @@ impl Login {
             }
             before => {
                 self.0.replace(before);
-                return Err(out_of_turn("this connection has logged in, or was refused"));
+                return Err(out_of_turn("this connection has already attempted authentication"));
             }
         };
         let attempt = Attempt {
@@ -114,7 +114,7 @@ impl Login {
             Err(failure) => {
                 shard.audit().login_refused(attempt, &failure);
                 sleep(logins::REFUSAL_DELAY).await;
-                let message = "the user does not exist, or the password is another one";
+                let message = "invalid user name or password";
                 Err(Refusal::new(ErrorCode::SaslAuthenticationFailed, message))
             }
         }
@@ -131,8 +131,8 @@ impl Login {
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
         let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
         let begun = begun.map_err(|error| {
-            tracing::error!(%error, "a login cannot be judged");
-            Refusal::new(ErrorCode::UnknownServerError, "the login cannot be judged")
+            tracing::error!(%error, "credentials cannot be verified");
+            Refusal::new(ErrorCode::UnknownServerError, "the credentials cannot be verified")
         })?;
         Ok(begun.map(|login| {
             let answer = LoginAnswer {
@@ -172,7 +172,7 @@ impl Login {
             let left = ends.saturating_duration_since(millrace_runtime::now());
             let over = async {
                 sleep(left).await;
-                close(&connection, b"the login does not hold any more");
+                close(&connection, b"the authenticated session has expired");
             };
             let closed = async {
                 connection.closed().await;

@@ -217,7 +217,7 @@ const STRANGERS_TIME: Duration = Duration::from_secs(10);
 async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, OpeningError> {
     let (opening, preface) = Opening::begin(incoming).await?;
     if is_strangers && preface.message_len > MAX_STRANGERS_MESSAGE {
-        let message = "who has not logged in is heard in short messages only";
+        let message = "unauthenticated clients may send only short messages";
         let refusal = Refusal::new(ErrorCode::ClusterAuthorizationFailed, message);
         return Err(OpeningError::Refused(refusal));
     }

@@ -28,13 +28,13 @@ pub(super) fn admit(
 ) -> Result<(), Refusal> {
     let ours = shard.peers().map(|peers| peers.cluster());
     if proven.is_some() && ours.is_some_and(|ours| ours != cluster) {
-        let message = format!("this broker is not of cluster {cluster}");
+        let message = format!("this broker does not belong to cluster {cluster}");
         return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
     }
     match proven {
         Some(proven) if proven == broker => Ok(()),
         Some(proven) => {
-            let message = format!("the connection is of broker {proven}, not of broker {broker}");
+            let message = format!("the connection is authenticated as broker {proven}, not broker {broker}");
             Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, message))
         }
         None => Err(no_broker()),
@@ -45,7 +45,7 @@ pub(super) fn admit(
 pub(super) fn no_broker() -> Refusal {
     Refusal::new(
         ErrorCode::ClusterAuthorizationFailed,
-        "only a broker of this cluster may ask so, on a connection that proves it by certificate",
+        "only a broker of this cluster, authenticated by certificate, may send this request",
     )
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn serve_quorum(
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {
-            tracing::warn!(broker = %from, ?code, "messages of the quorum do not hold");
+            tracing::warn!(broker = %from, ?code, "invalid quorum messages");
             incoming.stop(code);
             reset(&mut send, code);
         }
@@ -120,7 +120,7 @@ pub(super) async fn serve_request(
 
 /// Rejects a peer's stream.
 pub(super) async fn turn_away(incoming: &mut Incoming, send: &mut SendStream, refusal: Refusal) {
-    tracing::warn!(%refusal, "a stream of another broker is refused");
+    tracing::warn!(%refusal, "rejected a stream from another broker");
     incoming.stop(refusal.code);
     refuse(send, refusal).await;
 }

@@ -61,7 +61,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     let state = cluster.broker(shard.broker()).map(|broker| broker.state);
     match state {
         Some(BrokerState::Fenced) => Some(
-            "the cluster has fenced this broker: it was not heard of for longer than broker.session.timeout.ms",
+            "the cluster has fenced this broker: no heartbeat was received within broker.session.timeout.ms",
         ),
         _ => None,
     }

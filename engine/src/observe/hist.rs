@@ -96,7 +96,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
                 first.stage(*stage).cloned().unwrap_or_default().hgrm(),
             )),
             _ => Err(PageError::Query(
-                "hgrm is of one stage; add stage=".to_owned(),
+                "hgrm requires a single stage; add stage=".to_owned(),
             )),
         },
     }
@@ -107,7 +107,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, PageError> {
     let window = query.one_of("window", WINDOWS)?;
     if query.value("topic").is_some() && window != Window::Start {
-        let message = "a topic is recorded since it was first asked for, without windows";
+        let message = "windows are not available for a topic, which is recorded from its first query";
         return Err(PageError::Query(message.to_owned()));
     }
     match (format, query.value("window"), query.value("topic")) {
@@ -122,7 +122,7 @@ fn stages(query: &Query<'_>) -> Result<Vec<Stage>, PageError> {
     };
     let stage = Stage::named(name).ok_or_else(|| {
         let all: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
-        PageError::Query(format!("stage is one of {}, not `{name}`", all.join(", ")))
+        PageError::Query(format!("stage must be one of {}, not `{name}`", all.join(", ")))
     })?;
     Ok(vec![stage])
 }
@@ -133,7 +133,7 @@ fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>, PageError>
     };
     let cluster = shard.metadata().cluster();
     let topic = cluster.topic_named(name);
-    let missing = || PageError::Missing(format!("no topic is called `{name}`"));
+    let missing = || PageError::Missing(format!("topic `{name}` does not exist"));
     topic.map(|topic| Some(topic.id)).ok_or_else(missing)
 }
 
@@ -184,7 +184,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistogramQuery) -> Result<Part, PageEr
 
 fn too_many(_: TooManyWatched) -> PageError {
     PageError::Busy(format!(
-        "{MAX_WATCHED_TOPICS} topics are recorded already; each is until {} minutes after it was last asked for",
+        "{MAX_WATCHED_TOPICS} topics are already being recorded; recording stops {} minutes after a topic's last query",
         WATCH_TIME.as_secs() / 60
     ))
 }

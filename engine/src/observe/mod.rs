@@ -60,7 +60,7 @@ pub(crate) struct Page {
 pub(crate) enum PageError {
     /// The path is unknown.
     #[error(
-        "nothing is told at `{0}`, but at /hist, /slow, /connections, /clients, /troubles and /held-back"
+        "unknown path `{0}`; use /hist, /slow, /connections, /clients, /troubles or /held-back"
     )]
     Path(String),
     /// The query is invalid.

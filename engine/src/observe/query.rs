@@ -24,7 +24,7 @@ impl<'a> Query<'a> {
                 return Err(PageError::Query(message));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(PageError::Query(format!("`{name}` stands twice")));
+                return Err(PageError::Query(format!("`{name}` is given twice")));
             }
             pairs.push((name, value));
         }
@@ -48,7 +48,7 @@ impl<'a> Query<'a> {
             None => Ok(default),
             Some(limit) => limit
                 .parse()
-                .map_err(|_| PageError::Query(format!("limit is a number, not `{limit}`"))),
+                .map_err(|_| PageError::Query(format!("limit must be a number, not `{limit}`"))),
         }
     }
 

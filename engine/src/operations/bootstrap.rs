@@ -53,7 +53,7 @@ pub(crate) async fn make_users(shard: Rc<Shard>) {
         }
         if let Err(why) = make_user(&shard, &file, wanted).await {
             // Never log the file's contents, even if they are malformed: they are secret.
-            tracing::error!(file = %file.display(), why, "the user of this file is not made");
+            tracing::error!(file = %file.display(), why, "cannot create the bootstrap user");
         }
     }
 }
@@ -61,7 +61,7 @@ pub(crate) async fn make_users(shard: Rc<Shard>) {
 async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(), String> {
     let salts = [logins::nonce(), logins::nonce()];
     let [Ok(one), Ok(other)] = salts else {
-        return Err("the system gives no random bytes".to_owned());
+        return Err("cannot obtain random bytes from the system".to_owned());
     };
     let path: PathBuf = file.into();
     let read = blocking(move || read(&path, [one, other])).await;
@@ -72,7 +72,7 @@ async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(),
         }
         sleep(PAUSE).await;
     }
-    tracing::info!(user = name, file = %file.display(), "the user of this file may do everything");
+    tracing::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
     match wanted {
         UserAction::First => Ok(()),
         // Remove the file, or the next start would undo a later password change.

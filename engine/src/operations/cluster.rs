@@ -39,7 +39,7 @@ pub(crate) async fn reassign(
         target,
     };
     shard.controller().propose(command).await?;
-    caller.audit_change("a partition gets other replicas",
+    caller.audit_change("partition reassignment requested",
         Operation::Alter,
         "partition", told);
     Ok(())
@@ -71,7 +71,7 @@ pub(crate) async fn elect(
                 continue;
             }
             Ok(_) => {
-                let message = "the metadata answered something else than was asked";
+                let message = "unexpected response from the controller";
                 Refusal::new(ErrorCode::UnknownServerError, message)
             }
             Err(refusal) => refusal,
@@ -80,7 +80,7 @@ pub(crate) async fn elect(
     }
     let elected = results.iter().filter(|result| result.is_ok()).count();
     if elected > 0 {
-        caller.audit_change("partitions have other leaders",
+        caller.audit_change("partition leaders elected",
             Operation::Alter,
             "partition", elected);
     }
@@ -90,11 +90,11 @@ pub(crate) async fn elect(
 fn judged(code: ErrorCode) -> Result<(), Refusal> {
     let message = match code {
         ErrorCode::None => return Ok(()),
-        ErrorCode::ElectionNotNeeded => "the partition has the leader that is asked for",
+        ErrorCode::ElectionNotNeeded => "the partition already has the requested leader",
         ErrorCode::PreferredLeaderNotAvailable => {
-            "the preferred leader is not in sync, or not there"
+            "the preferred leader is not in sync or is unavailable"
         }
-        ErrorCode::EligibleLeadersNotAvailable => "no replica is there that could lead",
+        ErrorCode::EligibleLeadersNotAvailable => "no eligible replica is available",
         ErrorCode::UnknownTopicOrPartition => "there is no such partition",
         _ => "no leader was elected",
     };
@@ -119,8 +119,8 @@ pub(crate) async fn cordon(
     let command = Command::Cordon { broker, cordoned };
     shard.controller().propose(command).await?;
     let done = match cordoned {
-        true => "a broker is cordoned",
-        false => "a broker is cordoned no more",
+        true => "broker cordoned",
+        false => "broker uncordoned",
     };
     caller.audit_change(done, Operation::Alter, "broker", broker);
     Ok(())
@@ -138,7 +138,7 @@ pub(crate) async fn unregister(
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let command = Command::Unregister { broker };
     shard.controller().propose(command).await?;
-    caller.audit_change("a broker is struck off", Operation::Delete, "broker", broker);
+    caller.audit_change("broker unregistered", Operation::Delete, "broker", broker);
     Ok(())
 }
 
@@ -153,7 +153,7 @@ pub(crate) async fn change_voters(
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
-    caller.audit_change("the metadata has other voters", Operation::Alter, "voters", format_args!("{change:?}"));
+    caller.audit_change("metadata quorum voters changed", Operation::Alter, "voters", format_args!("{change:?}"));
     Ok(())
 }
 
@@ -170,7 +170,7 @@ pub(crate) async fn set_feature_level(
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
     shard.controller().propose(command).await?;
-    caller.audit_change("the cluster has another feature level",
+    caller.audit_change("feature level changed",
         Operation::Alter,
         "feature", level);
     Ok(())
@@ -199,7 +199,7 @@ pub(crate) async fn set_transaction_version(
         }],
     };
     shard.controller().propose(command).await?;
-    caller.audit_change("transactions are carried on otherwise",
+    caller.audit_change("transaction version changed",
             Operation::Alter,
             "feature",
         format_args!("version {level}"),

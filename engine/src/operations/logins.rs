@@ -32,7 +32,7 @@ pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 const _: () = assert!(
     SALT_LEN == NONCE_LEN,
-    "what is drawn for the one does for the other"
+    "salts and nonces share one generator"
 );
 
 /// Concurrent password checks per shard.

@@ -341,7 +341,7 @@ fn refusal(response: Response) -> Refusal {
         }
         _ => Refusal::new(
             ErrorCode::UnknownServerError,
-            "the coordinator has answered another request",
+            "unexpected response from the coordinator",
         ),
     }
 }

@@ -252,7 +252,7 @@ async fn led(
         partition.check_leads()?;
     }
     check_epoch(&partition, epoch)
-        .map_err(|code| Refusal::new(code, "another leader epoch is current"))?;
+        .map_err(|code| Refusal::new(code, "the leader epoch is not the current one"))?;
     Ok(partition)
 }
 

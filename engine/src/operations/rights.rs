@@ -136,7 +136,7 @@ id: TopicId, name: &str,
             }
         };
         let (user, kind, name) = (self.principal(), with.kind, with.name);
-        let message = format!("{user} has no right to {operation} for the {kind} `{name}`");
+        let message = format!("{user} is not authorized to {operation} the {kind} `{name}`");
         Refusal::new(code, message)
     }
 

@@ -14,7 +14,7 @@ use super::users::allow_access_control;
 use crate::shard::Shard;
 
 /// The log message for a new ACL.
-pub(super) const ADDED: &str = "an access rule is added";
+pub(super) const ADDED: &str = "ACL added";
 
 /// Returns the ACLs that match a filter.
 ///
@@ -58,7 +58,7 @@ pub(crate) async fn exchange(
         Answer::AclsRemoved(removed) => removed,
         Answer::Done => nothing,
         _ => {
-            let message = "the metadata answered something else than was asked";
+            let message = "unexpected response from the controller";
             return Err(Refusal::new(ErrorCode::UnknownServerError, message));
         }
     };
@@ -66,7 +66,7 @@ pub(crate) async fn exchange(
         caller.audit_change(ADDED, Operation::Create, "rule", rule);
     }
     for rule in removed.iter().flatten() {
-        caller.audit_change("an access rule is removed", Operation::Delete, "rule", told(rule));
+        caller.audit_change("ACL removed", Operation::Delete, "rule", told(rule));
     }
     Ok(removed)
 }

@@ -170,7 +170,7 @@ impl<'a> Resource<'a> {
         match resets.find(|(name, _)| !self.knows(name)) {
             None => Ok(()),
             Some((name, _)) => {
-                let message = format!("no setting of a topic is called `{name}`");
+                let message = format!("unknown topic setting `{name}`");
                 Err(Refusal::new(ErrorCode::InvalidConfig, message))
             }
         }
@@ -233,11 +233,11 @@ impl<'a> Resource<'a> {
             let to = broker(&most).map(|to| to.max(usual.unwrap_or(to)));
             if let Some(from) = from.filter(|from| set < *from) {
                 return refuse(format!(
-                    "{name}={set}: it is {from} or more, as {least} says"
+                    "{name}={set}: must be at least {from} ({least})"
                 ));
             }
             if let Some(to) = to.filter(|to| set > *to) {
-                return refuse(format!("{name}={set}: it is {to} or less, as {most} says"));
+                return refuse(format!("{name}={set}: must be at most {to} ({most})"));
             }
         }
         for kind in ["consumer", "share", "streams"] {
@@ -253,7 +253,7 @@ impl<'a> Resource<'a> {
                 && is_changed
             {
                 return refuse(format!(
-                    "{kind}.heartbeat.interval.ms={heartbeat}: it is below {kind}.session.timeout.ms, which is {session}"
+                    "{kind}.heartbeat.interval.ms={heartbeat}: must be below {kind}.session.timeout.ms, which is {session}"
                 ));
             }
         }
@@ -305,11 +305,11 @@ fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, St
                 return Err("it cannot be changed while the broker runs: change the configuration, and restart it".to_owned());
             }
             catalogue::Change::PerBroker if is_of_all => {
-                return Err("it is set for one broker, not for all".to_owned());
+                return Err("it can only be set per broker, not for all brokers".to_owned());
             }
             catalogue::Change::Everywhere if !is_of_all && OF_THE_CLUSTER.contains(&row.name) => {
                 return Err(
-                    "it decides who may lead, so it is set for all brokers, not for one".to_owned(),
+                    "it affects leader election, so it must be set for all brokers, not for one".to_owned(),
                 );
             }
             _ => {}

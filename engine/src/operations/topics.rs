@@ -141,7 +141,7 @@ fn refuse_metadata(name: &str) -> Result<(), Refusal> {
     if name != KAFKAS_METADATA {
         return Ok(());
     }
-    let message = format!("`{KAFKAS_METADATA}` is the log of Kafka's controllers");
+    let message = format!("`{KAFKAS_METADATA}` is reserved for Kafka's metadata log");
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn describe(
     let cluster = shard.metadata().cluster();
     let known = cluster.topic_named(name).cloned();
     known.ok_or_else(|| {
-        let message = format!("no topic is called `{name}`");
+        let message = format!("topic `{name}` does not exist");
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     })
 }
@@ -184,7 +184,7 @@ name: &str, total: u32,
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change("a topic has more partitions", Operation::Alter, "topic",
+        caller.audit_change("partitions added", Operation::Alter, "topic",
             format_args!("{name}: {total}"),
         );
     }

@@ -88,7 +88,7 @@ pub(crate) async fn create(
         (exists, closes_cluster(shard, &cluster))
     };
     if exists {
-        let message = format!("there is a user `{name}`, whose password can be changed");
+        let message = format!("user `{name}` already exists; change its password instead");
         return Err(Refusal::new(ErrorCode::DuplicateResource, message));
     }
     if !closes && role == Role::Administrator && !is_super_user(shard, name) {
@@ -201,14 +201,14 @@ pub(crate) async fn alter(
     };
     change(shard, request, Intent::Make).await?;
     let (message, operation) = match is_gone {
-        true => ("a user loses a password", Operation::Delete),
-        false => ("a user has another password", Operation::Alter),
+        true => ("user credential deleted", Operation::Delete),
+        false => ("user credential changed", Operation::Alter),
     };
     caller.audit_change(message, operation, "user", name.escape_debug());
     if is_first {
         tracing::info!(
             user = name,
-            "the cluster has its first user, and clients have to log in from now on"
+            "the first user was created; clients must authenticate from now on"
         );
     }
     Ok(())
@@ -232,7 +232,7 @@ fn check_deletions(
         None => Ok(()),
         Some(_) => Err(Refusal::new(
             ErrorCode::ResourceNotFound,
-            format!("user `{name}` has no password of this mechanism"),
+            format!("user `{name}` has no password for this mechanism"),
         )),
     }
 }
@@ -250,7 +250,7 @@ fn check_others(
         true => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!(
-                "`{name}` is the last user, and without one everybody may do everything; security = open says that this is meant"
+                "`{name}` is the last user, and deleting it gives all clients full access; set security = open to allow this"
             ),
         )),
     }
@@ -265,7 +265,7 @@ fn rules_of_the_first(config: &Config, name: &str) -> Result<Vec<Acl>, Refusal> 
     }
     if !super_users.is_empty() {
         let message = format!(
-            "from the first user on clients have to log in, so it has to be one of super.users; `{name}` is not"
+            "clients must authenticate once the first user exists, so it must be in super.users; `{name}` is not"
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }

@@ -77,12 +77,12 @@ impl Sender {
         match &told {
             Ok(()) if self.has_failed => tracing::info!(
                 endpoint = self.endpoint,
-                "the collector takes metrics again"
+                "the collector is accepting metrics again"
             ),
             Err(error) if !self.has_failed => tracing::warn!(
                 endpoint = self.endpoint,
                 %error,
-                "metrics do not reach the collector of otlp.endpoint; it is tried on"
+                "cannot send metrics to the collector at otlp.endpoint; retrying"
             ),
             _ => {}
         }

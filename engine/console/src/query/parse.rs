@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
         if is_negated && self.rest().starts_with(|c: char| c.is_whitespace())
             || self.rest().is_empty()
         {
-            return Err(self.fault(begin, "`-` stands before the word that is not to match"));
+            return Err(self.fault(begin, "`-` must be followed by the term to exclude"));
         }
         let test = self.test()?;
         Ok(Term { is_negated, test })
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
                     }
                 };
                 if name.is_empty() {
-                    return Err(self.fault(begin, "a header has a name: header.source=web"));
+                    return Err(self.fault(begin, "expected a header name: header.source=web"));
                 }
                 let (comparison, text) = self.compared(begin, "header")?;
                 return Ok(Test::Header(name, comparison, text));
@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
             "key" => Ok(Test::Key(comparison, text)),
             "value" => Ok(Test::Value(Vec::new(), comparison, text)),
             _ if comparison == Comparison::Contains => {
-                Err(self.fault(begin, format!("a {name} is a number, and contains nothing")))
+                Err(self.fault(begin, format!("{name} is a number and does not support `~`")))
             }
             "partition" => match whole(&text) {
                 Some(number) => Ok(Test::Partition(comparison, number)),
@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
 
     fn compared(&mut self, begin: usize, what: &str) -> Result<(Comparison, String), Fault> {
         let Some((sign, comparison)) = self.comparison() else {
-            let message = format!("how is the {what} to be? There are : = != < > <= >= ~");
+            let message = format!("expected an operator after {what}: one of : = != < > <= >= ~");
             return Err(self.fault(self.at, message));
         };
         self.skip(sign);
@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
             return Ok((comparison, self.text()?));
         }
         match self.take_while(|c| !c.is_whitespace()) {
-            "" => Err(self.fault(begin, format!("what is the {what} to be compared with?"))),
+            "" => Err(self.fault(begin, format!("expected a value to compare the {what} with"))),
             text => Ok((comparison, text.to_owned())),
         }
     }
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
                 let number = self.take_while(|c| c.is_ascii_digit()).parse();
                 let (Ok(number), true) = (number, self.skip("]")) else {
                     return Err(
-                        self.fault(begin, "an element is named by its number: value.items[0]")
+                        self.fault(begin, "expected an array index: value.items[0]")
                     );
                 };
                 steps.push(Step::Index(number));
@@ -189,7 +189,7 @@ impl<'a> Reader<'a> {
                     false => self.take_while(|c| !is_end_of_name(c)).to_owned(),
                 };
                 if name.is_empty() {
-                    return Err(self.fault(begin, "a name follows the point: value.total>100"));
+                    return Err(self.fault(begin, "expected a field name after the dot: value.total>100"));
                 }
                 steps.push(Step::Name(name));
             } else {
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
         while let Some((at, letter)) = letters.next() {
             match letter {
                 '"' if text.is_empty() => {
-                    return Err(self.fault(begin, "nothing stands between the quotation marks"));
+                    return Err(self.fault(begin, "the quoted text is empty"));
                 }
                 '"' => {
                     self.at += at + 1;

@@ -360,7 +360,7 @@ impl<'a> Groups<'a> {
     pub(crate) async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
         let log = self.log_of(group).await?;
         let missing = || {
-            let message = "nobody leads the log of the group's coordinator at present";
+            let message = "the group coordinator's partition currently has no leader";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
@@ -535,6 +535,6 @@ fn failed(refusal: Refusal) -> Response {
 fn moved() -> Response {
     Response::Failed(Failure {
         code: ErrorCode::NotCoordinator,
-        message: Some("the group's coordinator has moved or is loaded again; try again".to_owned()),
+        message: Some("the group coordinator has moved or is reloading; try again".to_owned()),
     })
 }

@@ -53,7 +53,7 @@ impl<'a> Transactions<'a> {
     pub(crate) async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
         let log = self.begin(id).await?;
         let missing = || {
-            let message = "nobody leads the log of the transaction's coordinator at present";
+            let message = "the transaction coordinator's partition currently has no leader";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
@@ -67,7 +67,7 @@ impl<'a> Transactions<'a> {
             (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
             (_, Some(id)) => self.log_of(id, ClientKind::Producer),
             (_, None) => {
-                let message = "it is about no transactional id";
+                let message = "the request has no transactional id";
                 Err(Refusal::new(ErrorCode::InvalidRequest, message))
             }
         };
@@ -109,7 +109,7 @@ impl<'a> Transactions<'a> {
             TransactionRequest::List { .. }
             | TransactionRequest::WriteMarkers(_)
             | TransactionRequest::LeaderEpoch { .. } => {
-                let message = "it is about no transactional id";
+                let message = "the request has no transactional id";
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
         };
@@ -128,7 +128,7 @@ impl<'a> Transactions<'a> {
             }
             Some(broker) => self.pass_on(broker, log, request).await,
             None => {
-                let message = "nobody leads the log of the transaction's coordinator at present";
+                let message = "the transaction coordinator's partition currently has no leader";
                 let code = ErrorCode::CoordinatorNotAvailable;
                 Err(Refusal::new(code, message))
             }
@@ -195,7 +195,7 @@ impl<'a> Transactions<'a> {
         let unknown = || match asker {
             ClientKind::Observer => refusal_of(ErrorCode::InvalidProducerIdMapping),
             ClientKind::Producer => {
-                let message = "this broker has not heard of the topic of transactions yet";
+                let message = "the transaction state topic is not yet known to this broker";
                 Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
             }
         };
@@ -277,21 +277,21 @@ fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
 pub(crate) fn refusal_of(code: ErrorCode) -> Refusal {
     let message = match code {
         ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
-            "another producer has the transactional id by now, or the transaction was aborted for its timeout"
+            "a newer producer has taken over the transactional id, or the transaction timed out and was aborted"
         }
         ErrorCode::InvalidProducerIdMapping => {
-            "the transactional id is not known with this producer id; the producer has to begin anew"
+            "the producer id does not match the transactional id; reinitialize the producer"
         }
-        ErrorCode::InvalidTxnState => "the producer has no transaction that this could be done to",
-        ErrorCode::ConcurrentTransactions => "the transaction before is still ending; try again",
+        ErrorCode::InvalidTxnState => "the operation is not valid in the current transaction state",
+        ErrorCode::ConcurrentTransactions => "the previous transaction is still completing; try again",
         ErrorCode::InvalidTransactionTimeout => {
-            "the timeout is not above 0, or above transaction.max.timeout.ms"
+            "the timeout must be greater than 0 and at most transaction.max.timeout.ms"
         }
         ErrorCode::TransactionAbortable => {
             "the partition is not in the transaction, which can only be aborted"
         }
         ErrorCode::TransactionalIdNotFound => "there is no such transactional id",
-        _ => "the coordinator of the transaction cannot do it now; try again",
+        _ => "the transaction coordinator cannot handle the request now; try again",
     };
     Refusal::new(code, message)
 }

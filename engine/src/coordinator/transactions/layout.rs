@@ -36,7 +36,7 @@ pub(super) async fn say(shard: &Shard) -> Result<(), Refusal> {
     let directory = shard.config().data_dir.clone();
     let said = blocking(move || admit_transactions(&directory)).await;
     said.map_err(|error| {
-        tracing::error!(%error, "the data directory cannot have transactions");
+        tracing::error!(%error, "cannot enable transactions in the data directory");
         Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
     })?;
     layout.is_said.set(true);

@@ -257,7 +257,7 @@ impl InFlightMarker {
             },
         };
         if let Err(refusal) = partition.append(produced) {
-            tracing::debug!(partition = partition.name(), %refusal, "a marker is refused");
+            tracing::debug!(partition = partition.name(), %refusal, "a transaction marker was rejected");
             self.end(refusal.code);
         }
     }
@@ -291,7 +291,7 @@ async fn make_durable(partition: &Partition) -> ErrorCode {
     match partition.log().flush().await {
         Ok(()) => ErrorCode::None,
         Err(error) => {
-            tracing::warn!(partition = partition.name(), %error, "a marker is not durable");
+            tracing::warn!(partition = partition.name(), %error, "a transaction marker could not be made durable");
             ErrorCode::KafkaStorageError
         }
     }

@@ -186,7 +186,7 @@ impl Machine for TransactionMachine {
                 tracing::error!(
                     id,
                     ?code,
-                    "a transaction cannot be ended: a partition knows of a newer producer or coordinator"
+                    "a transaction cannot be completed: a partition has a newer producer or coordinator epoch"
                 );
             }
         }
@@ -278,7 +278,7 @@ fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shar
         let (first, count) = match task.producer_id_block().await {
             Ok(block) => block,
             Err(refusal) => {
-                tracing::debug!(%refusal, "a coordinator of transactions has no producer ids");
+                tracing::debug!(%refusal, "the transaction coordinator cannot allocate producer ids");
                 sleep(PAUSE_WITHOUT_IDS).await;
                 (millrace_model::ProducerId::NONE, 0)
             }

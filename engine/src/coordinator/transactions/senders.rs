@@ -143,7 +143,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         let told = match told {
             Ok(told) => told,
             Err(refusal) => {
-                tracing::debug!(broker = %to, %refusal, "markers of transactions are to be sent again");
+                tracing::debug!(broker = %to, %refusal, "transaction markers will be resent");
                 if refusal.code != ErrorCode::BrokerNotAvailable {
                     sleep(QUIESCED_AFTER).await;
                 }

@@ -98,7 +98,7 @@ fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
             Value::Null => None,
             Value::String(text) => Some(text),
             Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-            _ => return Err(Problem::query(format!("`{name}` has a text as its value"))),
+            _ => return Err(Problem::query(format!("the value of `{name}` must be a string"))),
         };
         Ok((name, value))
     };
@@ -137,7 +137,7 @@ fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Pro
     match topic.id.to_string() == id {
         true => Ok(topic),
         false => Err(Problem::changed(format!(
-            "`{name}` was deleted and made anew; look at it again"
+            "`{name}` was deleted and recreated; reload it"
         ))),
     }
 }
@@ -154,8 +154,8 @@ fn check_seen(
             && *seen != setting.value
         {
             let (name, value) = (setting.name, setting.value);
-            let message = format!("somebody has set {name} to `{value}` meanwhile");
-            return Err(Problem::changed(message).hinting("look at it again before you change it"));
+            let message = format!("another user has set {name} to `{value}` in the meantime");
+            return Err(Problem::changed(message).hinting("reload the setting before you change it"));
         }
     }
     Ok(())
@@ -169,7 +169,7 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
     check_seen(request, &topic, &alter.seen)?;
     let changes = settings(alter.configs)?;
     if changes.is_empty() && alter.partitions.is_none() {
-        return Err(Problem::query("nothing is to be changed"));
+        return Err(Problem::query("the request contains no changes"));
     }
     let command = commands::alter_topic(name, alter.partitions, &changes);
     let resource = Resource::of(shard, Subject::Topic(name.to_owned()));
@@ -192,7 +192,7 @@ pub(super) async fn delete(request: &Request<'_>, name: &str) -> Answer {
     let delete: Delete = body(request)?;
     let topic = same(request, name, &delete.id)?;
     if delete.name != name {
-        return Err(Problem::query("the name that was typed is not the topic's"));
+        return Err(Problem::query("the name does not match the topic"));
     }
     if intent(request) == Intent::Make {
         let caller = request.caller();
@@ -208,7 +208,7 @@ fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Probl
         (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
         (None, Some(hex)) => match unhex(hex) {
             Some(bytes) => Ok(Some(bytes)),
-            None => Err(Problem::query("`_hex` has two digits a byte")),
+            None => Err(Problem::query("`_hex` requires two hexadecimal digits per byte")),
         },
         (Some(_), Some(_)) => Err(Problem::query("either text or `_hex`, not both")),
     }
@@ -299,7 +299,7 @@ fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Proble
         (offset, None) => match offset.parse() {
             Ok(offset) => (Position::At(Offset(offset)), "--to-offset", Some(text)),
             Err(_) => {
-                let message = "`to` is earliest, latest, @TIME or an offset";
+                let message = "`to` must be earliest, latest, @TIME or an offset";
                 return Err(Problem::query(message));
             }
         },
@@ -315,7 +315,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     let topic = topics::describe(shard, &caller, &reset.topic)?;
     if is_internal_topic(&topic.name) {
         return Err(Problem::query(
-            "the broker's own topics are read by no group",
+            "offsets cannot be reset for internal topics",
         ));
     }
     let (position, flag, value) = target(&reset.to)?;
@@ -401,7 +401,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     }
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
-        return Err(Problem::changed(message).hinting("ask with ?plan again, and send its `plan`"));
+        return Err(Problem::changed(message).hinting("repeat the request with ?plan, and send the returned `plan`"));
     }
     let offsets = rows.iter();
     let offsets = offsets.map(|row| (row.topic.clone(), row.partition, row.to.0));
@@ -409,7 +409,7 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         .set_offsets(&caller, group, offsets.collect())
         .await?;
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
-        let message = "not all offsets were committed; look at the group again";
+        let message = "not all offsets were committed; check the group's offsets";
         return Err(Refusal::new(code, message).into());
     }
     Ok(json(&Reset {

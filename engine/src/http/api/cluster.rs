@@ -218,7 +218,7 @@ fn all_troubles(brokers: &[Broker], glance: &ClusterSummary, heard: &Brokers) ->
     let gone = gone.map(|broker| Trouble {
         severity: Severity::Warn,
         text: format!(
-            "Broker {} is away. It has {} replicas, which others hold as well or nobody does.",
+            "Broker {} is unavailable. Its {} replicas are offline.",
             broker.id, broker.replicas
         ),
         topic: None,

@@ -238,7 +238,7 @@ async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut P
 /// Returns the group ID from the query string.
 pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
     let name = request.query.value("id");
-    name.ok_or_else(|| Problem::query("which group? `?id=billing`"))
+    name.ok_or_else(|| Problem::query("a group id is required: `?id=billing`"))
 }
 
 /// `GET group`.

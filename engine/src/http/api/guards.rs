@@ -27,11 +27,11 @@ pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     let content_type = asked.header("content-type").unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if !media_type.eq_ignore_ascii_case("application/json") {
-        let message = "a change has the header `Content-Type: application/json`";
+        let message = "a change requires the header `Content-Type: application/json`";
         return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
     if asked.header(TOKEN) != Some("1") {
-        let message = "a change has the header `X-Millrace: 1`";
+        let message = "a change requires the header `X-Millrace: 1`";
         return Err(refused(StatusCode::FORBIDDEN, message));
     }
     check_origin(shard, asked)
@@ -43,7 +43,7 @@ pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
 /// `Origin` is present and is not this broker.
 pub(in crate::http) fn check_origin(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
     if asked.has_header("origin") && !is_own_origin(shard, asked) {
-        let message = "the request comes from a page of another address";
+        let message = "cross-origin requests are not allowed";
         return Err(refused(StatusCode::FORBIDDEN, message));
     }
     Ok(())

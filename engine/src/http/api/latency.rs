@@ -198,7 +198,7 @@ pub(super) async fn latency(request: &Request<'_>) -> Answer {
             document(request, &format!("/hist?format=json&window={window}")).await?
         }
         (other, None) => {
-            let message = format!("`window` is start, 10m, 5m, 1m or 10s, not `{other}`");
+            let message = format!("`window` must be start, 10m, 5m, 1m or 10s, not `{other}`");
             return Err(Problem::query(message));
         }
     };

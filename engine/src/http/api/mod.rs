@@ -186,5 +186,5 @@ fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
 /// Parses the request body as JSON.
 fn body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
     serde_json::from_slice(&request.asked.body)
-        .map_err(|error| Problem::query(format!("the body is not what is wanted: {error}")))
+        .map_err(|error| Problem::query(format!("invalid request body: {error}")))
 }

@@ -72,7 +72,7 @@ impl Problem {
             true => Self::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 ErrorCode::InvalidRequest,
-                format!("`{path}` takes no {method}"),
+                format!("`{path}` does not support {method}"),
             ),
             false => Self::new(
                 StatusCode::NOT_FOUND,
@@ -156,7 +156,7 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
             Some("an administrator can allow it: `millctl acl add`")
         }
         ErrorCode::OffsetOutOfRange => {
-            Some("the records there were removed by retention, or are yet to come")
+            Some("the records were removed by retention or have not been written yet")
         }
         _ => None,
     }

@@ -252,7 +252,7 @@ pub(super) async fn begin(
         heads.truncate(SIDE_BY_SIDE);
     }
     if left > 0 {
-        let why = "so many partitions are not read side by side; name one with partition=";
+        let why = "too many partitions to read at once; select one with partition=";
         missing.push(Missing {
             broker: None,
             address: None,
@@ -272,7 +272,7 @@ pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
 
 fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
-        return going_on(cursor).ok_or_else(|| Problem::query("`cursor` is what `next` was"));
+        return going_on(cursor).ok_or_else(|| Problem::query("`cursor` must be the `next` value of an earlier response"));
     }
     match request.query.value("from").unwrap_or("newest") {
         "newest" => Ok(ReadPlan::everywhere(Direction::Back, From::End)),
@@ -298,7 +298,7 @@ fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
 
 fn unknown_place(from: &str) -> Problem {
     Problem::query(format!(
-        "`from` is newest, oldest, @TIME or PARTITION:OFFSET, not `{from}`"
+        "`from` must be newest, oldest, @TIME or PARTITION:OFFSET, not `{from}`"
     ))
 }
 
@@ -365,7 +365,7 @@ partition: &str, offset: &str,
     let number = |text: &str| text.parse::<u64>().ok();
     let (Some(partition), Some(offset)) = (number(partition), number(offset)) else {
         return Err(Problem::query(
-            "a record is named by its partition and its offset",
+            "the partition and the offset must be numbers",
         ));
     };
     let count = topic.partitions.len() as u64;
@@ -445,7 +445,7 @@ pub(super) async fn value(request: &Request<'_>, name: &str, partition: &str, of
     let _turn = request.console.turn().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let Some((first, len)) = cluster_queries.value(&caller, log, offset, 0).await? else {
-        let message = "the record has no value: it deletes its key";
+        let message = "the record is a tombstone and has no value";
         return Err(Problem::new(
             StatusCode::NOT_FOUND,
             ErrorCode::InvalidRequest,

@@ -118,7 +118,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let course = match cursor {
         Some(cursor) => {
-            going_on(cursor).ok_or_else(|| Problem::query("`cursor` is what a search gave"))?
+            going_on(cursor).ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?
         }
         None => ReadPlan::everywhere(Direction::Back, From::End),
     };
@@ -269,7 +269,7 @@ impl Search {
 pub(super) async fn follow(request: &Request<'_>, name: &str) -> Answer {
     let course = match request.asked.header("last-event-id") {
         Some(cursor) => {
-            going_on(cursor).ok_or_else(|| Problem::query("`Last-Event-ID` is none of ours"))?
+            going_on(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
         }
         None => ReadPlan::everywhere(Direction::Forward, From::End),
     };

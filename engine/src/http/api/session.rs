@@ -83,10 +83,10 @@ pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
 fn why_not(visitor: &HttpClient) -> Option<&'static str> {
     match (&visitor.user, &visitor.rules) {
         (Some(_), _) => None,
-        (None, Some(_)) => Some("who changes something has to log in"),
+        (None, Some(_)) => Some("you must log in to make changes"),
         (None, None) if visitor.is_near => None,
         (None, None) => Some(
-            "as long as nobody has to log in, changes are made on the broker's own machine only",
+            "without authentication, changes are allowed only from the broker's own machine",
         ),
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
             broker: None,
             address: None,
             partitions: u32::try_from(left).ok(),
-            why: "so many partitions are not looked at; name one with partition=".to_owned(),
+            why: "too many partitions; select one with partition=".to_owned(),
         });
     }
     Ok(json(&Timeline {

@@ -34,7 +34,7 @@ pub(super) async fn list(request: &Request<'_>) -> Answer {
         Some("bytes") => Order::Bytes,
         Some("rate") => Order::Rate,
         Some(other) => {
-            let message = format!("`sort` is name, bytes or rate, not `{other}`");
+            let message = format!("`sort` must be name, bytes or rate, not `{other}`");
             return Err(Problem::query(message));
         }
     };

@@ -37,12 +37,12 @@ pub(crate) use request::{Fetch, Fetched, Portion, fetch, unread_len};
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
     let log = partition.log();
     if partition.follows() && offset > log.accepted_end() {
-        let message = format!("offset {offset} has not come to this replica yet");
+        let message = format!("offset {offset} has not been replicated to this replica yet");
         return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
     }
     let log_start = log.log_start();
     if offset < log_start || offset > end && !partition.follows() {
-        let message = format!("offset {offset} is not within {log_start} and {end}");
+        let message = format!("offset {offset} is outside the range {log_start} to {end}");
         return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
     }
     Ok(())
