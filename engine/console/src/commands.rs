@@ -120,7 +120,8 @@ pub fn delete_group(group: &str) -> String {
 pub fn produce(
     topic: &str,
     partition: Option<u32>,
-key: Option<&str>, value: Option<&str>,
+    key: Option<&str>,
+    value: Option<&str>,
     headers: &[(String, Option<String>)],
 ) -> Option<String> {
     let value = value?;
@@ -153,7 +154,8 @@ pub fn reset_group(
     group: &str,
     topic: &str,
     partitions: Option<&[u32]>,
-    flag: &str, value: Option<&str>,
+    flag: &str,
+    value: Option<&str>,
 ) -> String {
     let scope = match partitions {
         Some(partitions) => {
@@ -164,7 +166,9 @@ pub fn reset_group(
     };
     let command = Command::new("group reset-offsets", group);
     let command = command.flag("--topic", &scope);
-    let command = match value { Some(value) => command.flag(flag, value), None => command.option(flag),
+    let command = match value {
+        Some(value) => command.flag(flag, value),
+        None => command.option(flag),
     };
     command.option("--execute").text()
 }

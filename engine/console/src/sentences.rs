@@ -52,9 +52,7 @@ pub fn ill(topic: &str, ill: PartitionProblem, count: u32, partitions: u32) -> S
             format!("{whom} {have} too few replicas in sync. Producers with acks=all are refused.")
         }
         PartitionProblem::UnderReplicated => {
-            format!(
-                "{whom} {are} under-replicated. Another failure may leave no leader."
-            )
+            format!("{whom} {are} under-replicated. Another failure may leave no leader.")
         }
     }
 }
@@ -107,7 +105,9 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
             Some(speeds) => format!("{late} and falling further: {speeds}."),
             None => format!("{late} and falling further in {place}."),
         },
-        Verdict::Behind if members == 0 => format!("{late} in {place}, and the group has no members."),
+        Verdict::Behind if members == 0 => {
+            format!("{late} in {place}, and the group has no members.")
+        }
         Verdict::Behind => match worst.speeds {
             Some((come, read)) if read > come => format!("{late} in {place}, and catching up."),
             _ => format!("{late} in {place}."),

@@ -140,7 +140,8 @@ impl Audit {
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
         denied: Denied<'_>,
-        reason: &str, rule: impl FnOnce() -> String,
+        reason: &str,
+        rule: impl FnOnce() -> String,
     ) {
         self.metrics.refused_operation(denied.resource);
         let why = short(reason);

@@ -59,7 +59,8 @@ impl ClusterQueries {
     pub(crate) async fn value(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-log: LogId, offset: Offset,
+        log: LogId,
+        offset: Offset,
         from: usize,
     ) -> Result<Option<(Bytes, usize)>, Refusal> {
         let Some(broker) = self.holder(log)? else {
@@ -81,7 +82,8 @@ log: LogId, offset: Offset,
     pub(crate) async fn value_in(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        log: LogId, offset: Offset,
+        log: LogId,
+        offset: Offset,
         range: std::ops::Range<usize>,
     ) -> Result<Bytes, Refusal> {
         let mut found = BytesMut::new();
@@ -162,7 +164,12 @@ log: LogId, offset: Offset,
                 found[at] = Some(answer);
             }
         }
-        let unanswered = || Refusal::new(ErrorCode::UnknownServerError, "the leader returned no result");
+        let unanswered = || {
+            Refusal::new(
+                ErrorCode::UnknownServerError,
+                "the leader returned no result",
+            )
+        };
         let found = found.into_iter();
         found
             .map(|answer| answer.unwrap_or_else(|| Err(unanswered())))

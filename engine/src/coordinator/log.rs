@@ -120,7 +120,8 @@ impl CoordinatorLog {
         &self,
         batch: &LogBatch,
         now: Timestamp,
-teller: &Rc<dyn Settle>, place: Place,
+        teller: &Rc<dyn Settle>,
+        place: Place,
     ) -> Result<(), ErrorCode> {
         let built;
         let sent = match batch {

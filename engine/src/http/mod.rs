@@ -68,10 +68,7 @@ const PAGES: &[(&str, &str)] = &[
         "/held-back",
         "partitions where an open transaction blocks read_committed consumers; ?format=json",
     ),
-    (
-        "/hist",
-        "batch latency by stage; ?format=html, ?topic=NAME",
-    ),
+    ("/hist", "batch latency by stage; ?format=html, ?topic=NAME"),
     ("/slow", "the slowest batches of the last ten minutes"),
 ];
 

@@ -143,7 +143,8 @@ pub(super) async fn by_password(
 pub(super) async fn log_in(
     shard: &Shard,
     address: IpAddr,
-name: &str, password: &Secret,
+    name: &str,
+    password: &Secret,
     mechanism: &'static str,
 ) -> Result<Principal, AuthFailure> {
     let attempt = Attempt {

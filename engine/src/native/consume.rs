@@ -87,9 +87,12 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 /// Serves a consume stream until it ends.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-caller: Caller<'_>, spending: QuotaMeter,
-open: ConsumeOpen, kind: StreamKind,
-mut incoming: Incoming, mut send: SendStream,
+    caller: Caller<'_>,
+    spending: QuotaMeter,
+    open: ConsumeOpen,
+    kind: StreamKind,
+    mut incoming: Incoming,
+    mut send: SendStream,
 ) {
     let source = match open_source(&shard, open, reading(kind)).await {
         Ok(source) => source,
@@ -124,7 +127,8 @@ enum Source {
 
 async fn open_source(
     shard: &Rc<Shard>,
-open: ConsumeOpen, reads: ConsumeOptions,
+    open: ConsumeOpen,
+    reads: ConsumeOptions,
 ) -> Result<Source, Refusal> {
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
@@ -140,7 +144,8 @@ open: ConsumeOpen, reads: ConsumeOptions,
 async fn serve_from(
     shard: &Rc<Shard>,
     source: Source,
-kind: StreamKind, spending: &QuotaMeter,
+    kind: StreamKind,
+    spending: &QuotaMeter,
     send: &mut SendStream,
 ) -> AbortReason {
     let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
@@ -151,7 +156,7 @@ kind: StreamKind, spending: &QuotaMeter,
         match &source {
             Source::Here(partition, opened) => {
                 let mut sink = QuicSink::new(send, spending);
-push(shard, partition, opened.start, reading(kind), &mut sink).await
+                push(shard, partition, opened.start, reading(kind), &mut sink).await
             }
             Source::Elsewhere(link, _) => relay(link, spending, send).await,
         }
@@ -235,7 +240,8 @@ pub(super) trait FrameSink {
 pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-start: Offset, reads: ConsumeOptions,
+    start: Offset,
+    reads: ConsumeOptions,
     sink: &mut impl FrameSink,
 ) -> Result<(), AbortReason> {
     let pushing = async {

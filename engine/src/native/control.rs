@@ -36,7 +36,8 @@ use crate::shard::{Shard, overrides, topic_settings_of};
 /// Handles one request and ends its stream.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-caller: Caller<'_>, from: &NativeConnection,
+    caller: Caller<'_>,
+    from: &NativeConnection,
     request: Request,
     mut send: SendStream,
 ) {
@@ -89,7 +90,8 @@ fn items(response: &Response) -> usize {
 
 async fn answer(
     shard: &Rc<Shard>,
-caller: &Caller<'_>, from: &NativeConnection,
+    caller: &Caller<'_>,
+    from: &NativeConnection,
     request: Request,
 ) -> Result<Response, Refusal> {
     match request {

@@ -195,7 +195,9 @@ async fn own_produce(shard: Rc<Shard>, forwarded: ForwardedProduce) {
         or(
             append_all(
                 &shard,
-                &partition, acks, transaction.as_ref(),
+                &partition,
+                acks,
+                transaction.as_ref(),
                 &lane,
                 &frames,
             ),
@@ -217,7 +219,9 @@ async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<(Rc<Partition>, 
 
 async fn append_all(
     shard: &Rc<Shard>,
-partition: &Rc<Partition>, acks: Acks, transaction: Option<&InTransaction>,
+    partition: &Rc<Partition>,
+    acks: Acks,
+    transaction: Option<&InTransaction>,
     lane: &Rc<Lane>,
     frames: &flume::Receiver<ForwardedFrame>,
 ) {

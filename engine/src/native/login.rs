@@ -94,7 +94,9 @@ impl Login {
             }
             before => {
                 self.0.replace(before);
-                return Err(out_of_turn("this connection has already attempted authentication"));
+                return Err(out_of_turn(
+                    "this connection has already attempted authentication",
+                ));
             }
         };
         let attempt = Attempt {
@@ -132,7 +134,10 @@ impl Login {
         let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
         let begun = begun.map_err(|error| {
             tracing::error!(%error, "credentials cannot be verified");
-            Refusal::new(ErrorCode::UnknownServerError, "the credentials cannot be verified")
+            Refusal::new(
+                ErrorCode::UnknownServerError,
+                "the credentials cannot be verified",
+            )
         })?;
         Ok(begun.map(|login| {
             let answer = LoginAnswer {

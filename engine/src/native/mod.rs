@@ -115,7 +115,8 @@ fn turn_away(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
 async fn serve_stream(
     shard: Rc<Shard>,
     known: &NativeConnection,
-mut send: SendStream, recv: RecvStream,
+    mut send: SendStream,
+    recv: RecvStream,
     begun: MemoryBudget,
 ) {
     let mut incoming = Incoming::new(&shard, recv, begun);

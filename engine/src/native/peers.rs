@@ -34,7 +34,8 @@ pub(super) fn admit(
     match proven {
         Some(proven) if proven == broker => Ok(()),
         Some(proven) => {
-            let message = format!("the connection is authenticated as broker {proven}, not broker {broker}");
+            let message =
+                format!("the connection is authenticated as broker {proven}, not broker {broker}");
             Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, message))
         }
         None => Err(no_broker()),
@@ -75,7 +76,8 @@ pub(super) async fn serve_quorum(
 
 async fn receive(
     controller: &ControllerClient,
-from: BrokerId, claim: Option<FoundingClaim>,
+    from: BrokerId,
+    claim: Option<FoundingClaim>,
     incoming: &mut Incoming,
     rest: ChunkQueue,
 ) -> Result<(), AbortReason> {

@@ -131,9 +131,11 @@ impl WholeFrame {
 /// Serves a produce stream until it ends.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-caller: Caller<'_>, spending: QuotaMeter,
+    caller: Caller<'_>,
+    spending: QuotaMeter,
     wanted: StreamRequest,
-mut incoming: Incoming, mut send: SendStream,
+    mut incoming: Incoming,
+    mut send: SendStream,
     rest: ChunkQueue,
 ) {
     let (destination, opened) = match open_destination(&shard, &caller, &wanted).await {

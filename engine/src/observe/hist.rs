@@ -107,7 +107,8 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 fn windows(query: &Query<'_>, format: Format) -> Result<Vec<Window>, PageError> {
     let window = query.one_of("window", WINDOWS)?;
     if query.value("topic").is_some() && window != Window::Start {
-        let message = "windows are not available for a topic, which is recorded from its first query";
+        let message =
+            "windows are not available for a topic, which is recorded from its first query";
         return Err(PageError::Query(message.to_owned()));
     }
     match (format, query.value("window"), query.value("topic")) {
@@ -122,7 +123,10 @@ fn stages(query: &Query<'_>) -> Result<Vec<Stage>, PageError> {
     };
     let stage = Stage::named(name).ok_or_else(|| {
         let all: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
-        PageError::Query(format!("stage must be one of {}, not `{name}`", all.join(", ")))
+        PageError::Query(format!(
+            "stage must be one of {}, not `{name}`",
+            all.join(", ")
+        ))
     })?;
     Ok(vec![stage])
 }

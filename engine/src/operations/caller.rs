@@ -91,11 +91,14 @@ impl Caller<'_> {
     /// resource type.
     pub(super) fn audit_change(
         &self,
-message: &'static str, operation: Operation, resource: &'static str,
+        message: &'static str,
+        operation: Operation,
+        resource: &'static str,
         what: impl fmt::Display,
     ) {
         let operation = operation.name();
-        let kind = ChangeKind { message,
+        let kind = ChangeKind {
+            message,
             operation,
             resource,
         };

@@ -39,9 +39,12 @@ pub(crate) async fn reassign(
         target,
     };
     shard.controller().propose(command).await?;
-    caller.audit_change("partition reassignment requested",
+    caller.audit_change(
+        "partition reassignment requested",
         Operation::Alter,
-        "partition", told);
+        "partition",
+        told,
+    );
     Ok(())
 }
 
@@ -80,9 +83,12 @@ pub(crate) async fn elect(
     }
     let elected = results.iter().filter(|result| result.is_ok()).count();
     if elected > 0 {
-        caller.audit_change("partition leaders elected",
+        caller.audit_change(
+            "partition leaders elected",
             Operation::Alter,
-            "partition", elected);
+            "partition",
+            elected,
+        );
     }
     results
 }
@@ -153,7 +159,12 @@ pub(crate) async fn change_voters(
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
-    caller.audit_change("metadata quorum voters changed", Operation::Alter, "voters", format_args!("{change:?}"));
+    caller.audit_change(
+        "metadata quorum voters changed",
+        Operation::Alter,
+        "voters",
+        format_args!("{change:?}"),
+    );
     Ok(())
 }
 
@@ -170,9 +181,7 @@ pub(crate) async fn set_feature_level(
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
     shard.controller().propose(command).await?;
-    caller.audit_change("feature level changed",
-        Operation::Alter,
-        "feature", level);
+    caller.audit_change("feature level changed", Operation::Alter, "feature", level);
     Ok(())
 }
 
@@ -199,9 +208,10 @@ pub(crate) async fn set_transaction_version(
         }],
     };
     shard.controller().propose(command).await?;
-    caller.audit_change("transaction version changed",
-            Operation::Alter,
-            "feature",
+    caller.audit_change(
+        "transaction version changed",
+        Operation::Alter,
+        "feature",
         format_args!("version {level}"),
     );
     Ok(())

@@ -28,7 +28,12 @@ pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Req
     };
     let response = Groups::of(shard).ask(client(caller), request).await;
     if let (Some(group), Response::Done) = (deleted, &response) {
-        caller.audit_change("a group is deleted", Operation::Delete, "group", group.escape_debug());
+        caller.audit_change(
+            "a group is deleted",
+            Operation::Delete,
+            "group",
+            group.escape_debug(),
+        );
     }
     let response = match (withheld, response) {
         (Withheld::FromLists, Response::Listed(groups)) => {

@@ -58,7 +58,8 @@ impl Caller<'_> {
     pub(crate) fn may_with_topic(
         &self,
         operation: Operation,
-id: TopicId, name: &str,
+        id: TopicId,
+        name: &str,
     ) -> Result<(), Refusal> {
         let Some(Rights { rules, remembered }) = self.rights else {
             return Ok(());
@@ -121,7 +122,8 @@ id: TopicId, name: &str,
             });
             explained.unwrap_or_default()
         };
-        self.audit.refused(self, self.origin(), denied, &refusal.message, rule);
+        self.audit
+            .refused(self, self.origin(), denied, &refusal.message, rule);
         refusal
     }
 

@@ -80,7 +80,8 @@ pub(crate) fn explain(
     shard: &Shard,
     caller: &Caller<'_>,
     who: Subject<'_>,
-operation: Operation, with: Resource<'_>,
+    operation: Operation,
+    with: Resource<'_>,
 ) -> Result<Explanation, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();

@@ -157,7 +157,10 @@ impl<'a> Resource<'a> {
         change(self.shard, request, intent).await?;
         if intent == Intent::Make && !names.is_empty() {
             let subject = &self.subject;
-            caller.audit_change("settings are changed", Operation::Alter, "setting",
+            caller.audit_change(
+                "settings are changed",
+                Operation::Alter,
+                "setting",
                 format_args!("{subject}: {names}"),
             );
         }
@@ -232,9 +235,7 @@ impl<'a> Resource<'a> {
             let from = broker(&least).map(|from| from.min(usual.unwrap_or(from)));
             let to = broker(&most).map(|to| to.max(usual.unwrap_or(to)));
             if let Some(from) = from.filter(|from| set < *from) {
-                return refuse(format!(
-                    "{name}={set}: must be at least {from} ({least})"
-                ));
+                return refuse(format!("{name}={set}: must be at least {from} ({least})"));
             }
             if let Some(to) = to.filter(|to| set > *to) {
                 return refuse(format!("{name}={set}: must be at most {to} ({most})"));
@@ -309,7 +310,8 @@ fn judge(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, St
             }
             catalogue::Change::Everywhere if !is_of_all && OF_THE_CLUSTER.contains(&row.name) => {
                 return Err(
-                    "it affects leader election, so it must be set for all brokers, not for one".to_owned(),
+                    "it affects leader election, so it must be set for all brokers, not for one"
+                        .to_owned(),
                 );
             }
             _ => {}

@@ -116,7 +116,10 @@ pub(crate) async fn create(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change("a topic is created", Operation::Create, "topic",
+        caller.audit_change(
+            "a topic is created",
+            Operation::Create,
+            "topic",
             &topic.name,
         );
     }
@@ -172,7 +175,8 @@ pub(crate) fn describe(
 pub(crate) async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
-name: &str, total: u32,
+    name: &str,
+    total: u32,
     assignments: Option<Vec<Vec<BrokerId>>>,
     intent: Intent,
 ) -> Result<(), Refusal> {
@@ -184,7 +188,10 @@ name: &str, total: u32,
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.audit_change("partitions added", Operation::Alter, "topic",
+        caller.audit_change(
+            "partitions added",
+            Operation::Alter,
+            "topic",
             format_args!("{name}: {total}"),
         );
     }

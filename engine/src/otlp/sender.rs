@@ -49,11 +49,7 @@ impl Sender {
         let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
         let mut all = vec![self.scoped("scopeMetrics", "metrics", own)];
         for client in &gathered.clients {
-            let mut told = self.scoped(
-                "scopeMetrics",
-                "metrics",
-                metrics::of_client(client, &now),
-            );
+            let mut told = self.scoped("scopeMetrics", "metrics", metrics::of_client(client, &now));
             told["resource"] = json!({ "attributes": metrics::resource_of(client) });
             all.push(told);
         }
@@ -82,7 +78,7 @@ impl Sender {
             Err(error) if !self.has_failed => tracing::warn!(
                 endpoint = self.endpoint,
                 %error,
-                "cannot send metrics to the collector at otlp.endpoint; retrying"
+                "metrics do not reach the collector at otlp.endpoint; retrying"
             ),
             _ => {}
         }

@@ -127,9 +127,10 @@ impl<'a> Reader<'a> {
         match name {
             "key" => Ok(Test::Key(comparison, text)),
             "value" => Ok(Test::Value(Vec::new(), comparison, text)),
-            _ if comparison == Comparison::Contains => {
-                Err(self.fault(begin, format!("{name} is a number and does not support `~`")))
-            }
+            _ if comparison == Comparison::Contains => Err(self.fault(
+                begin,
+                format!("{name} is a number and does not support `~`"),
+            )),
             "partition" => match whole(&text) {
                 Some(number) => Ok(Test::Partition(comparison, number)),
                 None => Err(self.fault(begin, "a partition is a number: partition:3")),
@@ -166,7 +167,10 @@ impl<'a> Reader<'a> {
             return Ok((comparison, self.text()?));
         }
         match self.take_while(|c| !c.is_whitespace()) {
-            "" => Err(self.fault(begin, format!("expected a value to compare the {what} with"))),
+            "" => Err(self.fault(
+                begin,
+                format!("expected a value to compare the {what} with"),
+            )),
             text => Ok((comparison, text.to_owned())),
         }
     }
@@ -178,9 +182,7 @@ impl<'a> Reader<'a> {
             if self.skip("[") {
                 let number = self.take_while(|c| c.is_ascii_digit()).parse();
                 let (Ok(number), true) = (number, self.skip("]")) else {
-                    return Err(
-                        self.fault(begin, "expected an array index: value.items[0]")
-                    );
+                    return Err(self.fault(begin, "expected an array index: value.items[0]"));
                 };
                 steps.push(Step::Index(number));
             } else if self.skip(".") {
@@ -189,7 +191,10 @@ impl<'a> Reader<'a> {
                     false => self.take_while(|c| !is_end_of_name(c)).to_owned(),
                 };
                 if name.is_empty() {
-                    return Err(self.fault(begin, "expected a field name after the dot: value.total>100"));
+                    return Err(self.fault(
+                        begin,
+                        "expected a field name after the dot: value.total>100",
+                    ));
                 }
                 steps.push(Step::Name(name));
             } else {

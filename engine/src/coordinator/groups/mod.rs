@@ -249,7 +249,8 @@ fn ask(
 /// with the error.
 pub(super) async fn end_transaction(
     shard: &Rc<Shard>,
-log: LogId, epoch: LeaderEpoch,
+    log: LogId,
+    epoch: LeaderEpoch,
     marker: TransactionMarker,
     flow: TransactionFlow,
 ) -> ErrorCode {

@@ -83,7 +83,15 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
         };
         for group in listed {
             let before = here.offsets();
-            look_at(shard, &coordinator, group.group, group.group_type, group.state, &mut here).await;
+            look_at(
+                shard,
+                &coordinator,
+                group.group,
+                group.group_type,
+                group.state,
+                &mut here,
+            )
+            .await;
             pace.steps(1 + here.offsets() - before).await;
         }
     }
@@ -91,9 +99,11 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
 }
 
 async fn look_at(
-shard: &Shard, coordinator: &Rc<Coordinator<GroupMachine>>,
+    shard: &Shard,
+    coordinator: &Rc<Coordinator<GroupMachine>>,
     group: String,
-group_type: GroupType, state: GroupState,
+    group_type: GroupType,
+    state: GroupState,
     here: &mut GroupsHere,
 ) {
     let describe = Request::Describe {

@@ -283,7 +283,9 @@ pub(crate) fn refusal_of(code: ErrorCode) -> Refusal {
             "the producer id does not match the transactional id; reinitialize the producer"
         }
         ErrorCode::InvalidTxnState => "the operation is not valid in the current transaction state",
-        ErrorCode::ConcurrentTransactions => "the previous transaction is still completing; try again",
+        ErrorCode::ConcurrentTransactions => {
+            "the previous transaction is still completing; try again"
+        }
         ErrorCode::InvalidTransactionTimeout => {
             "the timeout must be greater than 0 and at most transaction.max.timeout.ms"
         }

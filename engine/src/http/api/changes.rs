@@ -7,8 +7,8 @@ use hyper::StatusCode;
 use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long};
-use millrace_model::text::unhex;
 use millrace_console::time;
+use millrace_model::text::unhex;
 use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, Timestamp, is_internal_topic, partition_of_key,
 };
@@ -98,7 +98,11 @@ fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
             Value::Null => None,
             Value::String(text) => Some(text),
             Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-            _ => return Err(Problem::query(format!("the value of `{name}` must be a string"))),
+            _ => {
+                return Err(Problem::query(format!(
+                    "the value of `{name}` must be a string"
+                )));
+            }
         };
         Ok((name, value))
     };
@@ -155,7 +159,9 @@ fn check_seen(
         {
             let (name, value) = (setting.name, setting.value);
             let message = format!("another user has set {name} to `{value}` in the meantime");
-            return Err(Problem::changed(message).hinting("reload the setting before you change it"));
+            return Err(
+                Problem::changed(message).hinting("reload the setting before you change it")
+            );
         }
     }
     Ok(())
@@ -208,7 +214,9 @@ fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Probl
         (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
         (None, Some(hex)) => match unhex(hex) {
             Some(bytes) => Ok(Some(bytes)),
-            None => Err(Problem::query("`_hex` requires two hexadecimal digits per byte")),
+            None => Err(Problem::query(
+                "`_hex` requires two hexadecimal digits per byte",
+            )),
         },
         (Some(_), Some(_)) => Err(Problem::query("either text or `_hex`, not both")),
     }
@@ -221,8 +229,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
     let (key, value) = (produce.key.as_deref(), produce.value.as_deref());
     let headers: Vec<(String, Option<String>)> = produce.headers.into_iter().collect();
     let is_text = produce.key_hex.is_none() && produce.value_hex.is_none();
-    let command =
-        is_text.then(|| commands::produce(name, produce.partition, key, value, &headers));
+    let command = is_text.then(|| commands::produce(name, produce.partition, key, value, &headers));
     let record = NewRecord {
         key: bytes(key, produce.key_hex.as_deref())?,
         value: bytes(value, produce.value_hex.as_deref())?,
@@ -375,7 +382,13 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         });
     }
     let plan = fingerprint(group, &rows);
-    let command = commands::reset_group(group, &topic.name, reset.partitions.as_deref(), flag, value.as_deref());
+    let command = commands::reset_group(
+        group,
+        &topic.name,
+        reset.partitions.as_deref(),
+        flag,
+        value.as_deref(),
+    );
     if intent(request) == Intent::Rehearse {
         for row in &mut rows {
             pace.step().await;
@@ -384,7 +397,8 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             let next = next_record(
                 request,
                 log(row.partition),
-                Direction::Forward, from,
+                Direction::Forward,
+                from,
                 LISTED_BYTES,
             );
             row.next = next.await.ok().flatten();
@@ -401,7 +415,8 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     }
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
-        return Err(Problem::changed(message).hinting("repeat the request with ?plan, and send the returned `plan`"));
+        return Err(Problem::changed(message)
+            .hinting("repeat the request with ?plan, and send the returned `plan`"));
     }
     let offsets = rows.iter();
     let offsets = offsets.map(|row| (row.topic.clone(), row.partition, row.to.0));

@@ -159,7 +159,8 @@ pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<S
 /// record at `offset`.
 pub(super) async fn read_by(
     request: &Request<'_>,
-topic: &str, partition: u32,
+    topic: &str,
+    partition: u32,
     offset: u64,
 ) -> Result<Vec<ReadBy>, Refusal> {
     let all = all(request).await?;

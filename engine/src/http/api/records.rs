@@ -272,7 +272,9 @@ pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
 
 fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
-        return going_on(cursor).ok_or_else(|| Problem::query("`cursor` must be the `next` value of an earlier response"));
+        return going_on(cursor).ok_or_else(|| {
+            Problem::query("`cursor` must be the `next` value of an earlier response")
+        });
     }
     match request.query.value("from").unwrap_or("newest") {
         "newest" => Ok(ReadPlan::everywhere(Direction::Back, From::End)),
@@ -359,7 +361,8 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
 fn place(
     request: &Request<'_>,
     name: &str,
-partition: &str, offset: &str,
+    partition: &str,
+    offset: &str,
 ) -> Result<(LogId, Offset), Problem> {
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     let number = |text: &str| text.parse::<u64>().ok();
@@ -388,7 +391,8 @@ partition: &str, offset: &str,
 pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
-way: Direction, from: From,
+    way: Direction,
+    from: From,
     shown: usize,
 ) -> Result<Option<Record>, Refusal> {
     let wanted = RecordRange {
@@ -406,13 +410,19 @@ way: Direction, from: From,
 }
 
 /// `GET topics/NAME/records/P/OFFSET`.
-pub(super) async fn one(request: &Request<'_>, name: &str, partition: &str, offset: &str) -> Answer {
+pub(super) async fn one(
+    request: &Request<'_>,
+    name: &str,
+    partition: &str,
+    offset: &str,
+) -> Answer {
     let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let found = next_record(
         request,
         log,
-        Direction::Forward, From::At(offset),
+        Direction::Forward,
+        From::At(offset),
         OPENED_BYTES,
     )
     .await?;
@@ -427,7 +437,8 @@ pub(super) async fn one(request: &Request<'_>, name: &str, partition: &str, offs
     let next = next_record(
         request,
         log,
-        Direction::Forward, From::At(offset.plus(1)),
+        Direction::Forward,
+        From::At(offset.plus(1)),
         0,
     )
     .await?;
@@ -440,7 +451,12 @@ pub(super) async fn one(request: &Request<'_>, name: &str, partition: &str, offs
 }
 
 /// `GET topics/NAME/records/P/OFFSET/value`.
-pub(super) async fn value(request: &Request<'_>, name: &str, partition: &str, offset: &str) -> Answer {
+pub(super) async fn value(
+    request: &Request<'_>,
+    name: &str,
+    partition: &str,
+    offset: &str,
+) -> Answer {
     let (log, offset) = place(request, name, partition, offset)?;
     let _turn = request.console.turn().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
@@ -464,11 +480,7 @@ pub(super) async fn value(request: &Request<'_>, name: &str, partition: &str, of
             let told = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             let value = match part.end <= first.len() {
                 true => first.slice(part),
-                false => {
-                    cluster_queries
-                        .value_in(&caller, log, offset, part)
-                        .await?
-                }
+                false => cluster_queries.value_in(&caller, log, offset, part).await?,
             };
             Reply::new(StatusCode::PARTIAL_CONTENT, OCTETS, value).with("content-range", told)
         }
@@ -495,7 +507,10 @@ fn streamed(request: &Request<'_>, log: LogId, offset: Offset, first: Bytes, len
                     None if at >= len => return None,
                     None => {
                         let caller = visitor.caller(&console.shard);
-                        let piece = console.cluster_queries.value(&caller, log, offset, at).await;
+                        let piece = console
+                            .cluster_queries
+                            .value(&caller, log, offset, at)
+                            .await;
                         let (piece, _) = piece
                             .ok()
                             .flatten()

@@ -117,9 +117,8 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> Answer {
     let cursor = request.asked.header("last-event-id");
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let course = match cursor {
-        Some(cursor) => {
-            going_on(cursor).ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?
-        }
+        Some(cursor) => going_on(cursor)
+            .ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?,
         None => ReadPlan::everywhere(Direction::Back, From::End),
     };
     let search = Search {

@@ -85,9 +85,9 @@ fn why_not(visitor: &HttpClient) -> Option<&'static str> {
         (Some(_), _) => None,
         (None, Some(_)) => Some("you must log in to make changes"),
         (None, None) if visitor.is_near => None,
-        (None, None) => Some(
-            "without authentication, changes are allowed only from the broker's own machine",
-        ),
+        (None, None) => {
+            Some("without authentication, changes are allowed only from the broker's own machine")
+        }
     }
 }
 

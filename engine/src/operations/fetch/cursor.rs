@@ -38,7 +38,8 @@ pub(crate) async fn open(
         (ReadSource::InSync, Position::At(offset)) => offset,
         // Only the leader knows the authoritative start and end of the log.
         (ReadSource::InSync, _) => {
-            let message = "reading from a follower requires an explicit offset; look it up on the leader";
+            let message =
+                "reading from a follower requires an explicit offset; look it up on the leader";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
     };
