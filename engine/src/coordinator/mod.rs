@@ -7,7 +7,7 @@
 //! | `topic` | the coordinator topics, and the mapping of names to partitions |
 //! | `load` | replays a log into a machine |
 //! | `coordinator` | feeds the machine and carries out its effects |
-//! | `journal` | appends and their results |
+//! | `log` | appends and their results |
 //! | `checkpoint` | keeps the log short |
 //! | `deadline_timer` | the coordinator's timer |
 //! | `answer` | pending responses |
@@ -29,8 +29,8 @@ mod checkpoint;
 mod coordinator;
 mod deadline_timer;
 pub(crate) mod groups;
-mod journal;
 mod load;
+mod log;
 mod machine;
 mod topic;
 pub(crate) mod transactions;
@@ -52,7 +52,7 @@ use crate::partition::partition_name;
 use crate::shard::Shard;
 use crate::shard::services::Service;
 use coordinator::Coordinator;
-use load::Occasion;
+use load::LoadReason;
 use machine::Machine;
 use topic::KnownTopic;
 
@@ -145,8 +145,13 @@ impl<M: Machine> Service for Coordinators<M> {
     }
 }
 
-impl Shard {
+/// Gives access to a shard's coordinators.
+trait ShardCoordinators {
     /// Returns this shard's coordinators of one kind.
+    fn coordinators<M: Machine>(&self) -> &Coordinators<M>;
+}
+
+impl ShardCoordinators for Shard {
     fn coordinators<M: Machine>(&self) -> &Coordinators<M> {
         self.service()
     }
@@ -179,7 +184,7 @@ impl<M: Machine> Coordinators<M> {
         let too_long = async {
             sleep(LOAD_WAIT).await;
             let message = format!(
-                "the {} of this coordinator are being read; try again",
+                "the {} of this coordinator are being loaded; try again",
                 M::WHAT
             );
             Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
@@ -205,7 +210,7 @@ impl<M: Machine> Coordinators<M> {
                 Slot::Loading => {}
                 slot @ (Slot::Unloaded | Slot::Failed(..)) => {
                     *slot = Slot::Loading;
-                    self.begin_load(shard, log, Occasion::First);
+                    self.begin_load(shard, log, LoadReason::First);
                 }
             }
             changed.await;
@@ -213,10 +218,10 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Loads in a separate task, because the requester may go away while others wait.
-    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: Occasion) {
+    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: LoadReason) {
         let task = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {
-            if let Occasion::AfterFailure(pause) = occasion {
+            if let LoadReason::AfterFailure(pause) = occasion {
                 sleep(pause).await;
             }
             let epoch = task.metadata().led(log).ok();
@@ -272,7 +277,7 @@ impl<M: Machine> Coordinators<M> {
             Some(_) => {
                 slots.insert(log, Slot::Loading);
                 drop(slots);
-                self.begin_load(shard, log, Occasion::First);
+                self.begin_load(shard, log, LoadReason::First);
             }
             None => {
                 slots.remove(&log);
@@ -291,7 +296,7 @@ impl<M: Machine> Coordinators<M> {
             ErrorCode::NotLeaderOrFollower => LOAD_PAUSE,
             _ => self.pause_after_failure(log),
         };
-        let occasion = Occasion::AfterFailure(pause);
+        let occasion = LoadReason::AfterFailure(pause);
         self.begin_load(shard, log, occasion);
     }
 
@@ -334,7 +339,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     match shard.log_directories().await {
         Ok(logs) => logs.into_iter().filter(is_ours).collect(),
         Err(error) => {
-            tracing::warn!(%error, "coordinators were not looked for; they are loaded when asked for");
+            tracing::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
             Vec::new()
         }
     }

@@ -34,7 +34,7 @@ use assets::CONSOLE;
 use console::Console;
 
 use crate::metrics::Exposition;
-use crate::observe::{self, Shown, Unseen};
+use crate::observe::{self, Page, PageError};
 use crate::shard::mesh::Message;
 use crate::shard::{Shard, Switchboard};
 
@@ -47,10 +47,10 @@ const PAGES: &[(&str, &str)] = &[
         "/metrics",
         "counters, gauges and histograms, for Prometheus",
     ),
-    ("/healthz", "alive: every part of the broker answers"),
+    ("/healthz", "liveness: all parts of the broker respond"),
     (
         "/readyz",
-        "whether the broker takes work, and which partitions are in trouble; all of them with ?verbose; ?in-sync: and whether its replicas have caught up",
+        "readiness and unhealthy partitions; ?verbose lists all of them, ?in-sync also requires its replicas to be in sync",
     ),
     (
         "/troubles",
@@ -58,20 +58,17 @@ const PAGES: &[(&str, &str)] = &[
     ),
     (
         "/connections",
-        "who is connected, and what they do; ?format=json",
+        "client connections and their activity; ?format=json",
     ),
     (
         "/clients",
-        "what clients say of their own work, beside how long the broker takes; ?format=json",
+        "metrics reported by clients, with the broker's latency; ?format=json",
     ),
     (
         "/held-back",
-        "partitions whose readers of committed records wait for the end of a transaction; ?format=json",
+        "partitions where an open transaction blocks read_committed consumers; ?format=json",
     ),
-    (
-        "/hist",
-        "how long batches spend in each stage of their way; ?format=html, ?topic=NAME",
-    ),
+    ("/hist", "batch latency by stage; ?format=html, ?topic=NAME"),
     ("/slow", "the slowest batches of the last ten minutes"),
 ];
 
@@ -173,20 +170,20 @@ fn index(shard: &Shard) -> Reply {
 async fn observed(shard: &Rc<Shard>, asked: &str) -> Reply {
     let told = observe::answer(shard, asked).await;
     let error = match told {
-        Ok(Shown { content_type, text }) => {
+        Ok(Page { content_type, text }) => {
             return Reply::new(StatusCode::OK, content_type, text);
         }
         Err(error) => error,
     };
     let status = match &error {
-        Unseen::Path(_) => {
+        PageError::Path(_) => {
             let message = "not found; / lists the pages that there are\n";
             return Reply::text(StatusCode::NOT_FOUND, message);
         }
-        Unseen::Query(_) => StatusCode::BAD_REQUEST,
-        Unseen::Missing(_) => StatusCode::NOT_FOUND,
-        Unseen::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
-        Unseen::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
+        PageError::Query(_) => StatusCode::BAD_REQUEST,
+        PageError::Missing(_) => StatusCode::NOT_FOUND,
+        PageError::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
+        PageError::Shard(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     Reply::text(status, format!("{error}\n"))
 }

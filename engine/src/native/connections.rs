@@ -65,7 +65,7 @@ impl Service for NativeConnections {
         let users = shard.metadata().cluster();
         for connection in self.alive().iter().filter_map(Weak::upgrade) {
             if connection.login.is_revoked(&users) {
-                login::close(&connection.connection, b"the user is gone");
+                login::close(&connection.connection, b"the user was deleted");
             }
         }
     }
@@ -86,13 +86,6 @@ impl Service for NativeConnections {
 
     fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> Gathered<'a, Vec<Connected>> {
         Box::pin(self.told(shard))
-    }
-}
-
-impl Shard {
-    /// The native connections that this shard serves.
-    pub(super) fn native(&self) -> &NativeConnections {
-        self.service()
     }
 }
 

@@ -19,12 +19,12 @@ use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
 use super::metadata;
-use super::stream::{Ending, finish, refuse, reset};
+use super::stream::{AbortReason, finish, refuse, reset};
 use super::transactions;
+use crate::cluster_queries;
 use crate::metrics::{Counter, Exposition};
-use crate::neighbours;
-use crate::observe::{self, Unseen};
-use crate::operations::names::Asked;
+use crate::observe::{self, PageError};
+use crate::operations::names::TopicRef;
 use crate::operations::readers::Isolation;
 use crate::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use crate::operations::settings::{self, Subject};
@@ -36,12 +36,13 @@ use crate::shard::{Shard, overrides, topic_settings_of};
 /// Handles one request and ends its stream.
 pub(super) async fn serve(
     shard: Rc<Shard>,
-    (caller, from): (Caller<'_>, &NativeConnection),
+    caller: Caller<'_>,
+    from: &NativeConnection,
     request: Request,
     mut send: SendStream,
 ) {
     let encoded = async {
-        let response = answer(&shard, (&caller, from), request).await?;
+        let response = answer(&shard, &caller, from, request).await?;
         let encoding = beside(items(&response), move || {
             encode(StreamKind::Control, &response)
         });
@@ -58,10 +59,10 @@ pub(super) async fn serve(
             return refuse(&mut send, refusal).await;
         }
     };
-    match send.write_chunk(bytes).await.map_err(Ending::from) {
+    match send.write_chunk(bytes).await.map_err(AbortReason::from) {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => reset(&mut send, code),
-        Err(Ending::Gone | Ending::Drain) => {}
+        Err(AbortReason::Reset(code)) => reset(&mut send, code),
+        Err(AbortReason::Gone | AbortReason::Drain) => {}
     }
 }
 
@@ -89,7 +90,8 @@ fn items(response: &Response) -> usize {
 
 async fn answer(
     shard: &Rc<Shard>,
-    (caller, from): (&Caller<'_>, &NativeConnection),
+    caller: &Caller<'_>,
+    from: &NativeConnection,
     request: Request,
 ) -> Result<Response, Refusal> {
     match request {
@@ -119,7 +121,7 @@ async fn answer(
             Ok(Response::TopicCreated(created.id))
         }
         Request::DeleteTopic { name } => {
-            topics::delete(shard, caller, Asked::Name(&name)).await?;
+            topics::delete(shard, caller, TopicRef::Name(&name)).await?;
             Ok(Response::Done)
         }
         Request::AlterTopic {
@@ -149,7 +151,7 @@ async fn answer(
             let about = observe::topic_in_trouble(&path).map_or(Resource::CLUSTER, Resource::topic);
             caller.may(Operation::Describe, about)?;
             if caller.broker().is_some()
-                && let Some(answer) = neighbours::answer(shard, &path).await
+                && let Some(answer) = cluster_queries::answer(shard, &path).await
             {
                 return answer.map(Response::Text);
             }
@@ -200,14 +202,14 @@ async fn alter_topic(
     let is_known = topics::describe(shard, caller, &name).is_ok();
     if let Some(total) = partitions.filter(|_| changes_settings && is_known) {
         // Validate first, so that both changes are applied or neither.
-        topics::grow(shard, caller, (&name, total), None, Intent::Rehearse).await?;
+        topics::grow(shard, caller, &name, total, None, Intent::Rehearse).await?;
     }
     if changes_settings {
         let settings = settings::Resource::of(shard, Subject::Topic(name.clone()));
         settings.change(caller, configs, Intent::Make).await?;
     }
     if let Some(total) = partitions {
-        topics::grow(shard, caller, (&name, total), None, Intent::Make).await?;
+        topics::grow(shard, caller, &name, total, None, Intent::Make).await?;
     }
     Ok(Response::Done)
 }
@@ -305,10 +307,10 @@ async fn observe(shard: &Rc<Shard>, path: &str) -> Result<Response, Refusal> {
         .map(|shown| Response::Text(shown.text))
         .map_err(|unseen| {
             let code = match &unseen {
-                Unseen::Path(_) | Unseen::Query(_) => ErrorCode::InvalidRequest,
-                Unseen::Missing(_) => ErrorCode::UnknownTopicOrPartition,
-                Unseen::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
-                Unseen::Shard(refusal) => refusal.code,
+                PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,
+                PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
+                PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
+                PageError::Shard(refusal) => refusal.code,
             };
             Refusal::new(code, unseen.to_string())
         })

@@ -17,7 +17,8 @@ use millrace_security::sasl::{BoundLogin, LoginFailure, Mechanism};
 use millrace_wire::{LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Response};
 
 use crate::audit::Attempt;
-use crate::operations::{Protocol, logins};
+use crate::operations::Protocol;
+use crate::operations::logins::{self, Logins};
 use crate::shard::Shard;
 
 /// The login state of a connection.
@@ -77,7 +78,7 @@ impl Login {
             // A broker that has not joined its cluster does not know the users yet.
             shard.check_joined()?;
             if !shard.access().asks_for_logins() {
-                return Err(out_of_turn("nobody has to log in here"));
+                return Err(out_of_turn("this broker does not require authentication"));
             }
         }
         let before = self.0.replace(State::Refused);
@@ -93,7 +94,9 @@ impl Login {
             }
             before => {
                 self.0.replace(before);
-                return Err(out_of_turn("this connection has logged in, or was refused"));
+                return Err(out_of_turn(
+                    "this connection has already attempted authentication",
+                ));
             }
         };
         let attempt = Attempt {
@@ -113,7 +116,7 @@ impl Login {
             Err(failure) => {
                 shard.audit().login_refused(attempt, &failure);
                 sleep(logins::REFUSAL_DELAY).await;
-                let message = "the user does not exist, or the password is another one";
+                let message = "invalid user name or password";
                 Err(Refusal::new(ErrorCode::SaslAuthenticationFailed, message))
             }
         }
@@ -128,10 +131,13 @@ impl Login {
         let mut key = [0; LOGIN_KEY_LEN];
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
-        let begun = shard.logins().begin_bound(shard, message, &key);
+        let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
         let begun = begun.map_err(|error| {
-            tracing::error!(%error, "a login cannot be judged");
-            Refusal::new(ErrorCode::UnknownServerError, "the login cannot be judged")
+            tracing::error!(%error, "credentials cannot be verified");
+            Refusal::new(
+                ErrorCode::UnknownServerError,
+                "the credentials cannot be verified",
+            )
         })?;
         Ok(begun.map(|login| {
             let answer = LoginAnswer {
@@ -171,7 +177,7 @@ impl Login {
             let left = ends.saturating_duration_since(millrace_runtime::now());
             let over = async {
                 sleep(left).await;
-                close(&connection, b"the login does not hold any more");
+                close(&connection, b"the authenticated session has expired");
             };
             let closed = async {
                 connection.closed().await;

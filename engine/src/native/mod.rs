@@ -43,11 +43,11 @@ use crate::budget::MemoryBudget;
 use crate::metrics::{Counter, Gauge};
 use crate::partition::replicas::serve_replica_stream;
 use crate::shard::Shard;
-use allowance::Allowance;
-use callers::{Need, Standing};
+use allowance::StreamLimit;
+use callers::{CallerState, Need};
 use connections::NativeConnection;
-use quotas::{Spending, Way};
-use stream::{Ending, Incoming, Opening, OpeningError, refuse, reset};
+use quotas::{Direction, QuotaMeter};
+use stream::{AbortReason, Incoming, Opening, OpeningError, refuse, reset};
 
 pub(crate) use connections::NativeConnections;
 pub(crate) use windows::transport_limits;
@@ -67,14 +67,16 @@ pub(crate) async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint
 async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     shard.metrics().raise(Gauge::Connections, 1);
     let begun = stream::connection_budget(&shard);
-    let mut allowance = Allowance::new();
+    let mut allowance = StreamLimit::new();
     let proven = shard
         .peers()
         .and_then(|peers| peers.proven_broker(&connection));
     if proven.is_some() {
         windows::widen_for_peer(&connection);
     }
-    let known = shard.native().add(&connection, proven);
+    let known = shard
+        .service::<NativeConnections>()
+        .add(&connection, proven);
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {
             turn_away(send, recv, ErrorCode::NotLeaderOrFollower);
@@ -90,10 +92,10 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         let counted = allowance.opened(&connection);
         known.stream_began();
         let known = Rc::clone(&known);
-        let (serving_shard, begun, streams) = (Rc::clone(&shard), begun.clone(), (send, recv));
+        let (serving_shard, begun) = (Rc::clone(&shard), begun.clone());
         shard.spawn_session(async move {
             let _counted = counted;
-            serve_stream(serving_shard, &known, streams, begun).await;
+            serve_stream(serving_shard, &known, send, recv, begun).await;
             known.stream_ended();
         });
     }
@@ -113,7 +115,8 @@ fn turn_away(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
 async fn serve_stream(
     shard: Rc<Shard>,
     known: &NativeConnection,
-    (mut send, recv): (SendStream, RecvStream),
+    mut send: SendStream,
+    recv: RecvStream,
     begun: MemoryBudget,
 ) {
     let mut incoming = Incoming::new(&shard, recv, begun);
@@ -123,7 +126,7 @@ async fn serve_stream(
             true => sleep(STRANGERS_TIME).await,
             false => pending().await,
         }
-        Err(OpeningError::Ended(Ending::Reset(
+        Err(OpeningError::Ended(AbortReason::Reset(
             ErrorCode::RequestTimedOut,
         )))
     };
@@ -134,7 +137,7 @@ async fn serve_stream(
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
     // Look up permissions only now: they may be revoked while the opening message is awaited.
-    let standing = Standing::of(&shard, known);
+    let standing = CallerState::of(&shard, known);
     let caller = standing.caller();
     if let Err(refusal) = shard.check_joined()
         && (opened.needs_the_cluster()
@@ -158,22 +161,20 @@ async fn serve_stream(
             }
             (request, _) => {
                 known.note(&request);
-                let answering = control::serve(shard, (caller, known), request, send);
+                let answering = control::serve(shard, caller, known, request, send);
                 named(Work::Control, Box::pin(answering)).await;
             }
         },
         Opened::Produce((open, rest)) => {
             let doing = Work::Produce.on(open.log());
-            let spending = Spending::of(&shard, known, &caller, Way::In);
-            let client = (caller, spending);
-            let serving = produce::serve(shard, client, open, (incoming, send), rest);
+            let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
+            let serving = produce::serve(shard, caller, spending, open, incoming, send, rest);
             named(doing, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
             let doing = Work::Consume.on(open.log);
-            let spending = Spending::of(&shard, known, &caller, Way::Out);
-            let client = (caller, spending);
-            let serving = consume::serve(shard, client, (open, kind), (incoming, send));
+            let spending = QuotaMeter::of(&shard, known, &caller, Direction::Out);
+            let serving = consume::serve(shard, caller, spending, open, kind, incoming, send);
             named(doing, Box::pin(serving)).await;
         }
         Opened::Quorum((open, rest)) => {
@@ -196,7 +197,7 @@ async fn serve_stream(
                     // The result is irrelevant: the follower sees the end of the stream.
                     let serving = async {
                         serving.await;
-                        Ok::<(), stream::Ending>(())
+                        Ok::<(), stream::AbortReason>(())
                     };
                     let serving = stream::until_drain(&shard, serving);
                     let _ended = named(Work::Peers, Box::pin(serving)).await;
@@ -217,7 +218,7 @@ const STRANGERS_TIME: Duration = Duration::from_secs(10);
 async fn open(incoming: &mut Incoming, is_strangers: bool) -> Result<Opened, OpeningError> {
     let (opening, preface) = Opening::begin(incoming).await?;
     if is_strangers && preface.message_len > MAX_STRANGERS_MESSAGE {
-        let message = "who has not logged in is heard in short messages only";
+        let message = "unauthenticated clients may send only short messages";
         let refusal = Refusal::new(ErrorCode::ClusterAuthorizationFailed, message);
         return Err(OpeningError::Refused(refusal));
     }
@@ -294,11 +295,11 @@ impl Opened {
 /// Ends a stream that failed to open.
 async fn fail(error: OpeningError, incoming: &mut Incoming, send: &mut SendStream) {
     match error {
-        OpeningError::Ended(Ending::Reset(code)) => {
+        OpeningError::Ended(AbortReason::Reset(code)) => {
             incoming.stop(code);
             reset(send, code);
         }
-        OpeningError::Ended(Ending::Gone | Ending::Drain) => {}
+        OpeningError::Ended(AbortReason::Gone | AbortReason::Drain) => {}
         OpeningError::Malformed(error) => {
             incoming.stop(error.code());
             refuse(send, malformed(&error)).await;

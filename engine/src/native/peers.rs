@@ -11,7 +11,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::FoundingClaim;
 use millrace_wire::{ChunkQueue, QuorumOpen, QuorumReader, Response, StreamKind};
 
-use super::stream::{Ending, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 use crate::refusal::wire_error;
 use crate::shard::Shard;
 
@@ -28,13 +28,14 @@ pub(super) fn admit(
 ) -> Result<(), Refusal> {
     let ours = shard.peers().map(|peers| peers.cluster());
     if proven.is_some() && ours.is_some_and(|ours| ours != cluster) {
-        let message = format!("this broker is not of cluster {cluster}");
+        let message = format!("this broker does not belong to cluster {cluster}");
         return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
     }
     match proven {
         Some(proven) if proven == broker => Ok(()),
         Some(proven) => {
-            let message = format!("the connection is of broker {proven}, not of broker {broker}");
+            let message =
+                format!("the connection is authenticated as broker {proven}, not broker {broker}");
             Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, message))
         }
         None => Err(no_broker()),
@@ -45,7 +46,7 @@ pub(super) fn admit(
 pub(super) fn no_broker() -> Refusal {
     Refusal::new(
         ErrorCode::ClusterAuthorizationFailed,
-        "only a broker of this cluster may ask so, on a connection that proves it by certificate",
+        "only a broker of this cluster, authenticated by certificate, may send this request",
     )
 }
 
@@ -59,33 +60,34 @@ pub(super) async fn serve_quorum(
 ) {
     let from = open.broker;
     let claim = open.founding.as_ref().map(FoundingClaim::from_bytes);
-    let receiving = receive(shard.controller(), (from, claim), &mut incoming, rest);
+    let receiving = receive(shard.controller(), from, claim, &mut incoming, rest);
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => {
-            tracing::warn!(broker = %from, ?code, "messages of the quorum do not hold");
+        Err(AbortReason::Reset(code)) => {
+            tracing::warn!(broker = %from, ?code, "invalid quorum messages");
             incoming.stop(code);
             reset(&mut send, code);
         }
         // The peer sends the remaining messages after this broker restarts.
-        Err(Ending::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
-        Err(Ending::Gone) => {}
+        Err(AbortReason::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
+        Err(AbortReason::Gone) => {}
     }
 }
 
 async fn receive(
     controller: &ControllerClient,
-    (from, claim): (BrokerId, Option<FoundingClaim>),
+    from: BrokerId,
+    claim: Option<FoundingClaim>,
     incoming: &mut Incoming,
     rest: ChunkQueue,
-) -> Result<(), Ending> {
+) -> Result<(), AbortReason> {
     let mut reader = QuorumReader::new(rest);
     loop {
         loop {
             match reader.next_message() {
                 Ok(Some(message)) => controller.deliver(from, claim, message),
                 Ok(None) => break,
-                Err(error) => return Err(Ending::Reset(error.code())),
+                Err(error) => return Err(AbortReason::Reset(error.code())),
             }
         }
         // A started message must make progress; between messages the peer may be idle indefinitely.
@@ -113,14 +115,14 @@ pub(super) async fn serve_request(
     };
     match send_message(&mut send, StreamKind::Control, &response).await {
         Ok(()) => finish(&mut send).await,
-        Err(Ending::Reset(code)) => reset(&mut send, code),
-        Err(Ending::Gone | Ending::Drain) => {}
+        Err(AbortReason::Reset(code)) => reset(&mut send, code),
+        Err(AbortReason::Gone | AbortReason::Drain) => {}
     }
 }
 
 /// Rejects a peer's stream.
 pub(super) async fn turn_away(incoming: &mut Incoming, send: &mut SendStream, refusal: Refusal) {
-    tracing::warn!(%refusal, "a stream of another broker is refused");
+    tracing::warn!(%refusal, "rejected a stream from another broker");
     incoming.stop(refusal.code);
     refuse(send, refusal).await;
 }

@@ -39,12 +39,12 @@ pub(crate) async fn reassign(
         target,
     };
     shard.controller().propose(command).await?;
-    let deed = (
-        "a partition gets other replicas",
+    caller.audit_change(
+        "partition reassignment requested",
         Operation::Alter,
         "partition",
+        told,
     );
-    caller.has(deed, told);
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub(crate) async fn elect(
                 continue;
             }
             Ok(_) => {
-                let message = "the metadata answered something else than was asked";
+                let message = "unexpected response from the controller";
                 Refusal::new(ErrorCode::UnknownServerError, message)
             }
             Err(refusal) => refusal,
@@ -83,12 +83,12 @@ pub(crate) async fn elect(
     }
     let elected = results.iter().filter(|result| result.is_ok()).count();
     if elected > 0 {
-        let deed = (
-            "partitions have other leaders",
+        caller.audit_change(
+            "partition leaders elected",
             Operation::Alter,
             "partition",
+            elected,
         );
-        caller.has(deed, elected);
     }
     results
 }
@@ -96,11 +96,11 @@ pub(crate) async fn elect(
 fn judged(code: ErrorCode) -> Result<(), Refusal> {
     let message = match code {
         ErrorCode::None => return Ok(()),
-        ErrorCode::ElectionNotNeeded => "the partition has the leader that is asked for",
+        ErrorCode::ElectionNotNeeded => "the partition already has the requested leader",
         ErrorCode::PreferredLeaderNotAvailable => {
-            "the preferred leader is not in sync, or not there"
+            "the preferred leader is not in sync or is unavailable"
         }
-        ErrorCode::EligibleLeadersNotAvailable => "no replica is there that could lead",
+        ErrorCode::EligibleLeadersNotAvailable => "no eligible replica is available",
         ErrorCode::UnknownTopicOrPartition => "there is no such partition",
         _ => "no leader was elected",
     };
@@ -125,10 +125,10 @@ pub(crate) async fn cordon(
     let command = Command::Cordon { broker, cordoned };
     shard.controller().propose(command).await?;
     let done = match cordoned {
-        true => "a broker is cordoned",
-        false => "a broker is cordoned no more",
+        true => "broker cordoned",
+        false => "broker uncordoned",
     };
-    caller.has((done, Operation::Alter, "broker"), broker);
+    caller.audit_change(done, Operation::Alter, "broker", broker);
     Ok(())
 }
 
@@ -144,8 +144,7 @@ pub(crate) async fn unregister(
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let command = Command::Unregister { broker };
     shard.controller().propose(command).await?;
-    let deed = ("a broker is struck off", Operation::Delete, "broker");
-    caller.has(deed, broker);
+    caller.audit_change("broker unregistered", Operation::Delete, "broker", broker);
     Ok(())
 }
 
@@ -160,8 +159,12 @@ pub(crate) async fn change_voters(
 ) -> Result<(), Refusal> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
-    let deed = ("the metadata has other voters", Operation::Alter, "voters");
-    caller.has(deed, format_args!("{change:?}"));
+    caller.audit_change(
+        "metadata quorum voters changed",
+        Operation::Alter,
+        "voters",
+        format_args!("{change:?}"),
+    );
     Ok(())
 }
 
@@ -178,24 +181,20 @@ pub(crate) async fn set_feature_level(
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
     shard.controller().propose(command).await?;
-    let deed = (
-        "the cluster has another feature level",
-        Operation::Alter,
-        "feature",
-    );
-    caller.has(deed, level);
+    caller.audit_change("feature level changed", Operation::Alter, "feature", level);
     Ok(())
 }
 
 /// Sets Kafka's `transaction.version` feature. It can be raised and lowered.
 ///
 /// # Errors
-/// A broker of the cluster does not support transactions.
+/// The caller may not alter the cluster, or a broker does not support transactions.
 pub(crate) async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u8,
 ) -> Result<(), Refusal> {
+    caller.may(Operation::Alter, Resource::CLUSTER)?;
     let now = shard.metadata().cluster().feature_level();
     let level_of_cluster = now.max(TRANSACTIONS);
     if now < level_of_cluster {
@@ -209,12 +208,10 @@ pub(crate) async fn set_transaction_version(
         }],
     };
     shard.controller().propose(command).await?;
-    caller.has(
-        (
-            "transactions are carried on otherwise",
-            Operation::Alter,
-            "feature",
-        ),
+    caller.audit_change(
+        "transaction version changed",
+        Operation::Alter,
+        "feature",
         format_args!("version {level}"),
     );
     Ok(())

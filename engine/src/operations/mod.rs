@@ -27,7 +27,7 @@
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
 //!
 //! Supporting modules: `bootstrap` creates users from files at startup, `logins` authenticates
-//! clients, `as_text` serializes queries between brokers ([`crate::neighbours`]), `names` resolves
+//! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
 //! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
 //! callers.
 //!
@@ -69,7 +69,7 @@ use millrace_replication::cluster::ClusterRequest;
 
 use crate::shard::Shard;
 
-pub(crate) use caller::{Caller, Protocol, Who};
+pub(crate) use caller::{Caller, CallerIdentity, Protocol};
 pub(crate) use rights::Rights;
 
 /// Whether a change is applied or only validated.

@@ -12,7 +12,7 @@ use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_of};
 
-use super::{Caller, Who};
+use super::{Caller, CallerIdentity};
 use crate::audit::Denied;
 
 /// The ACLs that apply to a caller.
@@ -58,7 +58,8 @@ impl Caller<'_> {
     pub(crate) fn may_with_topic(
         &self,
         operation: Operation,
-        (id, name): (TopicId, &str),
+        id: TopicId,
+        name: &str,
     ) -> Result<(), Refusal> {
         let Some(Rights { rules, remembered }) = self.rights else {
             return Ok(());
@@ -121,8 +122,8 @@ impl Caller<'_> {
             });
             explained.unwrap_or_default()
         };
-        let told = (refusal.message.as_str(), rule);
-        self.audit.refused(self, self.origin(), denied, told);
+        self.audit
+            .refused(self, self.origin(), denied, &refusal.message, rule);
         refusal
     }
 
@@ -137,7 +138,7 @@ impl Caller<'_> {
             }
         };
         let (user, kind, name) = (self.principal(), with.kind, with.name);
-        let message = format!("{user} has no right to {operation} for the {kind} `{name}`");
+        let message = format!("{user} is not authorized to {operation} the {kind} `{name}`");
         Refusal::new(code, message)
     }
 
@@ -151,8 +152,10 @@ impl Caller<'_> {
     fn principal(&self) -> &Principal {
         static ANONYMOUS: OnceLock<Principal> = OnceLock::new();
         match self.who {
-            Who::User(user) => user,
-            Who::Anonymous | Who::Broker(_) => ANONYMOUS.get_or_init(Principal::anonymous),
+            CallerIdentity::User(user) => user,
+            CallerIdentity::Anonymous | CallerIdentity::Broker(_) => {
+                ANONYMOUS.get_or_init(Principal::anonymous)
+            }
         }
     }
 }
@@ -170,7 +173,7 @@ mod tests {
     fn without_rules_everything_is_allowed_and_without_a_right_nothing() {
         let audit = Audit::default();
         let open = Caller {
-            who: Who::Anonymous,
+            who: CallerIdentity::Anonymous,
             client_id: None,
             address: "10.0.0.1".parse().expect("an address"),
             protocol: Protocol::Kafka,

@@ -6,7 +6,7 @@ use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 
-use super::names::{self, Asked, KAFKAS_METADATA};
+use super::names::{self, KAFKAS_METADATA, TopicRef};
 use super::{Caller, Intent, change};
 use crate::shard::dynamic::check_deletion;
 use crate::shard::{Shard, default_replication};
@@ -116,8 +116,10 @@ pub(crate) async fn create(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.has(
-            ("a topic is created", Operation::Create, "topic"),
+        caller.audit_change(
+            "a topic is created",
+            Operation::Create,
+            "topic",
             &topic.name,
         );
     }
@@ -142,7 +144,7 @@ fn refuse_metadata(name: &str) -> Result<(), Refusal> {
     if name != KAFKAS_METADATA {
         return Ok(());
     }
-    let message = format!("`{KAFKAS_METADATA}` is the log of Kafka's controllers");
+    let message = format!("`{KAFKAS_METADATA}` is reserved for Kafka's metadata log");
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
@@ -159,7 +161,7 @@ pub(crate) fn describe(
     let cluster = shard.metadata().cluster();
     let known = cluster.topic_named(name).cloned();
     known.ok_or_else(|| {
-        let message = format!("no topic is called `{name}`");
+        let message = format!("topic `{name}` does not exist");
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     })
 }
@@ -173,7 +175,8 @@ pub(crate) fn describe(
 pub(crate) async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
-    (name, total): (&str, u32),
+    name: &str,
+    total: u32,
     assignments: Option<Vec<Vec<BrokerId>>>,
     intent: Intent,
 ) -> Result<(), Refusal> {
@@ -185,8 +188,10 @@ pub(crate) async fn grow(
     };
     change(shard, request, intent).await?;
     if intent == Intent::Make {
-        caller.has(
-            ("a topic has more partitions", Operation::Alter, "topic"),
+        caller.audit_change(
+            "partitions added",
+            Operation::Alter,
+            "topic",
             format_args!("{name}: {total}"),
         );
     }
@@ -201,13 +206,13 @@ pub(crate) async fn grow(
 pub(crate) async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
-    topic: Asked<'_>,
+    topic: TopicRef<'_>,
 ) -> Result<(String, Option<TopicId>), Refusal> {
     let known = names::find(shard, topic);
     let name = match (&known, topic) {
         (Ok(known), _) => Some(known.name.as_str()),
-        (Err(_), Asked::Name(name)) => Some(name),
-        (Err(_), Asked::Id(_)) => None,
+        (Err(_), TopicRef::Name(name)) => Some(name),
+        (Err(_), TopicRef::Id(_)) => None,
     };
     if let Some(name) = name {
         caller.may_or_with_cluster(Operation::Delete, Resource::topic(name))?;
@@ -216,11 +221,11 @@ pub(crate) async fn delete(
     let (name, id) = match (topic, known) {
         (_, Ok(known)) => (known.name, Some(known.id)),
         // Let the quorum leader decide: this shard may not know a very new topic yet.
-        (Asked::Name(name), Err(_)) => (name.to_owned(), None),
-        (Asked::Id(_), Err(refusal)) => return Err(refusal),
+        (TopicRef::Name(name), Err(_)) => (name.to_owned(), None),
+        (TopicRef::Id(_), Err(refusal)) => return Err(refusal),
     };
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
     change(shard, request, Intent::Make).await?;
-    caller.has(("a topic is deleted", Operation::Delete, "topic"), &name);
+    caller.audit_change("a topic is deleted", Operation::Delete, "topic", &name);
     Ok((name, id))
 }

@@ -46,15 +46,10 @@ impl Sender {
 
     pub(super) fn send(&mut self, gathered: &Gathered) {
         let now = nanos(SystemTime::now());
-        let times = (nanos(self.started), now);
-        let own = metrics::of_text(&gathered.metrics, &times);
+        let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
         let mut all = vec![self.scoped("scopeMetrics", "metrics", own)];
         for client in &gathered.clients {
-            let mut told = self.scoped(
-                "scopeMetrics",
-                "metrics",
-                metrics::of_client(client, &times.1),
-            );
+            let mut told = self.scoped("scopeMetrics", "metrics", metrics::of_client(client, &now));
             told["resource"] = json!({ "attributes": metrics::resource_of(client) });
             all.push(told);
         }
@@ -78,12 +73,12 @@ impl Sender {
         match &told {
             Ok(()) if self.has_failed => tracing::info!(
                 endpoint = self.endpoint,
-                "the collector takes metrics again"
+                "the collector is accepting metrics again"
             ),
             Err(error) if !self.has_failed => tracing::warn!(
                 endpoint = self.endpoint,
                 %error,
-                "metrics do not reach the collector of otlp.endpoint; it is tried on"
+                "metrics do not reach the collector at otlp.endpoint; retrying"
             ),
             _ => {}
         }

@@ -32,10 +32,10 @@ use millrace_storage::Guard;
 
 use super::answer::Awaited;
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, News, Replayed};
+use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
-use super::{Coordinators, all_here, code_of};
+use super::{Coordinators, ShardCoordinators, all_here, code_of};
 use crate::metrics::Counter;
 use crate::partition::PartitionLog;
 use crate::shard::Shard;
@@ -131,12 +131,12 @@ impl Machine for GroupMachine {
         self.0.snapshot()
     }
 
-    fn hear(news: News) -> Input {
+    fn hear(news: ShellEvent) -> Input {
         match news {
-            News::Withdrawn(ticket) => Input::Withdrawn(ticket),
-            News::Written(write) => Input::Written(write),
-            News::WriteFailed(write, code) => Input::WriteFailed(write, code),
-            News::Tick => Input::Tick,
+            ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
+            ShellEvent::Written(write) => Input::Written(write),
+            ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
+            ShellEvent::Tick => Input::Tick,
         }
     }
 
@@ -249,7 +249,8 @@ fn ask(
 /// with the error.
 pub(super) async fn end_transaction(
     shard: &Rc<Shard>,
-    (log, epoch): (LogId, LeaderEpoch),
+    log: LogId,
+    epoch: LeaderEpoch,
     marker: TransactionMarker,
     flow: TransactionFlow,
 ) -> ErrorCode {
@@ -266,13 +267,6 @@ pub(super) async fn end_transaction(
     }
 }
 
-impl Shard {
-    /// Returns a handle to the consumer groups on all shards.
-    pub(crate) fn groups(self: &Rc<Self>) -> Groups<'_> {
-        Groups::of(self)
-    }
-}
-
 /// Routes group requests from one shard to the owning shard.
 #[derive(Clone, Copy)]
 pub(crate) struct Groups<'a> {
@@ -280,7 +274,8 @@ pub(crate) struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    fn of(shard: &'a Rc<Shard>) -> Self {
+    /// Returns a handle to the consumer groups on all shards.
+    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 
@@ -301,7 +296,7 @@ impl<'a> Groups<'a> {
         let hurrying = async move {
             enough.await;
             // The coordinator may have responded already, or be gone.
-            let _ = hurry.try_send(Hurry);
+            let _ = hurry.try_send(ReleaseSignal);
             pending().await
         };
         or(self.ask_with(client, request, Some(hurried)), hurrying).await
@@ -311,7 +306,7 @@ impl<'a> Groups<'a> {
         self,
         client: Client,
         request: Request,
-        hurried: Option<flume::Receiver<Hurry>>,
+        hurried: Option<flume::Receiver<ReleaseSignal>>,
     ) -> Response {
         let answer = match group_of(&request) {
             None => return self.list().await,
@@ -366,7 +361,7 @@ impl<'a> Groups<'a> {
     pub(crate) async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
         let log = self.log_of(group).await?;
         let missing = || {
-            let message = "nobody leads the log of the group's coordinator at present";
+            let message = "the group coordinator's partition currently has no leader";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
@@ -437,7 +432,7 @@ async fn commit_here(
 }
 
 /// A signal to release a held response.
-struct Hurry;
+struct ReleaseSignal;
 
 /// Handles a request on the shard that owns the log.
 async fn answer_here(
@@ -445,7 +440,7 @@ async fn answer_here(
     log: LogId,
     client: Client,
     request: Request,
-    hurried: Option<flume::Receiver<Hurry>>,
+    hurried: Option<flume::Receiver<ReleaseSignal>>,
 ) -> Response {
     let coordinator = match shard
         .coordinators::<GroupMachine>()
@@ -465,7 +460,7 @@ async fn answer_here(
         let told = async { Some((&mut answer).await) };
         let hurry = async {
             match across(hurried.recv_async()).await {
-                Ok(Hurry) => None,
+                Ok(ReleaseSignal) => None,
                 // The requester is gone, so this future is about to be dropped.
                 Err(_) => pending().await,
             }
@@ -541,6 +536,6 @@ fn failed(refusal: Refusal) -> Response {
 fn moved() -> Response {
     Response::Failed(Failure {
         code: ErrorCode::NotCoordinator,
-        message: Some("the group's coordinator has moved or is loaded again; try again".to_owned()),
+        message: Some("the group coordinator has moved or is reloading; try again".to_owned()),
     })
 }

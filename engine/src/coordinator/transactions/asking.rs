@@ -13,7 +13,7 @@ use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::{TransactionMachine, wire};
 use crate::coordinator::machine::Machine;
-use crate::coordinator::{all_here, code_of};
+use crate::coordinator::{ShardCoordinators, all_here, code_of};
 use crate::shard::Shard;
 
 /// Timeout for a coordinator on another broker. A request that waits there for a transaction to end
@@ -26,9 +26,9 @@ const PAUSE_FOR_IDS: Duration = Duration::from_millis(5);
 
 /// The kind of client that refers to a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asker {
+enum ClientKind {
     /// A client that only looks up the id, which may not exist.
-    Anybody,
+    Observer,
     /// The producer that owns the id. The topic therefore exists, even if this broker was cut off
     /// before it was created.
     Producer,
@@ -41,7 +41,8 @@ pub(crate) struct Transactions<'a> {
 }
 
 impl<'a> Transactions<'a> {
-    pub(super) fn of(shard: &'a Rc<Shard>) -> Self {
+    /// Returns a handle to the transaction coordinators on all shards and brokers.
+    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 
@@ -52,7 +53,7 @@ impl<'a> Transactions<'a> {
     pub(crate) async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
         let log = self.begin(id).await?;
         let missing = || {
-            let message = "nobody leads the log of the transaction's coordinator at present";
+            let message = "the transaction coordinator's partition currently has no leader";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
@@ -63,10 +64,10 @@ impl<'a> Transactions<'a> {
     pub(crate) async fn ask_here(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
-            (Request::Describe { .. }, Some(id)) => self.log_of(id, Asker::Anybody),
-            (_, Some(id)) => self.log_of(id, Asker::Producer),
+            (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
+            (_, Some(id)) => self.log_of(id, ClientKind::Producer),
             (_, None) => {
-                let message = "it is about no transactional id";
+                let message = "the request has no transactional id";
                 Err(Refusal::new(ErrorCode::InvalidRequest, message))
             }
         };
@@ -108,14 +109,14 @@ impl<'a> Transactions<'a> {
             TransactionRequest::List { .. }
             | TransactionRequest::WriteMarkers(_)
             | TransactionRequest::LeaderEpoch { .. } => {
-                let message = "it is about no transactional id";
+                let message = "the request has no transactional id";
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
         };
         let log = match request {
             TransactionRequest::Begin { .. } => self.begin(id).await,
-            TransactionRequest::Describe { .. } => self.log_of(id, Asker::Anybody),
-            _ => self.log_of(id, Asker::Producer),
+            TransactionRequest::Describe { .. } => self.log_of(id, ClientKind::Observer),
+            _ => self.log_of(id, ClientKind::Producer),
         }?;
         let leader = self.shard.metadata().partition(log)?.leader;
         match leader {
@@ -127,7 +128,7 @@ impl<'a> Transactions<'a> {
             }
             Some(broker) => self.pass_on(broker, log, request).await,
             None => {
-                let message = "nobody leads the log of the transaction's coordinator at present";
+                let message = "the transaction coordinator's partition currently has no leader";
                 let code = ErrorCode::CoordinatorNotAvailable;
                 Err(Refusal::new(code, message))
             }
@@ -189,12 +190,12 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the coordinator's log, if the transaction topic exists.
-    fn log_of(self, id: &str, asker: Asker) -> Result<LogId, Refusal> {
+    fn log_of(self, id: &str, asker: ClientKind) -> Result<LogId, Refusal> {
         let topic = TransactionMachine::TOPIC.find(self.shard);
         let unknown = || match asker {
-            Asker::Anybody => refusal_of(ErrorCode::InvalidProducerIdMapping),
-            Asker::Producer => {
-                let message = "this broker has not heard of the topic of transactions yet";
+            ClientKind::Observer => refusal_of(ErrorCode::InvalidProducerIdMapping),
+            ClientKind::Producer => {
+                let message = "the transaction state topic is not yet known to this broker";
                 Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
             }
         };
@@ -276,21 +277,23 @@ fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
 pub(crate) fn refusal_of(code: ErrorCode) -> Refusal {
     let message = match code {
         ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
-            "another producer has the transactional id by now, or the transaction was aborted for its timeout"
+            "a newer producer has taken over the transactional id, or the transaction timed out and was aborted"
         }
         ErrorCode::InvalidProducerIdMapping => {
-            "the transactional id is not known with this producer id; the producer has to begin anew"
+            "the producer id does not match the transactional id; reinitialize the producer"
         }
-        ErrorCode::InvalidTxnState => "the producer has no transaction that this could be done to",
-        ErrorCode::ConcurrentTransactions => "the transaction before is still ending; try again",
+        ErrorCode::InvalidTxnState => "the operation is not valid in the current transaction state",
+        ErrorCode::ConcurrentTransactions => {
+            "the previous transaction is still completing; try again"
+        }
         ErrorCode::InvalidTransactionTimeout => {
-            "the timeout is not above 0, or above transaction.max.timeout.ms"
+            "the timeout must be greater than 0 and at most transaction.max.timeout.ms"
         }
         ErrorCode::TransactionAbortable => {
             "the partition is not in the transaction, which can only be aborted"
         }
         ErrorCode::TransactionalIdNotFound => "there is no such transactional id",
-        _ => "the coordinator of the transaction cannot do it now; try again",
+        _ => "the transaction coordinator cannot handle the request now; try again",
     };
     Refusal::new(code, message)
 }

@@ -8,6 +8,7 @@ use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 
 use super::TransactionMachine;
+use crate::coordinator::ShardCoordinators;
 use crate::data_dir::admit_transactions;
 use crate::shard::Shard;
 
@@ -35,7 +36,7 @@ pub(super) async fn say(shard: &Shard) -> Result<(), Refusal> {
     let directory = shard.config().data_dir.clone();
     let said = blocking(move || admit_transactions(&directory)).await;
     said.map_err(|error| {
-        tracing::error!(%error, "the data directory cannot have transactions");
+        tracing::error!(%error, "cannot enable transactions in the data directory");
         Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
     })?;
     layout.is_said.set(true);

@@ -33,17 +33,17 @@ use millrace_transactions::{
     TransactionSettings, TransactionVersion,
 };
 
-use super::Coordinators;
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, News, Replayed};
+use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
+use super::{Coordinators, ShardCoordinators};
 use crate::metrics::Counter;
 use crate::shard::Shard;
 pub(crate) use asking::{Transactions, refusal_of};
 pub(crate) use joining::{InTransaction, admit};
 use layout::Layout;
-use marking::AllUnderway;
-pub(crate) use marking::{Asker, write_markers};
+use marking::InFlightMarkers;
+pub(crate) use marking::{MarkerOrigin, write_markers};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
@@ -56,7 +56,7 @@ pub(crate) struct TransactionMachine(Machinery);
 #[derive(Default)]
 pub(crate) struct Shared {
     senders: Senders,
-    underway: AllUnderway,
+    underway: InFlightMarkers,
     layout: Layout,
 }
 
@@ -130,12 +130,12 @@ impl Machine for TransactionMachine {
         vec![LogBatch::Records(self.0.snapshot())]
     }
 
-    fn hear(news: News) -> Input {
+    fn hear(news: ShellEvent) -> Input {
         match news {
-            News::Withdrawn(ticket) => Input::Withdrawn(ticket),
-            News::Written(write) => Input::Written(write),
-            News::WriteFailed(write, code) => Input::WriteFailed(write, code),
-            News::Tick => Input::Tick,
+            ShellEvent::Withdrawn(ticket) => Input::Withdrawn(ticket),
+            ShellEvent::Written(write) => Input::Written(write),
+            ShellEvent::WriteFailed(write, code) => Input::WriteFailed(write, code),
+            ShellEvent::Tick => Input::Tick,
         }
     }
 
@@ -186,7 +186,7 @@ impl Machine for TransactionMachine {
                 tracing::error!(
                     id,
                     ?code,
-                    "a transaction cannot be ended: a partition knows of a newer producer or coordinator"
+                    "a transaction cannot be completed: a partition has a newer producer or coordinator epoch"
                 );
             }
         }
@@ -226,13 +226,6 @@ impl Machine for TransactionMachine {
         for coordinator in coordinators.all_loaded() {
             coordinator.machine(|machine| machine.0.configure(settings(shard)));
         }
-    }
-}
-
-impl Shard {
-    /// Returns a handle to the transaction coordinators on all shards and brokers.
-    pub(crate) fn transactions(self: &Rc<Self>) -> Transactions<'_> {
-        Transactions::of(self)
     }
 }
 
@@ -285,7 +278,7 @@ fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shar
         let (first, count) = match task.producer_id_block().await {
             Ok(block) => block,
             Err(refusal) => {
-                tracing::debug!(%refusal, "a coordinator of transactions has no producer ids");
+                tracing::debug!(%refusal, "the transaction coordinator cannot allocate producer ids");
                 sleep(PAUSE_WITHOUT_IDS).await;
                 (millrace_model::ProducerId::NONE, 0)
             }

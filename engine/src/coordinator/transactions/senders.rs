@@ -16,8 +16,9 @@ use millrace_runtime::sleep;
 use millrace_transactions::{Input, Marker};
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
-use super::marking::{Asker, write_markers};
+use super::marking::{MarkerOrigin, write_markers};
 use super::{TransactionMachine, wire};
+use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
 use crate::notice::Notice;
 use crate::peers::strange;
@@ -142,7 +143,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         let told = match told {
             Ok(told) => told,
             Err(refusal) => {
-                tracing::debug!(broker = %to, %refusal, "markers of transactions are to be sent again");
+                tracing::debug!(broker = %to, %refusal, "transaction markers will be resent");
                 if refusal.code != ErrorCode::BrokerNotAvailable {
                     sleep(QUIESCED_AFTER).await;
                 }
@@ -166,7 +167,7 @@ async fn write(
         return Ok(Vec::new());
     }
     if to == shard.broker() {
-        return Ok(write_markers(shard, Asker::Coordinator, markers).await);
+        return Ok(write_markers(shard, MarkerOrigin::Coordinator, markers).await);
     }
     let request = TransactionRequest::WriteMarkers(markers);
     let asked = shard.ask_about_transaction((to, ShardId(0)), request);

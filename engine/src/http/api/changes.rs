@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
-use millrace_console::record::{LISTED_BYTES, Long, unhex};
+use millrace_console::record::{LISTED_BYTES, Long};
 use millrace_console::time;
+use millrace_model::text::unhex;
 use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, Timestamp, is_internal_topic, partition_of_key,
 };
@@ -21,8 +22,8 @@ use super::records::next_record;
 use super::{Answer, Request, body, groups, json};
 use crate::clock;
 use crate::operations::Intent;
-use crate::operations::browse::{From, Way};
-use crate::operations::names::Asked;
+use crate::operations::browse::{Direction, From};
+use crate::operations::names::TopicRef;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
 use crate::operations::settings::{Change, Resource, Subject};
@@ -97,7 +98,11 @@ fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
             Value::Null => None,
             Value::String(text) => Some(text),
             Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-            _ => return Err(Problem::query(format!("`{name}` has a text as its value"))),
+            _ => {
+                return Err(Problem::query(format!(
+                    "the value of `{name}` must be a string"
+                )));
+            }
         };
         Ok((name, value))
     };
@@ -136,7 +141,7 @@ fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Pro
     match topic.id.to_string() == id {
         true => Ok(topic),
         false => Err(Problem::changed(format!(
-            "`{name}` was deleted and made anew; look at it again"
+            "`{name}` was deleted and recreated; reload it"
         ))),
     }
 }
@@ -153,8 +158,10 @@ fn check_seen(
             && *seen != setting.value
         {
             let (name, value) = (setting.name, setting.value);
-            let message = format!("somebody has set {name} to `{value}` meanwhile");
-            return Err(Problem::changed(message).hinting("look at it again before you change it"));
+            let message = format!("another user has set {name} to `{value}` in the meantime");
+            return Err(
+                Problem::changed(message).hinting("reload the setting before you change it")
+            );
         }
     }
     Ok(())
@@ -168,20 +175,20 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> Answer {
     check_seen(request, &topic, &alter.seen)?;
     let changes = settings(alter.configs)?;
     if changes.is_empty() && alter.partitions.is_none() {
-        return Err(Problem::query("nothing is to be changed"));
+        return Err(Problem::query("the request contains no changes"));
     }
     let command = commands::alter_topic(name, alter.partitions, &changes);
     let resource = Resource::of(shard, Subject::Topic(name.to_owned()));
     // Validate the partition count first, so that an invalid one does not leave only the settings
     // changed.
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, (name, total), None, Intent::Rehearse).await?;
+        topics::grow(shard, &caller, name, total, None, Intent::Rehearse).await?;
     }
     if !changes.is_empty() {
         resource.change(&caller, changes, intent(request)).await?;
     }
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, (name, total), None, intent(request)).await?;
+        topics::grow(shard, &caller, name, total, None, intent(request)).await?;
     }
     Ok(json(&done(request, Some(command))))
 }
@@ -191,11 +198,11 @@ pub(super) async fn delete(request: &Request<'_>, name: &str) -> Answer {
     let delete: Delete = body(request)?;
     let topic = same(request, name, &delete.id)?;
     if delete.name != name {
-        return Err(Problem::query("the name that was typed is not the topic's"));
+        return Err(Problem::query("the name does not match the topic"));
     }
     if intent(request) == Intent::Make {
         let caller = request.caller();
-        topics::delete(request.shard, &caller, Asked::Id(topic.id)).await?;
+        topics::delete(request.shard, &caller, TopicRef::Id(topic.id)).await?;
     }
     Ok(json(&done(request, Some(commands::delete_topic(name)))))
 }
@@ -207,7 +214,9 @@ fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Probl
         (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
         (None, Some(hex)) => match unhex(hex) {
             Some(bytes) => Ok(Some(bytes)),
-            None => Err(Problem::query("`_hex` has two digits a byte")),
+            None => Err(Problem::query(
+                "`_hex` requires two hexadecimal digits per byte",
+            )),
         },
         (Some(_), Some(_)) => Err(Problem::query("either text or `_hex`, not both")),
     }
@@ -220,8 +229,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
     let (key, value) = (produce.key.as_deref(), produce.value.as_deref());
     let headers: Vec<(String, Option<String>)> = produce.headers.into_iter().collect();
     let is_text = produce.key_hex.is_none() && produce.value_hex.is_none();
-    let command =
-        is_text.then(|| commands::produce(name, produce.partition, (key, value), &headers));
+    let command = is_text.then(|| commands::produce(name, produce.partition, key, value, &headers));
     let record = NewRecord {
         key: bytes(key, produce.key_hex.as_deref())?,
         value: bytes(value, produce.value_hex.as_deref())?,
@@ -250,10 +258,14 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
         topic: topic.id,
         partition: PartitionId(partition),
     };
-    let neighbours = &request.console.neighbours;
+    let cluster_queries = &request.console.cluster_queries;
     let offset = match intent(request) {
         Intent::Rehearse => None,
-        Intent::Make => Some(neighbours.produce(&request.caller(), log, &record).await?),
+        Intent::Make => Some(
+            cluster_queries
+                .produce(&request.caller(), log, &record)
+                .await?,
+        ),
     };
     Ok(json(&ProducedRecord {
         done: done(request, command.flatten()),
@@ -265,10 +277,10 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> Answer {
 /// `DELETE group`.
 pub(super) async fn delete_group(request: &Request<'_>) -> Answer {
     let group = groups::name(request)?;
-    let (neighbours, caller) = (&request.console.neighbours, request.caller());
+    let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     match intent(request) {
-        Intent::Make => neighbours.delete_group(&caller, group).await?,
-        Intent::Rehearse => drop(neighbours.group(&caller, group).await?),
+        Intent::Make => cluster_queries.delete_group(&caller, group).await?,
+        Intent::Rehearse => drop(cluster_queries.group(&caller, group).await?),
     }
     Ok(json(&done(request, Some(commands::delete_group(group)))))
 }
@@ -294,7 +306,7 @@ fn target(to: &Value) -> Result<(Position, &'static str, Option<String>), Proble
         (offset, None) => match offset.parse() {
             Ok(offset) => (Position::At(Offset(offset)), "--to-offset", Some(text)),
             Err(_) => {
-                let message = "`to` is earliest, latest, @TIME or an offset";
+                let message = "`to` must be earliest, latest, @TIME or an offset";
                 return Err(Problem::query(message));
             }
         },
@@ -310,12 +322,12 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     let topic = topics::describe(shard, &caller, &reset.topic)?;
     if is_internal_topic(&topic.name) {
         return Err(Problem::query(
-            "the broker's own topics are read by no group",
+            "offsets cannot be reset for internal topics",
         ));
     }
     let (position, flag, value) = target(&reset.to)?;
-    let neighbours = &request.console.neighbours;
-    let reading = match neighbours.group(&caller, group).await {
+    let cluster_queries = &request.console.cluster_queries;
+    let reading = match cluster_queries.group(&caller, group).await {
         Ok((reading, ..)) => Some(reading),
         // Committing offsets creates the group.
         Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => None,
@@ -341,8 +353,10 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             .map(move |it| (log(*it), position))
             .collect()
     };
-    let found = neighbours.find(&caller, everywhere(position)).await;
-    let ends = neighbours.find(&caller, everywhere(Position::Latest)).await;
+    let found = cluster_queries.find(&caller, everywhere(position)).await;
+    let ends = cluster_queries
+        .find(&caller, everywhere(Position::Latest))
+        .await;
     let places = reading.iter().flat_map(|reading| &reading.places);
     let places = places.filter(|place| place.topic == *topic.name);
     let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
@@ -368,8 +382,13 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
         });
     }
     let plan = fingerprint(group, &rows);
-    let to = (flag, value.as_deref());
-    let command = commands::reset_group(group, &topic.name, reset.partitions.as_deref(), to);
+    let command = commands::reset_group(
+        group,
+        &topic.name,
+        reset.partitions.as_deref(),
+        flag,
+        value.as_deref(),
+    );
     if intent(request) == Intent::Rehearse {
         for row in &mut rows {
             pace.step().await;
@@ -378,7 +397,8 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
             let next = next_record(
                 request,
                 log(row.partition),
-                (Way::Forward, from),
+                Direction::Forward,
+                from,
                 LISTED_BYTES,
             );
             row.next = next.await.ok().flatten();
@@ -395,15 +415,16 @@ pub(super) async fn reset(request: &Request<'_>) -> Answer {
     }
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
-        return Err(Problem::changed(message).hinting("ask with ?plan again, and send its `plan`"));
+        return Err(Problem::changed(message)
+            .hinting("repeat the request with ?plan, and send the returned `plan`"));
     }
     let offsets = rows.iter();
     let offsets = offsets.map(|row| (row.topic.clone(), row.partition, row.to.0));
-    let codes = neighbours
+    let codes = cluster_queries
         .set_offsets(&caller, group, offsets.collect())
         .await?;
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
-        let message = "not all offsets were committed; look at the group again";
+        let message = "not all offsets were committed; check the group's offsets";
         return Err(Refusal::new(code, message).into());
     }
     Ok(json(&Reset {

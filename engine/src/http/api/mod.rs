@@ -43,7 +43,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::console::Console;
-use super::visitors::Visitor;
+use super::visitors::HttpClient;
 use crate::operations::Caller;
 use crate::shard::Shard;
 pub(super) use groups::SeenGroups;
@@ -65,7 +65,7 @@ type Answer = Result<Reply, Problem>;
 struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
-    visitor: &'a Visitor,
+    visitor: &'a HttpClient,
     asked: &'a Asked,
     query: Query,
 }
@@ -134,10 +134,10 @@ async fn respond(console: &Rc<Console>, asked: &Asked) -> Answer {
         ("GET", ["topics", name, "partitions"]) => topics::partitions(&request, name).await,
         ("GET", ["topics", name, "records"]) => records::list(&request, name).await,
         ("GET", ["topics", name, "records", partition, offset]) => {
-            records::one(&request, name, (partition, offset)).await
+            records::one(&request, name, partition, offset).await
         }
         ("GET", ["topics", name, "records", partition, offset, "value"]) => {
-            records::value(&request, name, (partition, offset)).await
+            records::value(&request, name, partition, offset).await
         }
         ("GET", ["topics", name, "timeline"]) => timeline::answer(&request, name).await,
         ("GET", ["topics", name, "search"]) => search::search(&request, name).await,
@@ -186,5 +186,5 @@ fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
 /// Parses the request body as JSON.
 fn body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
     serde_json::from_slice(&request.asked.body)
-        .map_err(|error| Problem::query(format!("the body is not what is wanted: {error}")))
+        .map_err(|error| Problem::query(format!("invalid request body: {error}")))
 }

@@ -1,7 +1,7 @@
 //! API error responses.
 
 use hyper::StatusCode;
-use millrace_console::answers::{Failed, Problem as Told};
+use millrace_console::answers::{Failed, Problem as ProblemBody};
 use millrace_model::ErrorCode;
 use millrace_net::http::Reply;
 use millrace_replication::Refusal;
@@ -12,7 +12,7 @@ use super::json_with;
 #[derive(Debug)]
 pub(in crate::http) struct Problem {
     status: StatusCode,
-    told: Told,
+    told: ProblemBody,
 }
 
 impl Problem {
@@ -23,7 +23,7 @@ impl Problem {
         ];
         Self {
             status,
-            told: Told {
+            told: ProblemBody {
                 code: code.name(),
                 message: message.into(),
                 hint: hint(code),
@@ -72,7 +72,7 @@ impl Problem {
             true => Self::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 ErrorCode::InvalidRequest,
-                format!("`{path}` takes no {method}"),
+                format!("`{path}` does not support {method}"),
             ),
             false => Self::new(
                 StatusCode::NOT_FOUND,
@@ -87,7 +87,7 @@ impl Problem {
         self
     }
 
-    pub(super) const fn told(&self) -> &Told {
+    pub(super) const fn told(&self) -> &ProblemBody {
         &self.told
     }
 
@@ -156,7 +156,7 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
             Some("an administrator can allow it: `millctl acl add`")
         }
         ErrorCode::OffsetOutOfRange => {
-            Some("the records there were removed by retention, or are yet to come")
+            Some("the records were removed by retention or have not been written yet")
         }
         _ => None,
     }

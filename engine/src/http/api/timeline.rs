@@ -46,8 +46,10 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
         .map(|bar: i64| from + bar * step)
         .collect();
     let _turn = request.console.turn().await?;
-    let neighbours = &request.console.neighbours;
-    let (all, unheard) = neighbours.timeline(&request.caller(), logs, &times).await;
+    let cluster_queries = &request.console.cluster_queries;
+    let (all, unheard) = cluster_queries
+        .timeline(&request.caller(), logs, &times)
+        .await;
     let mut records = vec![0; bars];
     for offsets in all {
         for (bar, pair) in records.iter_mut().zip(offsets.windows(2)) {
@@ -60,7 +62,7 @@ pub(super) async fn answer(request: &Request<'_>, name: &str) -> Answer {
             broker: None,
             address: None,
             partitions: u32::try_from(left).ok(),
-            why: "so many partitions are not looked at; name one with partition=".to_owned(),
+            why: "too many partitions; select one with partition=".to_owned(),
         });
     }
     Ok(json(&Timeline {
