@@ -2,22 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[allow(dead_code, reason = "other tests need the rest")]
-#[path = "kafka/client.rs"]
-mod client;
-
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdout, Command, Output, Stdio};
 
-use client::Kafka;
 use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource, IncrementalAlterableConfig, Response,
 };
 use millrace_model::ErrorCode;
+use millrace_testkit::client::Kafka;
 
 /// A broker in a process of its own; killed if a test fails before it ends.
 struct Broker {

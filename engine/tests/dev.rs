@@ -2,20 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[allow(dead_code, reason = "other tests need the rest")]
-#[path = "kafka/client.rs"]
-mod client;
-#[allow(dead_code, reason = "other tests need the rest")]
-#[path = "groups/client.rs"]
-mod groups;
-
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use client::{Kafka, PRODUCE, batch, only, produce_request, records};
 use millrace_model::ErrorCode;
+use millrace_testkit::client::{Kafka, PRODUCE, batch, only, produce_request, records};
+use millrace_testkit::group_client as groups;
 use serde_json::{Value, json};
 
 const HOUR_MS: u64 = 3_600_000;

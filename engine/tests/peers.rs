@@ -6,15 +6,6 @@
     reason = "a test fails by panicking"
 )]
 
-#[allow(
-    dead_code,
-    unreachable_pub,
-    missing_docs,
-    reason = "shared with the tests of the network, which use more of it"
-)]
-#[path = "../../net/tests/support/certificates.rs"]
-mod certificates;
-
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +13,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use certificates::Authority;
 use futures_lite::future::{or, zip};
 use millrace_controller::PeerTransport as _;
 use millrace_controller::QUIC_LISTENER;
@@ -32,12 +22,13 @@ use millrace_model::{BrokerId, ClusterId, ErrorCode, IncarnationId, ShardCount, 
 use millrace_net::tls::PeerFault;
 use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_net::{
-    ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ShardEndpoint, SocketGroup,
-    SocketOptions, TransportLimits, bind_group, proven_peer,
+    ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ShardEndpoint,
+    SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
 };
 use millrace_replication::cluster::{Cluster, Command, Endpoint, FeatureRange, Registration};
 use millrace_replication::quorum::Index;
 use millrace_runtime::{Class, Kind, Start, Task, sleep, spawn};
+use millrace_testkit::certificates::Authority;
 use millrace_wire::{
     MessageReader, PeerName, QuorumOpen, QuorumReader, Request, Response, StreamKind, WireError,
     encode, reset_code,
@@ -61,7 +52,12 @@ fn name(broker: BrokerId) -> PeerName {
 
 fn identity(authority: &Authority, broker: BrokerId) -> PeerIdentity {
     let files = authority.broker(name(broker));
-    PeerIdentity::from_files(files.paths(), name(broker)).unwrap()
+    let paths = PeerFiles {
+        certificate: &files.certificate,
+        key: &files.key,
+        authority: &files.authority,
+    };
+    PeerIdentity::from_files(paths, name(broker)).unwrap()
 }
 
 fn run<T, F>(test: impl FnOnce() -> F + Send + 'static) -> T

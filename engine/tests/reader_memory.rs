@@ -3,10 +3,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[allow(dead_code, reason = "other tests need the rest")]
-#[path = "kafka/client.rs"]
-mod client;
-
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use client::{Kafka, batch, records};
+use millrace_testkit::client::{Kafka, batch, records};
 
 const MIB: u64 = 1 << 20;
 

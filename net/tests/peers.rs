@@ -12,16 +12,24 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ClusterId};
 use millrace_net::tls::{PeerFault, TlsError};
 use millrace_net::{
-    ConnectionLimits, EndpointOptions, Forwarding, PeerIdentity, ServerIdentity, ShardEndpoint,
-    SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
+    ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ServerIdentity,
+    ShardEndpoint, SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
 };
 use millrace_runtime::{Class, spawn};
+use millrace_testkit::certificates::{Authority, Files, Until};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, ConnectionError};
-use support::certificates::{Authority, Until};
 
 const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 const OTHER_CLUSTER: ClusterId = ClusterId([0xc2; 16]);
+
+fn paths(files: &Files) -> PeerFiles<'_> {
+    PeerFiles {
+        certificate: &files.certificate,
+        key: &files.key,
+        authority: &files.authority,
+    }
+}
 
 fn broker(number: u32) -> PeerName {
     PeerName {
@@ -31,7 +39,7 @@ fn broker(number: u32) -> PeerName {
 }
 
 fn identity(authority: &Authority, name: PeerName) -> PeerIdentity {
-    PeerIdentity::from_files(authority.broker(name).paths(), name).unwrap()
+    PeerIdentity::from_files(paths(&authority.broker(name)), name).unwrap()
 }
 
 /// A broker that says of each connection whom it proves to be.
@@ -143,7 +151,7 @@ fn two_brokers_prove_to_each_other_who_they_are() {
 fn a_client_without_a_certificate_is_served_and_is_no_broker() {
     let authority = Authority::new("ours");
     let files = authority.broker(broker(2));
-    let server = PeerIdentity::from_files(files.paths(), broker(2)).unwrap();
+    let server = PeerIdentity::from_files(paths(&files), broker(2)).unwrap();
     let called = Called::start(server.server().clone());
     let (addr, trust) = (called.addr, authority.file());
     support::ClientExecutor::run(move || async move {
@@ -168,7 +176,7 @@ fn another_authoritys_broker_is_refused_by_both() {
     let both = [ours.file(), theirs.file()].map(|file| std::fs::read_to_string(file).unwrap());
     files.authority = files.certificate.with_file_name("both.pem");
     std::fs::write(&files.authority, both.concat()).unwrap();
-    let caller = PeerIdentity::from_files(files.paths(), broker(1)).unwrap();
+    let caller = PeerIdentity::from_files(paths(&files), broker(1)).unwrap();
     const UNKNOWN_CA: u8 = 48;
     let outcome = call(&caller, called.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::Refused(UNKNOWN_CA));
@@ -224,9 +232,7 @@ fn an_expired_certificate_is_refused() {
 #[test]
 fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
-    let refused = |files: &support::certificates::Files| {
-        PeerIdentity::from_files(files.paths(), broker(1)).unwrap_err()
-    };
+    let refused = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
     let mut foreign = theirs.broker(broker(1));
     foreign.authority = ours.file();
     let error = refused(&foreign).to_string();

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::future::{pending, poll_fn};
 use std::hint::spin_loop;
 use std::sync::Arc;
@@ -13,33 +11,12 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::poll_once;
 use millrace_runtime::{Class, Kind, blocking, quiesce, run, spawn, yield_to_all};
+use millrace_testkit::allocator::{Counting, live_allocations};
 
 const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 
-thread_local! {
-    /// Allocations minus deallocations of this thread.
-    static LIVE: Cell<isize> = const { Cell::new(0) };
-}
-
-struct Counting;
-
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
-
-// SAFETY: every call is passed on to the system allocator.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE.set(LIVE.get() + 1);
-        // SAFETY: as the caller promises.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        LIVE.set(LIVE.get() - 1);
-        // SAFETY: as the caller promises.
-        unsafe { System.dealloc(memory, layout) }
-    }
-}
 
 /// As many rounds of a race as fit into a second.
 fn rounds() -> impl Iterator<Item = u32> {
@@ -89,14 +66,14 @@ fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
 fn a_cancelled_task_is_freed() {
     for kind in KINDS {
         let body = async {
-            let before = LIVE.get();
+            let before = live_allocations();
             for _ in 0..1_000 {
                 let task = spawn(Class::Foreground, pending::<()>());
                 yield_to_all().await;
                 drop(task);
             }
             yield_to_all().await;
-            LIVE.get() - before
+            live_allocations() - before
         };
         let leaked = run(kind, body).unwrap();
         assert!(leaked < 100, "{leaked} allocations are left on {kind}");

@@ -2,14 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod audit;
-#[allow(
-    dead_code,
-    unreachable_pub,
-    missing_docs,
-    reason = "shared with the tests of the network, which use more of it"
-)]
-#[path = "../../../net/tests/support/certificates.rs"]
-mod certificates;
 mod connections;
 mod console;
 mod damage;
@@ -21,10 +13,12 @@ mod observe;
 mod peers;
 mod raw;
 mod refusals;
-mod rig;
 mod rights;
 mod round_trip;
 mod sequences;
 mod shutdown;
 mod slow_clients;
 mod write_caching;
+
+use millrace_testkit::certificates;
+use millrace_testrig as rig;

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod checkpoint;
-mod client;
 mod committing;
 mod held_heartbeats;
 mod internal_topic;
@@ -14,3 +13,5 @@ mod metrics;
 mod rig;
 mod transactions;
 mod write_failure;
+
+use millrace_testkit::group_client as client;

@@ -5,7 +5,6 @@ mod admin;
 mod alone;
 mod both;
 mod cleanup_settings;
-mod client;
 mod compaction;
 mod connections;
 mod dynamic_settings;
@@ -26,9 +25,6 @@ mod produce;
 mod producer_state;
 mod quotas;
 mod restart;
-#[path = "../broker/rig.rs"]
-#[allow(dead_code, reason = "shared with the tests of the native protocol")]
-mod rig;
 mod rights;
 mod seccomp;
 mod sessions;
@@ -37,3 +33,6 @@ mod telemetry;
 mod tls;
 mod tokens;
 mod transactions;
+
+use millrace_testkit::client;
+use millrace_testrig as rig;

@@ -6,37 +6,12 @@
     reason = "a test fails by panicking"
 )]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
-
 use millrace_model::{BrokerId, LeaderEpoch, ProducerId, Timestamp};
+use millrace_testkit::allocator::{Counting, live_bytes};
 use millrace_transactions::{
     AddPartitions, Coordinator, Effect, InitProducer, Input, Leader, Producer, Request, Response,
     Ticket, TransactionSettings,
 };
-
-thread_local! {
-    /// Bytes that this thread holds.
-    static HELD: Cell<isize> = const { Cell::new(0) };
-}
-
-struct Counting;
-
-// SAFETY: every call goes to the system's allocator unchanged; the count beside it is a
-// thread-local cell that needs no allocation.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.with(|bytes| bytes.set(bytes.get() + layout.size().cast_signed()));
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        HELD.with(|bytes| bytes.set(bytes.get() - layout.size().cast_signed()));
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
@@ -82,7 +57,7 @@ impl Shell {
 
 #[test]
 fn an_id_takes_less_than_a_kibibyte_and_no_timer() {
-    let before = HELD.with(Cell::get);
+    let before = live_bytes();
     let mut coordinator = Coordinator::new(TransactionSettings::default(), LeaderEpoch(1));
     let leaders = |_: &str, _: u32| Leader::At(BrokerId(1));
     coordinator.loaded(Timestamp(0), &leaders, &mut Vec::new());
@@ -114,7 +89,7 @@ fn an_id_takes_less_than_a_kibibyte_and_no_timer() {
             assert_eq!(added, Response::Added);
         }
     }
-    let held = usize::try_from(HELD.with(Cell::get) - before).unwrap();
+    let held = usize::try_from(live_bytes() - before).unwrap();
     assert!(held < IDS * MAX_BYTES, "{} bytes for each id", held / IDS);
     assert!(shell.timers <= 2, "{} timers", shell.timers);
 }

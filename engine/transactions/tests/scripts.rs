@@ -20,13 +20,10 @@
     reason = "a test fails by panicking, and each uses its part of the shell"
 )]
 
-#[path = "shell/mod.rs"]
 mod shell;
 
-use std::fmt::Write as _;
-use std::path::Path;
-
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
+use millrace_testkit::script::{self, Scripted};
 use millrace_transactions::{
     Coordinator, Flow, InitProducer, Input, Leader, ListFilter, MarkerId, Outcome, Partitions,
     Producer, Request, Ticket, TransactionSettings, TransactionVersion, WriteId,
@@ -34,35 +31,18 @@ use millrace_transactions::{
 use shell::{Shell, end, join, producer};
 
 fn play(name: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("scripts")
-        .join(name);
-    let script = std::fs::read_to_string(&path).unwrap();
     let mut shell = Shell::new(TransactionVersion::Tv2);
     shell.holds_markers = true;
-    let mut trace = String::new();
-    for line in script.lines() {
-        if line.is_empty() || line.starts_with('#') {
-            writeln!(trace, "{line}").unwrap();
-        } else if let Some(command) = line.strip_prefix("> ") {
-            writeln!(trace, "{line}").unwrap();
-            shell.trace.clear();
-            let words: Vec<&str> = command.split_whitespace().collect();
-            run(&mut shell, &words);
-            shell.check_replay();
-            for line in &shell.trace {
-                writeln!(trace, "{line}").unwrap();
-            }
-        }
+    script::play(env!("CARGO_MANIFEST_DIR"), name, shell);
+}
+
+impl Scripted for Shell {
+    fn run(&mut self, words: &[&str]) -> Vec<String> {
+        self.trace.clear();
+        run(self, words);
+        self.check_replay();
+        self.trace.clone()
     }
-    if std::env::var_os("UPDATE_SCRIPTS").is_some() {
-        std::fs::write(&path, &trace).unwrap();
-    }
-    let expected = std::fs::read_to_string(&path).unwrap();
-    for (at, (found, stated)) in trace.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, stated, "{name}, line {}", at + 1);
-    }
-    assert_eq!(trace.lines().count(), expected.lines().count(), "{name}");
 }
 
 fn run(shell: &mut Shell, words: &[&str]) {

@@ -8,7 +8,6 @@
     reason = "a test fails by panicking, and each uses its part of the shell"
 )]
 
-#[path = "shell/mod.rs"]
 mod shell;
 
 use millrace_model::{ErrorCode, ProducerId};

@@ -9,9 +9,6 @@
     reason = "in tests a panic is the report"
 )]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
-
 use bytes::{BufMut, Bytes};
 use millrace_kafka::fuzz::{self, sample_request, sample_response};
 use millrace_kafka::{
@@ -19,37 +16,16 @@ use millrace_kafka::{
     RequestHeader, decode_request, decode_response, encode_request_contiguous,
     encode_response_contiguous,
 };
-
-thread_local! {
-    /// Bytes that this thread has asked for, in all.
-    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-}
-
-struct Counting;
-
-// SAFETY: every call goes to the system's allocator unchanged; the count beside it is a
-// thread-local cell that needs no allocation.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED.with(|bytes| bytes.set(bytes.get() + layout.size()));
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
+use millrace_testkit::allocator::{Counting, allocated_bytes};
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
 /// What `work` gives. No matter what it is given, it may allocate what a frame of `len` bytes may.
 fn bounded<T>(len: usize, work: impl FnOnce() -> T) -> T {
-    let before = ALLOCATED.with(Cell::get);
+    let before = allocated_bytes();
     let result = work();
-    let allocated = ALLOCATED.with(Cell::get) - before;
+    let allocated = allocated_bytes() - before;
     assert!(
         allocated <= FREE_MEMORY + MAX_MEMORY_PER_BYTE * len,
         "{allocated} bytes for a frame of {len}"

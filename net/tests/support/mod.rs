@@ -8,8 +8,6 @@
 )]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-pub mod certificates;
-
 use millrace_model::{ShardCount, ShardId};
 use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, SocketGroup,

@@ -8,22 +8,14 @@
     reason = "a test may panic, and prints what it met"
 )]
 
-#[path = "partition_simulation/checker.rs"]
 mod checker;
-#[path = "partition_simulation/controller.rs"]
 mod controller;
-#[path = "partition_simulation/faults.rs"]
 mod faults;
-#[path = "partition_simulation/log.rs"]
 mod log;
-#[path = "partition_simulation/network.rs"]
 mod network;
-#[path = "partition_simulation/node.rs"]
 mod node;
-#[path = "partition_simulation/planted.rs"]
 #[cfg(debug_assertions)]
 mod planted;
-#[path = "partition_simulation/world.rs"]
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -10,13 +10,9 @@
     reason = "a test fails by panicking, and prints what it caught"
 )]
 
-#[path = "quorum/checks.rs"]
 mod checks;
-#[path = "quorum/disk.rs"]
 mod disk;
-#[path = "quorum/load.rs"]
 mod load;
-#[path = "quorum/world.rs"]
 mod world;
 
 use world::{Broken, Plan, World};

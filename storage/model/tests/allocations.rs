@@ -6,46 +6,23 @@
 
 mod support;
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::io::Write;
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use millrace_model::{
     BatchSpec, Compression, Decompressor, Frame, LeaderEpoch, Offset, ProducedFrame, TopicSettings,
 };
+use millrace_testkit::allocator::{Counting, allocated_bytes};
 use support::{LIMIT, LOG, NOW, frame_of, random_records};
-
-thread_local! {
-    /// Bytes that this thread has asked for, in all.
-    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-}
-
-struct Counting;
-
-// SAFETY: every call goes to the system's allocator unchanged; the count beside it is a
-// thread-local cell that needs no allocation.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED.with(|bytes| bytes.set(bytes.get() + layout.size()));
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are the callee's.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
 /// Bytes that `work` allocates.
 fn allocated(work: impl FnOnce()) -> usize {
-    let before = ALLOCATED.with(Cell::get);
+    let before = allocated_bytes();
     work();
-    ALLOCATED.with(Cell::get) - before
+    allocated_bytes() - before
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Random histories, each from its seed, against the plain model.
 
-use crate::model::{self, Kind};
-use crate::world::{World, aborted_of};
+use super::model::{self, Kind};
+use super::world::{World, aborted_of};
 use fastrand::Rng;
 use millrace_model::{CleanupPolicy, Offset, TopicSettings};
 use millrace_storage::planted::{Planted, plant};
@@ -130,7 +130,7 @@ fn check_follower(world: &World, context: &str) {
         assert_eq!(told, world.aborted(0, end.0), "{context}");
     }
     let bounds = (0, end.0);
-    let seen = crate::reader::read_committed(&machine, &copy, bounds, 2_000);
+    let seen = super::reader::read_committed(&machine, &copy, bounds, 2_000);
     assert_eq!(newest(&seen), newest(&world.read(0, 2_000)), "{context}");
 }
 

@@ -1,8 +1,8 @@
 //! Single cases that have gone wrong elsewhere.
 
-use crate::model::{self, Kind};
+use super::model::{self, Kind};
+use super::world::World;
 use crate::support::small;
-use crate::world::World;
 use millrace_model::TransactionFlow;
 use millrace_model::{
     CleanupPolicy, CoordinatorEpoch, ErrorCode, Offset, ProducerEpoch, ProducerId, ProducerStamp,
@@ -66,7 +66,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
         coordinator_epoch: CoordinatorEpoch(1),
     };
     world.log.append_marker(now, &abort, version).unwrap();
-    let frame = crate::world::frame(&[1], Some(stamp(2)), true);
+    let frame = super::world::frame(&[1], Some(stamp(2)), true);
     let late = world
         .log
         .append_transactional(now, std::slice::from_ref(&frame), Some(guard));
@@ -85,7 +85,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
 #[test]
 fn who_does_not_serve_transactions_refuses_their_batches() {
     let world = world(16 << 10);
-    let frame = crate::world::frame(&[1], Some(stamp(2)), true);
+    let frame = super::world::frame(&[1], Some(stamp(2)), true);
     let refused = world.log.append(world.now(), &[frame]).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::InvalidRecord);
 }
@@ -256,7 +256,7 @@ fn twenty_thousand_open_transactions_survive_a_crash() {
         let Verification::Needed(guard) = verification.unwrap() else {
             panic!("it is the first of its producer");
         };
-        let frame = crate::world::frame(&[1], Some(stamp(id)), true);
+        let frame = super::world::frame(&[1], Some(stamp(id)), true);
         world
             .log
             .append_transactional(now, &[frame], Some(guard))
@@ -283,7 +283,7 @@ fn a_log_without_transactions_is_as_it_always_was() {
             base_sequence: Sequence(sequence),
             ..stamp(2)
         };
-        let frame = crate::world::frame(&[1], Some(stamp), false);
+        let frame = super::world::frame(&[1], Some(stamp), false);
         world.log.append(world.now(), &[frame]).unwrap();
     }
     world.write();

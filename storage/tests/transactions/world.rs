@@ -1,7 +1,7 @@
 //! A log and its model, side by side.
 
-use crate::model::{self, Entry, Kind};
-use crate::reader::read_committed;
+use super::model::{self, Entry, Kind};
+use super::reader::read_committed;
 use crate::support::{ID, Machine, now};
 use bytes::{Bytes, BytesMut};
 use millrace_model::TransactionFlow;

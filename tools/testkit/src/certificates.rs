@@ -1,6 +1,5 @@
-//! An authority and the certificates of brokers, with every fault that a certificate can have.
+//! A certificate authority that issues valid and invalid broker certificates.
 
-use millrace_net::PeerFiles;
 use millrace_wire::PeerName;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -22,17 +21,7 @@ pub struct Files {
     pub authority: PathBuf,
 }
 
-impl Files {
-    pub fn paths(&self) -> PeerFiles<'_> {
-        PeerFiles {
-            certificate: &self.certificate,
-            key: &self.key,
-            authority: &self.authority,
-        }
-    }
-}
-
-/// Until when a certificate holds.
+/// When a certificate expires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Until {
     Later,

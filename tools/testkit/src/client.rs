@@ -1,4 +1,4 @@
-//! A client that does what it is told, over a plain socket.
+//! A blocking Kafka client that sends exactly the requests that a test specifies.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -18,21 +18,21 @@ use millrace_model::{
     RecordBatch, Timestamp, TopicId,
 };
 
-/// Longer than anything here takes: only a hang reaches it.
+/// The socket timeout. Only a hang reaches it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The versions that the helpers speak.
-pub(crate) const PRODUCE: i16 = 9;
-pub(crate) const FETCH: i16 = 12;
+/// The API versions that the helpers use.
+pub const PRODUCE: i16 = 9;
+pub const FETCH: i16 = 12;
 
-pub(crate) struct Kafka {
+pub struct Kafka {
     stream: TcpStream,
     next_id: i32,
     client_id: &'static str,
 }
 
 impl Kafka {
-    pub(crate) fn connect(addr: SocketAddr) -> Self {
+    pub fn connect(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_write_timeout(Some(TIMEOUT)).unwrap();
@@ -45,16 +45,16 @@ impl Kafka {
     }
 
     /// The same client under another `client.id`.
-    pub(crate) fn called(mut self, client_id: &'static str) -> Self {
+    pub fn called(mut self, client_id: &'static str) -> Self {
         self.client_id = client_id;
         self
     }
 
-    pub(crate) fn stream(&mut self) -> &mut TcpStream {
+    pub fn stream(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
 
-    pub(crate) fn frame(&mut self, version: i16, request: &Request) -> (i32, Bytes) {
+    pub fn frame(&mut self, version: i16, request: &Request) -> (i32, Bytes) {
         let correlation_id = self.next_id;
         self.next_id += 1;
         let header = RequestHeader {
@@ -68,14 +68,14 @@ impl Kafka {
     }
 
     /// Sends a request and returns its correlation id.
-    pub(crate) fn send(&mut self, version: i16, request: impl Into<Request>) -> i32 {
+    pub fn send(&mut self, version: i16, request: impl Into<Request>) -> i32 {
         let (correlation_id, frame) = self.frame(version, &request.into());
         self.stream.write_all(&frame).unwrap();
         correlation_id
     }
 
     /// The bytes of the next response.
-    pub(crate) fn receive_frame(&mut self) -> std::io::Result<Bytes> {
+    pub fn receive_frame(&mut self) -> std::io::Result<Bytes> {
         let mut len = [0; 4];
         self.stream.read_exact(&mut len)?;
         let mut frame = vec![0; usize::try_from(i32::from_be_bytes(len)).unwrap()];
@@ -83,12 +83,12 @@ impl Kafka {
         Ok(frame.into())
     }
 
-    pub(crate) fn receive(&mut self, api: ApiKey, version: i16) -> (i32, Response) {
+    pub fn receive(&mut self, api: ApiKey, version: i16) -> (i32, Response) {
         let frame = self.receive_frame().unwrap();
         decode_response(api, version, frame).unwrap()
     }
 
-    pub(crate) fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
+    pub fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
         let request = request.into();
         let api = request.api();
         let sent = self.send(version, request);
@@ -97,8 +97,8 @@ impl Kafka {
         response
     }
 
-    /// Logs in with a password as it is, and returns the code and the text that the client's user would see.
-    pub(crate) fn log_in(&mut self, user: &str, password: &str) -> (i16, Option<String>) {
+    /// Authenticates with SASL/PLAIN, and returns the error code and message.
+    pub fn log_in(&mut self, user: &str, password: &str) -> (i16, Option<String>) {
         let request = SaslHandshakeRequest {
             mechanism: "PLAIN".to_owned(),
         };
@@ -116,7 +116,7 @@ impl Kafka {
     }
 
     /// Whether the broker has closed the connection.
-    pub(crate) fn is_closed(&mut self) -> bool {
+    pub fn is_closed(&mut self) -> bool {
         let mut bytes = Vec::new();
         // Not `read`, which a process that was paused ends early.
         match (&self.stream).take(1).read_to_end(&mut bytes) {
@@ -127,7 +127,7 @@ impl Kafka {
     }
 
     /// The topic, which is created with one partition if it does not exist.
-    pub(crate) fn topic(&mut self, name: &str) -> MetadataResponseTopic {
+    pub fn topic(&mut self, name: &str) -> MetadataResponseTopic {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
                 name: Some(name.to_owned()),
@@ -139,7 +139,7 @@ impl Kafka {
         topics.remove(0)
     }
 
-    pub(crate) fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> i64 {
+    pub fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> i64 {
         let response = self.ask(
             PRODUCE,
             produce_request(-1, topic, [(partition, Some(batch))]),
@@ -150,35 +150,35 @@ impl Kafka {
     }
 
     /// The records of a partition from an offset on, as far as one response has them.
-    pub(crate) fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> PartitionData {
+    pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> PartitionData {
         let mut response = fetched(self.ask(FETCH, fetch_request(topic, [(partition, offset)])));
         response.responses.remove(0).partitions.remove(0)
     }
 }
 
-pub(crate) fn metadata(response: Response) -> MetadataResponse {
+pub fn metadata(response: Response) -> MetadataResponse {
     match response {
         Response::Metadata(response) => response,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn produced(response: Response) -> ProduceResponse {
+pub fn produced(response: Response) -> ProduceResponse {
     match response {
         Response::Produce(response) => response,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn fetched(response: Response) -> FetchResponse {
+pub fn fetched(response: Response) -> FetchResponse {
     match response {
         Response::Fetch(response) => response,
         other => panic!("{other:?}"),
     }
 }
 
-/// What became of the only partition of a Produce request.
-pub(crate) fn only(response: Response) -> PartitionProduceResponse {
+/// The result for the only partition of a Produce request.
+pub fn only(response: Response) -> PartitionProduceResponse {
     let mut response = produced(response);
     assert_eq!(response.responses.len(), 1);
     let mut topic = response.responses.remove(0);
@@ -186,7 +186,7 @@ pub(crate) fn only(response: Response) -> PartitionProduceResponse {
     topic.partition_responses.remove(0)
 }
 
-pub(crate) fn produce_request(
+pub fn produce_request(
     acks: i16,
     topic: &str,
     batches: impl IntoIterator<Item = (i32, Option<Bytes>)>,
@@ -204,7 +204,7 @@ pub(crate) fn produce_request(
     }
 }
 
-pub(crate) fn fetch_request(
+pub fn fetch_request(
     topic: &str,
     partitions: impl IntoIterator<Item = (i32, i64)>,
 ) -> FetchRequest {
@@ -228,7 +228,7 @@ pub(crate) fn fetch_request(
 }
 
 /// The timestamp of the first record of every batch: old ones would be removed by retention.
-pub(crate) fn base_time() -> i64 {
+pub fn base_time() -> i64 {
     static BASE: OnceLock<i64> = OnceLock::new();
     *BASE.get_or_init(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -237,11 +237,11 @@ pub(crate) fn base_time() -> i64 {
 }
 
 /// A record batch with these values, a millisecond apart from [`base_time`] on.
-pub(crate) fn batch(values: &[&str]) -> Bytes {
+pub fn batch(values: &[&str]) -> Bytes {
     batch_with(values, &BatchSpec::default())
 }
 
-pub(crate) fn compressed(values: &[&str], compression: Compression) -> Bytes {
+pub fn compressed(values: &[&str], compression: Compression) -> Bytes {
     let spec = BatchSpec {
         compression,
         ..BatchSpec::default()
@@ -249,7 +249,7 @@ pub(crate) fn compressed(values: &[&str], compression: Compression) -> Bytes {
     batch_with(values, &spec)
 }
 
-pub(crate) fn stamped(values: &[&str], stamp: ProducerStamp) -> Bytes {
+pub fn stamped(values: &[&str], stamp: ProducerStamp) -> Bytes {
     let spec = BatchSpec {
         producer: Some(stamp),
         ..BatchSpec::default()
@@ -263,7 +263,7 @@ fn batch_with(values: &[&str], spec: &BatchSpec) -> Bytes {
 }
 
 /// A record batch with these keys and values, a millisecond apart from [`base_time`] on.
-pub(crate) fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) -> Bytes {
+pub fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) -> Bytes {
     let log = LogId {
         topic: TopicId([1; 16]),
         partition: PartitionId(0),
@@ -288,14 +288,14 @@ pub(crate) fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) 
 }
 
 /// Offsets and values of the records in a response, each batch checked.
-pub(crate) fn records(data: &PartitionData) -> Vec<(u64, String)> {
+pub fn records(data: &PartitionData) -> Vec<(u64, String)> {
     let all = with_keys(data).into_iter();
     all.map(|(offset, _, value)| (offset, value.unwrap()))
         .collect()
 }
 
 /// Offsets, keys and values of the records in a response, each batch checked.
-pub(crate) fn with_keys(data: &PartitionData) -> Vec<(u64, Option<String>, Option<String>)> {
+pub fn with_keys(data: &PartitionData) -> Vec<(u64, Option<String>, Option<String>)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let mut records = Vec::new();
     let mut scratch = Decompressor::new();
@@ -314,7 +314,7 @@ pub(crate) fn with_keys(data: &PartitionData) -> Vec<(u64, Option<String>, Optio
 }
 
 /// The offset after the last batch of a response, which has some.
-pub(crate) fn end_of(data: &PartitionData) -> u64 {
+pub fn end_of(data: &PartitionData) -> u64 {
     let batches = batches(data);
     let last = batches.last().unwrap();
     let last = RecordBatch::check(last).unwrap();
@@ -322,7 +322,7 @@ pub(crate) fn end_of(data: &PartitionData) -> u64 {
 }
 
 /// The record batches of a response.
-pub(crate) fn batches(data: &PartitionData) -> Vec<Bytes> {
+pub fn batches(data: &PartitionData) -> Vec<Bytes> {
     let mut rest = data.records.clone().into_bytes();
     let mut batches = Vec::new();
     while !rest.is_empty() {
@@ -333,7 +333,7 @@ pub(crate) fn batches(data: &PartitionData) -> Vec<Bytes> {
 }
 
 /// [`records`] as they are expected: values from an offset on.
-pub(crate) fn from(offset: u64, values: &[&str]) -> Vec<(u64, String)> {
+pub fn from(offset: u64, values: &[&str]) -> Vec<(u64, String)> {
     let values = values.iter().map(|value| (*value).to_owned());
     (offset..).zip(values).collect()
 }

@@ -1,4 +1,4 @@
-//! A Kafka client that does one thing at a time.
+//! A blocking Kafka client for the consumer group APIs.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -16,26 +16,26 @@ use millrace_kafka::{
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Timestamp};
 
 /// How long an answer may take.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection.
-pub(crate) struct Kafka {
+pub struct Kafka {
     stream: TcpStream,
     correlation_id: i32,
-    /// Of the last answer.
+    /// The correlation id of the last response.
     answered: i32,
 }
 
 /// The connection is gone.
 #[derive(Debug)]
-pub(crate) struct Gone;
+pub struct Gone;
 
 impl Kafka {
-    pub(crate) fn connect(address: SocketAddr) -> Self {
+    pub fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).unwrap()
     }
 
-    pub(crate) fn try_connect(address: SocketAddr) -> Result<Self, Gone> {
+    pub fn try_connect(address: SocketAddr) -> Result<Self, Gone> {
         let stream = TcpStream::connect(address).map_err(|_| Gone)?;
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -46,23 +46,19 @@ impl Kafka {
         })
     }
 
-    /// Asks in this version, and unpacks the answer.
-    pub(crate) fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
+    /// Sends a request in this version and decodes the response.
+    pub fn ask(&mut self, version: i16, request: impl Into<Request>) -> Response {
         self.try_ask(version, request).unwrap()
     }
 
-    pub(crate) fn try_ask(
-        &mut self,
-        version: i16,
-        request: impl Into<Request>,
-    ) -> Result<Response, Gone> {
+    pub fn try_ask(&mut self, version: i16, request: impl Into<Request>) -> Result<Response, Gone> {
         let request = request.into();
         let api = request.api();
         self.send(version, request)?;
         self.receive(api, version)
     }
 
-    pub(crate) fn send(&mut self, version: i16, request: impl Into<Request>) -> Result<(), Gone> {
+    pub fn send(&mut self, version: i16, request: impl Into<Request>) -> Result<(), Gone> {
         let request = request.into();
         self.correlation_id += 1;
         let header = RequestHeader {
@@ -75,7 +71,7 @@ impl Kafka {
         self.stream.write_all(&frame).map_err(|_| Gone)
     }
 
-    pub(crate) fn receive(&mut self, api: ApiKey, version: i16) -> Result<Response, Gone> {
+    pub fn receive(&mut self, api: ApiKey, version: i16) -> Result<Response, Gone> {
         let mut len = [0; 4];
         self.stream.read_exact(&mut len).map_err(|_| Gone)?;
         let mut frame = vec![0; u32::from_be_bytes(len) as usize];
@@ -86,8 +82,8 @@ impl Kafka {
         Ok(response)
     }
 
-    /// Makes a topic, as a consumer that asks for it does.
-    pub(crate) fn make_topic(&mut self, name: &str) {
+    /// Auto-creates a topic with a Metadata request.
+    pub fn make_topic(&mut self, name: &str) {
         let topic = MetadataRequestTopic {
             name: Some(name.to_owned()),
             ..MetadataRequestTopic::default()
@@ -104,7 +100,7 @@ impl Kafka {
     }
 
     /// Produces a batch of so many records.
-    pub(crate) fn produce(&mut self, topic: &str, partition: i32, records: u32) {
+    pub fn produce(&mut self, topic: &str, partition: i32, records: u32) {
         let mut builder = BatchBuilder::new();
         for _ in 0..records {
             let appended = builder.append(None, Some(b"value"), [], Timestamp::NONE);
@@ -131,7 +127,7 @@ impl Kafka {
     }
 
     /// Commits offsets of one topic from outside of the group; the codes, in order.
-    pub(crate) fn try_commit(
+    pub fn try_commit(
         &mut self,
         group: &str,
         topic: &str,
@@ -147,7 +143,7 @@ impl Kafka {
         Ok((0..partitions.len()).map(code).collect())
     }
 
-    pub(crate) fn commit(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
+    pub fn commit(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
         let codes = self.try_commit(group, topic, offsets, "").unwrap();
         assert!(
             codes.iter().all(|code| *code == ErrorCode::None),
@@ -156,7 +152,7 @@ impl Kafka {
     }
 
     /// The committed offsets of these partitions, -1 where there is none.
-    pub(crate) fn committed(&mut self, group: &str, topic: &str, partitions: &[i32]) -> Vec<i64> {
+    pub fn committed(&mut self, group: &str, topic: &str, partitions: &[i32]) -> Vec<i64> {
         let topics = vec![OffsetFetchRequestTopics {
             name: topic.to_owned(),
             partition_indexes: partitions.to_vec(),
@@ -183,7 +179,7 @@ impl Kafka {
     }
 
     /// Joins with the member id that the broker gives, and waits until the generation is complete.
-    pub(crate) fn join(&mut self, group: &str, member: &str) -> JoinGroupResponse {
+    pub fn join(&mut self, group: &str, member: &str) -> JoinGroupResponse {
         let response = self.join_once(group, member);
         match ErrorCode::from_i16(response.error_code) {
             ErrorCode::MemberIdRequired => self.join_once(group, &response.member_id),
@@ -199,11 +195,7 @@ impl Kafka {
     }
 
     /// Syncs; the leader gives each member its own id as assignment.
-    pub(crate) fn sync(
-        &mut self,
-        group: &str,
-        joined: &JoinGroupResponse,
-    ) -> Result<Bytes, ErrorCode> {
+    pub fn sync(&mut self, group: &str, joined: &JoinGroupResponse) -> Result<Bytes, ErrorCode> {
         let members = joined.members.iter();
         let request = SyncGroupRequest {
             group_id: group.to_owned(),
@@ -226,12 +218,12 @@ impl Kafka {
         }
     }
 
-    pub(crate) fn heartbeat(&mut self, group: &str, joined: &JoinGroupResponse) -> ErrorCode {
+    pub fn heartbeat(&mut self, group: &str, joined: &JoinGroupResponse) -> ErrorCode {
         self.send_heartbeat(group, joined);
         self.receive_heartbeat()
     }
 
-    pub(crate) fn send_heartbeat(&mut self, group: &str, joined: &JoinGroupResponse) {
+    pub fn send_heartbeat(&mut self, group: &str, joined: &JoinGroupResponse) {
         let request = HeartbeatRequest {
             group_id: group.to_owned(),
             generation_id: joined.generation_id,
@@ -241,15 +233,15 @@ impl Kafka {
         self.send(4, request).unwrap();
     }
 
-    pub(crate) fn receive_heartbeat(&mut self) -> ErrorCode {
+    pub fn receive_heartbeat(&mut self) -> ErrorCode {
         match self.receive(ApiKey::Heartbeat, 4).unwrap() {
             Response::Heartbeat(response) => ErrorCode::from_i16(response.error_code),
             other => panic!("{other:?}"),
         }
     }
 
-    /// Whether the answer to a heartbeat, which is that all is well, comes in this time.
-    pub(crate) fn answers_heartbeat_within(&mut self, time: Duration) -> bool {
+    /// Whether a successful heartbeat response arrives within `time`.
+    pub fn answers_heartbeat_within(&mut self, time: Duration) -> bool {
         self.stream.set_read_timeout(Some(time)).unwrap();
         let answer = self.receive(ApiKey::Heartbeat, 4);
         self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -263,8 +255,8 @@ impl Kafka {
         }
     }
 
-    /// Says of itself which software it is.
-    pub(crate) fn introduce(&mut self, software: &str) {
+    /// Reports the client software name in an ApiVersions request.
+    pub fn introduce(&mut self, software: &str) {
         let request = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "4.0.0".to_owned(),
@@ -275,12 +267,12 @@ impl Kafka {
         }
     }
 
-    pub(crate) fn leave(&mut self, group: &str, member: &str) -> ErrorCode {
+    pub fn leave(&mut self, group: &str, member: &str) -> ErrorCode {
         self.send_leave(group, member);
         self.receive_leave()
     }
 
-    pub(crate) fn send_leave(&mut self, group: &str, member: &str) {
+    pub fn send_leave(&mut self, group: &str, member: &str) {
         let request = LeaveGroupRequest {
             group_id: group.to_owned(),
             members: vec![MemberIdentity {
@@ -292,7 +284,7 @@ impl Kafka {
         self.send(5, request).unwrap();
     }
 
-    pub(crate) fn receive_leave(&mut self) -> ErrorCode {
+    pub fn receive_leave(&mut self) -> ErrorCode {
         match self.receive(ApiKey::LeaveGroup, 5).unwrap() {
             Response::LeaveGroup(response) => {
                 assert_eq!(response.error_code, 0);
@@ -303,7 +295,7 @@ impl Kafka {
     }
 }
 
-pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest {
+pub fn join(group: &str, member: &str) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 6_000,
@@ -318,7 +310,7 @@ pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest {
     }
 }
 
-pub(crate) fn commit(
+pub fn commit(
     group: &str,
     topic: &str,
     offsets: &[(i32, i64)],

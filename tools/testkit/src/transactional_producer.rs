@@ -1,4 +1,4 @@
-//! A transactional producer that does what it is told, in either flow, and what readers see of it.
+//! A transactional producer for transaction versions 1 and 2, and reads at both isolation levels.
 
 use bytes::Bytes;
 use millrace_kafka::{
@@ -16,20 +16,20 @@ use crate::client::{
 };
 
 /// Isolation levels of readers.
-pub(super) const UNCOMMITTED: i8 = 0;
-pub(super) const COMMITTED: i8 = 1;
+pub const UNCOMMITTED: i8 = 0;
+pub const COMMITTED: i8 = 1;
 
-/// What clients do that add partitions themselves, and what those do that leave it to leaders.
+/// The transaction version. The client adds partitions in version 1, and the leader in version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flow {
+pub enum Flow {
     Tv1,
     Tv2,
 }
 
 impl Flow {
-    pub(super) const ALL: [Self; 2] = [Self::Tv1, Self::Tv2];
+    pub const ALL: [Self; 2] = [Self::Tv1, Self::Tv2];
 
-    pub(super) fn produce_version(self) -> i16 {
+    pub fn produce_version(self) -> i16 {
         match self {
             Self::Tv1 => 11,
             Self::Tv2 => 12,
@@ -44,17 +44,17 @@ impl Flow {
     }
 }
 
-pub(super) struct Producer {
-    pub(super) id: String,
-    pub(super) flow: Flow,
-    pub(super) pid: i64,
-    pub(super) epoch: i16,
-    pub(super) sequence: i32,
+pub struct Producer {
+    pub id: String,
+    pub flow: Flow,
+    pub pid: i64,
+    pub epoch: i16,
+    pub sequence: i32,
 }
 
 impl Producer {
-    /// Begins under a transactional id, again while the transaction before is ending.
-    pub(super) fn begin(kafka: &mut Kafka, id: &str, flow: Flow) -> Self {
+    /// Initializes a producer, retrying while the previous transaction is ending.
+    pub fn begin(kafka: &mut Kafka, id: &str, flow: Flow) -> Self {
         loop {
             match Self::try_begin(kafka, id, flow, 60_000) {
                 Ok(producer) => return producer,
@@ -64,7 +64,7 @@ impl Producer {
         }
     }
 
-    pub(super) fn try_begin(
+    pub fn try_begin(
         kafka: &mut Kafka,
         id: &str,
         flow: Flow,
@@ -83,7 +83,7 @@ impl Producer {
         }
     }
 
-    pub(super) fn add(&self, kafka: &mut Kafka, topic: &str, partitions: &[i32]) -> ErrorCode {
+    pub fn add(&self, kafka: &mut Kafka, topic: &str, partitions: &[i32]) -> ErrorCode {
         let request = AddPartitionsToTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.pid,
@@ -103,7 +103,7 @@ impl Producer {
     }
 
     /// A batch that follows on the last one.
-    pub(super) fn batch(&mut self, values: &[&str]) -> Bytes {
+    pub fn batch(&mut self, values: &[&str]) -> Bytes {
         let stamp = ProducerStamp {
             id: ProducerId(self.pid),
             epoch: ProducerEpoch(self.epoch),
@@ -125,8 +125,8 @@ impl Producer {
         builder.build(&spec).unwrap().into()
     }
 
-    /// Produces to the first partition, which joins before if the flow wants that.
-    pub(super) fn produce(&mut self, kafka: &mut Kafka, topic: &str, values: &[&str]) -> ErrorCode {
+    /// Produces to the first partition. Version 1 adds it to the transaction first.
+    pub fn produce(&mut self, kafka: &mut Kafka, topic: &str, values: &[&str]) -> ErrorCode {
         if self.flow == Flow::Tv1 {
             let added = loop {
                 match self.add(kafka, topic, &[0]) {
@@ -148,19 +148,13 @@ impl Producer {
         }
     }
 
-    pub(super) fn send(
-        &self,
-        kafka: &mut Kafka,
-        version: i16,
-        topic: &str,
-        batch: Bytes,
-    ) -> ErrorCode {
+    pub fn send(&self, kafka: &mut Kafka, version: i16, topic: &str, batch: Bytes) -> ErrorCode {
         let mut request = produce_request(-1, topic, [(0, Some(batch))]);
         request.transactional_id = Some(self.id.clone());
         ErrorCode::from_i16(only(kafka.ask(version, request)).error_code)
     }
 
-    pub(super) fn end(&mut self, kafka: &mut Kafka, committed: bool) -> ErrorCode {
+    pub fn end(&mut self, kafka: &mut Kafka, committed: bool) -> ErrorCode {
         let ended = self.try_end(kafka, committed);
         if ended.error_code == 0 && self.flow == Flow::Tv2 {
             assert_ne!(
@@ -173,7 +167,7 @@ impl Producer {
         ErrorCode::from_i16(ended.error_code)
     }
 
-    pub(super) fn try_end(&self, kafka: &mut Kafka, committed: bool) -> EndTxnResponse {
+    pub fn try_end(&self, kafka: &mut Kafka, committed: bool) -> EndTxnResponse {
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.pid,
@@ -187,7 +181,7 @@ impl Producer {
     }
 }
 
-pub(super) fn init(
+pub fn init(
     kafka: &mut Kafka,
     id: &str,
     (producer_id, producer_epoch): (i64, i16),
@@ -205,17 +199,13 @@ pub(super) fn init(
     }
 }
 
-/// Values that a client hands to its reader: it leaves out markers, and what the broker says was aborted.
-pub(super) fn seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Vec<String> {
+/// The values that a consumer returns, without markers and filtered by isolation level.
+pub fn seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Vec<String> {
     try_seen(kafka, topic, isolation).unwrap()
 }
 
-/// The same of a broker that may have to refuse.
-pub(super) fn try_seen(
-    kafka: &mut Kafka,
-    topic: &str,
-    isolation: i8,
-) -> Result<Vec<String>, ErrorCode> {
+/// Like [`seen`], but returns the error code of a failed fetch.
+pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<String>, ErrorCode> {
     let (mut values, mut offset) = (Vec::new(), 0);
     loop {
         let data = read(kafka, topic, offset, isolation);
@@ -256,8 +246,8 @@ pub(super) fn try_seen(
     }
 }
 
-/// What a reader of this isolation level is handed from an offset on, at once.
-pub(super) fn read(kafka: &mut Kafka, topic: &str, offset: i64, isolation: i8) -> PartitionData {
+/// Fetches from `offset` at this isolation level, without waiting.
+pub fn read(kafka: &mut Kafka, topic: &str, offset: i64, isolation: i8) -> PartitionData {
     let mut request = fetch_request(topic, [(0, offset)]);
     request.isolation_level = isolation;
     request.max_wait_ms = 0;
@@ -266,7 +256,7 @@ pub(super) fn read(kafka: &mut Kafka, topic: &str, offset: i64, isolation: i8) -
 }
 
 /// The end of the first partition for a reader of this isolation level.
-pub(super) fn end_for(kafka: &mut Kafka, topic: &str, isolation: i8) -> i64 {
+pub fn end_for(kafka: &mut Kafka, topic: &str, isolation: i8) -> i64 {
     let request = ListOffsetsRequest {
         replica_id: -1,
         isolation_level: isolation,

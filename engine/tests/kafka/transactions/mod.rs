@@ -5,5 +5,6 @@ mod damage;
 mod ends;
 mod faults;
 mod native;
-mod producer;
 mod readers;
+
+use millrace_testkit::transactional_producer as producer;

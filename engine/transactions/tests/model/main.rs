@@ -14,15 +14,10 @@
 )]
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]
 
-#[path = "model/client.rs"]
 mod client;
-#[path = "model/ledger.rs"]
 mod ledger;
-#[path = "model/lives.rs"]
 mod lives;
-#[path = "model/partition.rs"]
 mod partition;
-#[path = "model/world.rs"]
 mod world;
 
 use millrace_transactions::planted::{Planted, plant};

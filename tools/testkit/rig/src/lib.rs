@@ -1,4 +1,9 @@
-//! A broker on a temporary directory, and clients of it.
+//! An in-process broker on a temporary directory, and native clients for it.
+//!
+//! This is separate from `millrace-testkit` because it depends on the engine.
+
+#![allow(missing_docs, reason = "only tests use this crate")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
@@ -13,7 +18,7 @@ use millrace_engine::{Broker, RunningBroker, StartError};
 use millrace_net::tls::ServerIdentity;
 
 /// A broker that ends with the test.
-pub(crate) struct Rig {
+pub struct Rig {
     broker: Option<RunningBroker>,
     config: Config,
     _directory: tempfile::TempDir,
@@ -32,11 +37,11 @@ fn config(directory: &Path) -> Config {
 }
 
 impl Rig {
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self::start_with(|_| {})
     }
 
-    pub(crate) fn start_with(change: impl FnOnce(&mut Config)) -> Self {
+    pub fn start_with(change: impl FnOnce(&mut Config)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut config = config(directory.path());
         change(&mut config);
@@ -48,43 +53,43 @@ impl Rig {
         }
     }
 
-    pub(crate) fn broker(&self) -> &RunningBroker {
+    pub fn broker(&self) -> &RunningBroker {
         self.broker.as_ref().unwrap()
     }
 
-    pub(crate) fn addr(&self) -> SocketAddr {
+    pub fn addr(&self) -> SocketAddr {
         self.broker().quic()
     }
 
-    pub(crate) fn data_dir(&self) -> &Path {
+    pub fn data_dir(&self) -> &Path {
         &self.config.data_dir
     }
 
-    pub(crate) fn shut_down(&mut self) {
+    pub fn shut_down(&mut self) {
         self.broker.take().unwrap().shutdown().unwrap();
     }
 
-    pub(crate) fn start_again(&mut self) {
+    pub fn start_again(&mut self) {
         self.broker = Some(start(&self.config));
     }
 
-    /// From the next start on everybody has to log in.
-    pub(crate) fn require_logins(&mut self) {
+    /// Requires authentication after the next start.
+    pub fn require_logins(&mut self) {
         self.config.security = Security::Required;
     }
 
-    /// Tries to start again where that must fail.
-    pub(crate) fn start_refused(&self) -> StartError {
+    /// Returns the error of a restart that is expected to fail.
+    pub fn start_refused(&self) -> StartError {
         Broker::start(self.config.clone()).unwrap_err()
     }
 
-    pub(crate) fn options(&self) -> ConnectOptions {
+    pub fn options(&self) -> ConnectOptions {
         let identity = ServerIdentity::in_data_dir(self.data_dir()).unwrap();
         let fingerprint = identity.fingerprint().0;
         ConnectOptions::new(self.addr(), Trust::Fingerprint(fingerprint))
     }
 
-    pub(crate) async fn client(&self) -> Client {
+    pub async fn client(&self) -> Client {
         Client::connect(self.options()).await.unwrap()
     }
 }
@@ -94,7 +99,7 @@ fn start(config: &Config) -> RunningBroker {
 }
 
 /// Produces values one by one and waits for all acknowledgements.
-pub(crate) async fn produce(producer: &Producer, values: impl IntoIterator<Item = String>) {
+pub async fn produce(producer: &Producer, values: impl IntoIterator<Item = String>) {
     let mut deliveries = Vec::new();
     for value in values {
         deliveries.push(producer.send(ProducerRecord::new(value)).await.unwrap());
@@ -105,13 +110,13 @@ pub(crate) async fn produce(producer: &Producer, values: impl IntoIterator<Item 
 }
 
 /// Everything that is in a topic now.
-pub(crate) async fn consume_all(client: &Client, topic: &str) -> Vec<ConsumerRecord> {
+pub async fn consume_all(client: &Client, topic: &str) -> Vec<ConsumerRecord> {
     let options = ConsumerOptions::new(topic).from(OffsetSpec::Earliest);
     let mut consumer = client.consumer(options).await.unwrap();
     drain(&mut consumer).await
 }
 
-pub(crate) async fn drain(consumer: &mut Consumer) -> Vec<ConsumerRecord> {
+pub async fn drain(consumer: &mut Consumer) -> Vec<ConsumerRecord> {
     let mut records = Vec::new();
     while let Some(record) = consumer.next_before_end().await.unwrap() {
         records.push(record);
@@ -120,19 +125,19 @@ pub(crate) async fn drain(consumer: &mut Consumer) -> Vec<ConsumerRecord> {
 }
 
 /// The values of records as text.
-pub(crate) fn texts(records: &[ConsumerRecord]) -> Vec<String> {
+pub fn texts(records: &[ConsumerRecord]) -> Vec<String> {
     let text = |record: &ConsumerRecord| {
         String::from_utf8(record.value.as_ref().unwrap().to_vec()).unwrap()
     };
     records.iter().map(text).collect()
 }
 
-pub(crate) async fn producer(client: &Client, topic: &str) -> Producer {
+pub async fn producer(client: &Client, topic: &str) -> Producer {
     client.producer(ProducerOptions::new(topic)).await.unwrap()
 }
 
 /// The log of a topic's partition.
-pub(crate) async fn log_of(client: &Client, topic: &str, partition: u32) -> LogId {
+pub async fn log_of(client: &Client, topic: &str, partition: u32) -> LogId {
     let topic = client.topic(topic).await.unwrap().id;
     LogId {
         topic,

@@ -5,26 +5,16 @@
 //! partition is read again within a bound after the last change; no acknowledged commit is lost; each ticket is
 //! answered once. `MODEL_SEED` runs one seed only, `MODEL_TRACE` prints what happened.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    dead_code,
-    reason = "a test fails by panicking, and each uses its part of the log"
-)]
+#![allow(dead_code, reason = "a model may record more than its checks read")]
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]
 
-#[path = "model/blobs.rs"]
 mod blobs;
-#[path = "model/client.rs"]
 mod client;
-#[path = "model/ledger.rs"]
 mod ledger;
-mod log;
-#[path = "model/transactions.rs"]
 mod transactions;
-#[path = "model/world.rs"]
 mod world;
 
+use crate::log;
 use world::World;
 
 const SEEDS: u64 = 8;

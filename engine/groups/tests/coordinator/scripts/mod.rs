@@ -4,52 +4,16 @@
 //!
 //! Scripts named `consumer_*` drive one group of the broker-driven protocol, the others a whole coordinator.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "scripts/command.rs"]
 mod command;
-#[path = "scripts/consumer.rs"]
 mod consumer;
-#[path = "scripts/coordinator.rs"]
 mod coordinator;
-mod log;
-#[path = "scripts/show.rs"]
 mod show;
 
-use std::fmt::Write as _;
-use std::path::Path;
+use crate::log;
+use millrace_testkit::script::{self, Scripted};
 
-/// A machine that scripts drive.
-trait Scripted {
-    /// Carries out one command and says what came of it, a line each.
-    fn run(&mut self, words: &[&str]) -> Vec<String>;
-}
-
-fn play(name: &str, mut machine: impl Scripted) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("scripts")
-        .join(name);
-    let script = std::fs::read_to_string(&path).unwrap();
-    let mut trace = String::new();
-    for line in script.lines() {
-        if line.is_empty() || line.starts_with('#') {
-            writeln!(trace, "{line}").unwrap();
-        } else if let Some(command) = line.strip_prefix("> ") {
-            writeln!(trace, "{line}").unwrap();
-            let words: Vec<&str> = command.split_whitespace().collect();
-            for answer in machine.run(&words) {
-                writeln!(trace, "{answer}").unwrap();
-            }
-        }
-    }
-    if std::env::var_os("UPDATE_SCRIPTS").is_some() {
-        std::fs::write(&path, &trace).unwrap();
-    }
-    let expected = std::fs::read_to_string(&path).unwrap();
-    for (at, (found, stated)) in trace.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, stated, "{name}, line {}", at + 1);
-    }
-    assert_eq!(trace.lines().count(), expected.lines().count(), "{name}");
+fn play(name: &str, machine: impl Scripted) {
+    script::play(env!("CARGO_MANIFEST_DIR"), name, machine);
 }
 
 macro_rules! scripts {

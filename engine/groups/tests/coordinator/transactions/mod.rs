@@ -2,20 +2,13 @@
 //! and crashes, against an oracle that knows Kafka's rule and shares no code with the machine. The same seed gives the same
 //! run. `MODEL_SEED` runs one seed only, `MODEL_TRACE` prints what happened.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    dead_code,
-    reason = "a test fails by panicking, and each uses its part of the log"
-)]
+#![allow(dead_code, reason = "a model may record more than its checks read")]
 #![allow(clippy::print_stdout, reason = "a seed that fails is to be found")]
 
-mod log;
-#[path = "transactions/oracle.rs"]
 mod oracle;
-#[path = "transactions/world.rs"]
 mod world;
 
+use crate::log;
 use millrace_groups::planted::{Planted, plant};
 use world::{Seen, World};
 
