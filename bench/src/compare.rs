@@ -72,7 +72,7 @@ pub fn table(reports: &[Report]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Kind;
+    use crate::options::Kind;
     use crate::report::tests::{load, measured};
 
     #[test]

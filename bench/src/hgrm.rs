@@ -40,7 +40,7 @@ pub fn write(out: &mut impl Write, latency: &Summary) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Step;
+    use crate::measure::Step;
 
     #[test]
     fn plotters_find_their_columns() {

@@ -7,15 +7,18 @@
 //! from the send time.
 //!
 //! Scheduling and accounting are done by state machines that do no I/O and read no clock:
-//! [`shape`], [`pace`], [`flow`] and the search in [`ramp`]. This lets `tests/synthetic.rs` check
+//! [`shape`], [`pace`], [`flow`] and [`search`]. This lets `tests/synthetic.rs` check
 //! the benchmark against a server with known latencies.
 //!
-//! [`limits`] measures the limits of the machine itself, without a broker.
+//! [`limits`] measures the limits of the machine itself, without a broker, and [`bottleneck`]
+//! compares a run with them.
 
+pub mod bottleneck;
 pub mod compare;
 pub mod consume;
 pub mod e2e;
 mod embedded;
+mod fill;
 pub mod flow;
 mod follow;
 pub mod hgrm;
@@ -33,6 +36,7 @@ mod progress;
 pub mod ramp;
 mod read;
 pub mod report;
+pub mod search;
 pub mod shape;
 pub mod sink;
 mod stage;

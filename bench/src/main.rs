@@ -8,12 +8,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use millrace_bench::bottleneck::Around;
 use millrace_bench::interrupt::unless_interrupted;
-use millrace_bench::limits::{Around, Limits};
+use millrace_bench::limits::Limits;
 use millrace_bench::options::{
-    Compare, LimitsOptions, Load, Mode, Options, Sink, TransactionsOptions,
+    Compare, Kind, LimitsOptions, Load, Mode, Options, Sink, TransactionsOptions,
 };
-use millrace_bench::report::{Kind, Report};
+use millrace_bench::report::Report;
 use millrace_bench::sink::Delays;
 use millrace_bench::{
     BenchError, compare, consume, e2e, hgrm, html, mixed, produce, ramp, sink, transactions,

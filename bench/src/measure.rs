@@ -357,6 +357,17 @@ fn as_nanos(latency: Duration) -> u64 {
     u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// A step of a distribution.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Step {
+    /// The quantile, from 0 to 1.
+    pub quantile: f64,
+    /// The latency at the quantile, in microseconds.
+    pub us: f64,
+    /// Number of samples at or below that latency.
+    pub count: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,12 +7,12 @@
 use tokio::sync::watch;
 
 use crate::BenchError;
-use crate::consume;
+use crate::fill::fill;
 use crate::measure::{Tally, Track};
-use crate::options::{Load, StartFrom};
+use crate::options::{Kind, Load, StartFrom};
 use crate::produce::{self, Stamping};
 use crate::read::{self, Finish, Look};
-use crate::report::{Kind, Measured};
+use crate::report::Measured;
 use crate::stage::{Run, close, joined, tidy};
 use crate::target::Target;
 use crate::window::Window;
@@ -40,7 +40,7 @@ pub(crate) async fn both(
 ) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
     if from == StartFrom::Beginning {
-        consume::fill(target, &topics, load).await?;
+        fill(target, &topics, load).await?;
     }
     let readers = read::open_all(target, &topics, load, from).await?;
     let producers = produce::open(target, &topics, load, Stamping::Once).await?;

@@ -5,12 +5,14 @@ mod check;
 mod values;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use serde::{Deserialize, Serialize};
 
 pub use values::{Bound, Connections, Payload, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
@@ -29,6 +31,34 @@ const FILL: u64 = 256 << 20;
 
 /// Default fetch size of a Kafka consumer, in bytes.
 const FETCH: u64 = 1 << 20;
+
+/// Length of the scheduled-time stamp at the start of each value in `e2e`.
+pub(crate) const STAMP_LEN: usize = 8;
+
+/// The mode of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// Producers only.
+    Produce,
+    /// Consumers of a filled topic.
+    Consume,
+    /// Producers and consumers, with end-to-end latency.
+    E2e,
+    /// Producers and consumers concurrently.
+    Mixed,
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Produce => "produce",
+            Self::Consume => "consume",
+            Self::E2e => "e2e",
+            Self::Mixed => "mixed",
+        })
+    }
+}
 
 /// Generate load on Millrace or any Kafka-compatible broker and report the results.
 #[derive(Debug, Parser)]

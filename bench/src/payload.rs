@@ -9,11 +9,8 @@ use bytes::{Bytes, BytesMut};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Header, LogId, Timestamp};
 
 use crate::BenchError;
-use crate::options::{CompressionOption, Load, Payload};
+use crate::options::{CompressionOption, Load, Payload, STAMP_LEN};
 use crate::shape::Shape;
-
-/// Length of the scheduled-time stamp at the start of each value in `e2e`.
-pub(crate) const STAMP_LEN: usize = 8;
 
 /// Size of the pool from which values are cut cyclically. It exceeds the window of most codecs, so
 /// random data stays incompressible.

@@ -1,16 +1,39 @@
 //! A progress bar with the current rate. Nothing is shown unless standard error is a terminal.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::task::AbortHandle;
 
-use crate::stage::Live;
 use crate::window::{Clock, Window};
 
 /// The redraw interval.
 const DRAW: Duration = Duration::from_millis(250);
+
+/// Records measured so far, across all clients.
+#[derive(Debug, Default)]
+pub(crate) struct Live {
+    acked: AtomicU64,
+    delivered: AtomicU64,
+}
+
+impl Live {
+    pub(crate) fn acked(&self, records: u64) {
+        self.acked.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(crate) fn delivered(&self, records: u64) {
+        self.delivered.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// Returns the larger of the two counts, so that no record counts twice.
+    pub(crate) fn records(&self) -> u64 {
+        let both = [&self.acked, &self.delivered].map(|of| of.load(Ordering::Relaxed));
+        both[0].max(both[1])
+    }
+}
 
 /// The condition that ends a run.
 #[derive(Clone, Copy, Debug)]

@@ -8,39 +8,14 @@ use millrace_latency::Document;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::Reached;
-use crate::measure::{Latencies, Lost, Series, Tally, Track};
-use crate::options::{Load, StartFrom};
-use crate::ramp::Ramp;
+use crate::measure::{Latencies, Lost, Series, Step, Tally, Track};
+use crate::options::{Kind, Load, StartFrom};
+use crate::search::Ramp;
 use crate::stages::Breakdown;
 use crate::usage::{Place, Usage, file_system, is_in_memory};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
-
-/// The mode of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Kind {
-    /// Producers only.
-    Produce,
-    /// Consumers of a filled topic.
-    Consume,
-    /// Producers and consumers, with end-to-end latency.
-    E2e,
-    /// Producers and consumers concurrently.
-    Mixed,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Produce => "produce",
-            Self::Consume => "consume",
-            Self::E2e => "e2e",
-            Self::Mixed => "mixed",
-        })
-    }
-}
 
 /// The combined measurements of all clients, with the resource usage.
 #[derive(Debug)]
@@ -179,17 +154,6 @@ pub struct Summary {
     pub max_us: f64,
     /// The whole distribution, in steps that get finer towards 100 %.
     pub distribution: Vec<Step>,
-}
-
-/// A step of a distribution.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Step {
-    /// The quantile, from 0 to 1.
-    pub quantile: f64,
-    /// The latency at the quantile, in microseconds.
-    pub us: f64,
-    /// Number of samples at or below that latency.
-    pub count: u64,
 }
 
 /// One interval of a time series.

@@ -2,7 +2,6 @@
 //! signal.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -11,7 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::interrupt;
 use crate::measure::{Tally, Track};
 use crate::options::Load;
-use crate::progress::{Goal, Progress};
+use crate::progress::{Goal, Live, Progress};
 use crate::report::Measured;
 use crate::stages::{Observation, Probe};
 use crate::target::{BenchTopics, Target};
@@ -26,29 +25,6 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 /// Interval at which the watchdog checks for progress.
 const LOOK: Duration = Duration::from_secs(1);
-
-/// Records measured so far, across all clients.
-#[derive(Debug, Default)]
-pub(crate) struct Live {
-    acked: AtomicU64,
-    delivered: AtomicU64,
-}
-
-impl Live {
-    pub(crate) fn acked(&self, records: u64) {
-        self.acked.fetch_add(records, Ordering::Relaxed);
-    }
-
-    pub(crate) fn delivered(&self, records: u64) {
-        self.delivered.fetch_add(records, Ordering::Relaxed);
-    }
-
-    /// Returns the larger of the two counts, so that no record counts twice.
-    pub(crate) fn records(&self) -> u64 {
-        let both = [&self.acked, &self.delivered].map(|of| of.load(Ordering::Relaxed));
-        both[0].max(both[1])
-    }
-}
 
 /// A client's view of the run.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use millrace_latency::{Counts, Document, Stage, Summary, VERSION};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use crate::report::Step;
+use crate::measure::Step;
 
 /// Growth factor of the odds, 1 / (1 - quantile), from one distribution step to the next.
 const ODDS: f64 = 1.1;

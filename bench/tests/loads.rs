@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::Parser;
-use millrace_bench::options::{Mode, Options};
-use millrace_bench::report::{Kind, Measured, Report};
+use millrace_bench::options::{Kind, Mode, Options};
+use millrace_bench::report::{Measured, Report};
 use millrace_bench::{consume, e2e, mixed, produce, transactions};
 
 async fn measured(line: &str) -> (Measured, Report) {

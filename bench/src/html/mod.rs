@@ -10,7 +10,9 @@ use millrace_latency::chart::{Axis, Chart, Line, Scale, Stroke};
 use millrace_latency::page::STYLE;
 use millrace_latency::words::{escape, grouped, micros, percentile, short};
 
-use crate::report::{Kind, Point, Report, Step, Summary};
+use crate::measure::Step;
+use crate::options::Kind;
+use crate::report::{Point, Report, Summary};
 use crate::usage::Stretch;
 pub(crate) use rows::{Row, figure_rows};
 use rows::{limit_rows, load_rows, place_rows, ramp_rows};

@@ -4,8 +4,8 @@ use millrace_latency::Stage;
 use millrace_latency::words::{grouped, mebibytes, micros, utc};
 
 use crate::limits::{Item, Measure};
-use crate::ramp::Ramp;
 use crate::report::{Report, Summary, Throughput};
+use crate::search::Ramp;
 
 /// A table row: its name and one cell per report.
 pub(crate) type Row = (String, Vec<String>);

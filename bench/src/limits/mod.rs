@@ -6,13 +6,7 @@
 //!   the settings and runtimes of the broker and the load generator but no protocol.
 //! - [`processor`]: checksum and copy.
 //! - [`mesh`]: a round trip to another executor.
-//! - [`binding`]: the bottleneck of a load, and how close the load came to it.
-//!
-//! Results drift on a virtual machine, so the limits for a run are measured both before and after
-//! it ([`Around`]).
 
-mod around;
-mod binding;
 mod disk;
 mod mesh;
 mod probe;
@@ -29,8 +23,6 @@ use crate::BenchError;
 use crate::measure::Latencies;
 use crate::usage::{BrokerProcess, Meter, Place, Usage, file_system};
 
-pub use around::Around;
-pub use binding::{Binding, Measure, Reached};
 pub use mesh::{MeshBy, MeshRest, mesh_round_trips};
 pub use probe::{AppendSize, Ground, Probe};
 
@@ -100,6 +92,39 @@ impl From<&Latencies> for Quantiles {
     }
 }
 
+/// The metric by which a run is judged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Measure {
+    /// Median latency in microseconds. The limit is a lower bound.
+    Latency,
+    /// Value throughput in MB/s (1,000,000 bytes). The limit is an upper bound.
+    Throughput,
+}
+
+/// How close a run came to its limit. Part of a report.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Reached {
+    /// The bottleneck, as the names of its items.
+    pub binding: String,
+    /// The metric that is limited.
+    pub measure: Measure,
+    /// The limit, in the unit of `measure`.
+    pub limit: f64,
+    /// The run's result, in the same unit.
+    pub reached: f64,
+    /// `reached / limit`: at least 1 for latency and at most 1 for throughput, except for noise and
+    /// effects that the probes omit (several partitions write concurrently, while a probe writes
+    /// sequentially).
+    pub ratio: f64,
+    /// The means of `before` and `after`.
+    pub items: Vec<Item>,
+    /// Measurements before the run.
+    pub before: Vec<Item>,
+    /// Measurements after the run.
+    pub after: Vec<Item>,
+}
+
 /// All limits of a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Limits {
@@ -144,14 +169,14 @@ impl Limits {
 }
 
 /// Runs probes and owns the files prepared for them.
-struct Gauge {
+pub(crate) struct Gauge {
     directory: PathBuf,
     zeroed: Option<disk::Field>,
     reserved: Option<disk::Field>,
 }
 
 impl Gauge {
-    fn new(directory: &Path) -> Self {
+    pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
             zeroed: None,
@@ -160,7 +185,11 @@ impl Gauge {
     }
 
     /// Runs one probe for about `time`.
-    async fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
+    pub(crate) async fn measure(
+        &mut self,
+        probe: Probe,
+        time: Duration,
+    ) -> Result<Item, BenchError> {
         match probe {
             Probe::Append(_, ground) => {
                 self.on_disk(ground, move |field| field.measure(probe, time))
@@ -182,7 +211,7 @@ impl Gauge {
 
     /// Prepares the files for `probe` in advance, so that preparation does not disturb other
     /// probes.
-    async fn prepare(&mut self, probe: Probe) -> Result<(), BenchError> {
+    pub(crate) async fn prepare(&mut self, probe: Probe) -> Result<(), BenchError> {
         match probe {
             Probe::Append(_, ground) => self.on_disk(ground, |_| Ok(())).await,
             Probe::RestedAppend | Probe::Write | Probe::Read => {
@@ -194,7 +223,7 @@ impl Gauge {
 
     /// Waits for pending file system work. Deleting a run's segments keeps the device busy after
     /// the files are gone.
-    async fn sync_file_system(&self) -> Result<(), BenchError> {
+    pub(crate) async fn sync_file_system(&self) -> Result<(), BenchError> {
         let directory = self.directory.clone();
         blocking(move || Ok(disk::sync_file_system(&directory)?)).await
     }

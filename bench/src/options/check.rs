@@ -1,9 +1,7 @@
 //! Validates option combinations. It rejects only what would otherwise mislead: an option that the
 //! mode does not use, or two options that conflict.
 
-use super::{AcksOption, Load, StartFrom, TransactionsOptions};
-use crate::payload::STAMP_LEN;
-use crate::report::Kind;
+use super::{AcksOption, Kind, Load, STAMP_LEN, StartFrom, TransactionsOptions};
 
 /// A check: whether it failed, and its error message.
 type Refusal = (bool, &'static str);
@@ -208,8 +206,7 @@ const MAX_CLIENTS: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
-    use crate::options::{Load, Mode, Options};
-    use crate::report::Kind;
+    use crate::options::{Kind, Load, Mode, Options};
     use clap::Parser;
 
     fn parsed(line: &str) -> Result<(Kind, Load), String> {

@@ -1,13 +1,19 @@
-//! Measures the machine's limits immediately before and after a run, so that they reflect the same
-//! conditions.
+//! Compares a run with the limits of the machine, for `--limits`.
+//!
+//! Results drift on a virtual machine, so the limits are measured immediately before and after the
+//! run.
+
+mod binding;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Binding, Gauge, Item, Reached};
+pub use binding::Binding;
+
 use crate::BenchError;
-use crate::options::{LimitsArgs, Load};
-use crate::report::{Kind, Report};
+use crate::limits::{Gauge, Item, Reached};
+use crate::options::{Kind, LimitsArgs, Load};
+use crate::report::Report;
 
 /// A limits measurement whose first half, before the run, is complete.
 pub struct Around {

@@ -4,11 +4,9 @@
 //!   compared with the summed medians of the unavoidable steps: a round trip and a durable append.
 //! - Any other load is judged by throughput, compared with the slowest path that all bytes take.
 
-use serde::{Deserialize, Serialize};
-
-use super::{AppendSize, Ground, Item, Probe, Quantiles};
-use crate::options::{AcksOption, Load, StartFrom};
-use crate::report::{Kind, Report};
+use crate::limits::{AppendSize, Ground, Item, Measure, Probe, Quantiles, Reached};
+use crate::options::{AcksOption, Kind, Load, StartFrom};
+use crate::report::Report;
 
 /// Approximate non-value bytes per batch: the frame, batch and write headers, and a few bytes per
 /// record.
@@ -25,39 +23,6 @@ pub struct Binding {
     pub measure: Measure,
     /// The relevant probes. A latency limit is their sum; a throughput limit is their minimum.
     pub probes: Vec<Probe>,
-}
-
-/// The metric by which a run is judged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Measure {
-    /// Median latency in microseconds. The limit is a lower bound.
-    Latency,
-    /// Value throughput in MB/s (1,000,000 bytes). The limit is an upper bound.
-    Throughput,
-}
-
-/// How close a run came to its limit. Part of a report.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Reached {
-    /// The bottleneck, as the names of its items.
-    pub binding: String,
-    /// The metric that is limited.
-    pub measure: Measure,
-    /// The limit, in the unit of `measure`.
-    pub limit: f64,
-    /// The run's result, in the same unit.
-    pub reached: f64,
-    /// `reached / limit`: at least 1 for latency and at most 1 for throughput, except for noise and
-    /// effects that the probes omit (several partitions write concurrently, while a probe writes
-    /// sequentially).
-    pub ratio: f64,
-    /// The means of `before` and `after`.
-    pub items: Vec<Item>,
-    /// Measurements before the run.
-    pub before: Vec<Item>,
-    /// Measurements after the run.
-    pub after: Vec<Item>,
 }
 
 impl Binding {

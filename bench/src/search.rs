@@ -1,0 +1,166 @@
+//! The search of a ramp, and its result. No I/O.
+//!
+//! The rate doubles while the bound is met. The search then bisects between the highest passing and
+//! the lowest failing rate until they are close.
+
+use std::num::NonZeroU32;
+
+use serde::{Deserialize, Serialize};
+
+/// The search stops when the failing rate is within this factor of the passing rate. Smaller
+/// differences are run-to-run noise.
+const CLOSE: f64 = 1.05;
+
+/// Attempts before a rate counts as too high, so that one hiccup of the machine does not decide.
+const TRIES: u32 = 2;
+
+/// Maximum number of steps, including failed attempts. Twenty doublings cover a factor of a
+/// million.
+const MAX_STEPS: usize = 48;
+
+/// A search for the highest passing rate.
+#[derive(Clone, Copy, Debug)]
+pub struct Search {
+    rate: u32,
+    tries: u32,
+    steps: usize,
+    passed: Option<u32>,
+    failed: Option<u32>,
+}
+
+impl Search {
+    /// Creates a search that starts at `first`.
+    #[must_use]
+    pub fn new(first: NonZeroU32) -> Self {
+        Self {
+            rate: first.get(),
+            tries: 0,
+            steps: 0,
+            passed: None,
+            failed: None,
+        }
+    }
+
+    /// Returns the next rate to try, or `None` when the search is over.
+    #[must_use]
+    pub fn next(&self) -> Option<NonZeroU32> {
+        let close = self
+            .passed
+            .zip(self.failed)
+            .is_some_and(|(passed, failed)| {
+                f64::from(failed) <= f64::from(passed) * CLOSE || failed - passed <= 1
+            });
+        let over = close || self.steps >= MAX_STEPS;
+        NonZeroU32::new(self.rate).filter(|_| !over)
+    }
+
+    /// Returns the highest rate that passed.
+    #[must_use]
+    pub fn highest(&self) -> Option<u32> {
+        self.passed
+    }
+
+    /// Records the outcome for the rate from [`Self::next`].
+    pub fn judge(&mut self, passed: bool) {
+        self.steps += 1;
+        self.tries += 1;
+        if !passed && self.tries < TRIES {
+            return;
+        }
+        self.tries = 0;
+        match passed {
+            true => self.passed = Some(self.rate),
+            false => self.failed = Some(self.rate),
+        }
+        self.rate = match (self.passed, self.failed) {
+            (Some(passed), None) if passed == u32::MAX => 0,
+            (Some(passed), None) => passed.saturating_mul(2),
+            (None, Some(failed)) => failed / 2,
+            (Some(passed), Some(failed)) => {
+                let between = (f64::from(passed) * f64::from(failed)).sqrt();
+                // The two rates differ by more than one here.
+                (between.round() as u32).clamp(passed, failed)
+            }
+            (None, None) => self.rate,
+        };
+    }
+}
+
+/// One rate that was tried.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Step {
+    /// Requested records per second.
+    pub rate: u32,
+    /// Achieved records per second.
+    pub records_per_second: f64,
+    /// The latency at the quantile of the bound, in microseconds.
+    pub latency_us: f64,
+    /// Whether the step met the bound and the rate without errors.
+    pub kept: bool,
+}
+
+/// The result of a ramp.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Ramp {
+    /// The requested bound.
+    pub bound: String,
+    /// The steps, in the order in which they ran.
+    pub steps: Vec<Step>,
+    /// The highest rate that met the bound.
+    pub highest: Option<u32>,
+}
+
+impl Step {
+    /// Formats the step as one line. `quantile` labels its latency.
+    #[must_use]
+    pub fn line(&self, quantile: &str) -> String {
+        let kept = if self.kept { "kept" } else { "NOT kept" };
+        format!(
+            "  {:>9} records/s: {:.0} reached, {quantile} {:.0} us, {kept}",
+            self.rate, self.records_per_second, self.latency_us
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a search against `passes` and returns it with the rates that it tried.
+    fn searched(first: u32, passes: impl Fn(u32, usize) -> bool) -> (Search, Vec<u32>) {
+        let mut search = Search::new(NonZeroU32::new(first).unwrap());
+        let mut asked = Vec::new();
+        while let Some(rate) = search.next() {
+            search.judge(passes(rate.get(), asked.len()));
+            asked.push(rate.get());
+        }
+        (search, asked)
+    }
+
+    #[test]
+    fn the_highest_rate_is_found_from_below_and_from_above() {
+        for first in [1, 1_000, 90_000, 100_000, 5_000_000] {
+            for most in [7, 1_234, 99_999, 3_000_000] {
+                let (search, asked) = searched(first, |rate, _| rate <= most);
+                let found = search.highest().expect("some rate passes");
+                assert!(found <= most && f64::from(found) * CLOSE + 1.0 >= f64::from(most));
+                assert!(asked.len() < MAX_STEPS, "{first} to {most}: {asked:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn one_hiccup_decides_nothing() {
+        let (calm, _) = searched(1_000, |rate, _| rate <= 50_000);
+        let (hiccups, _) = searched(1_000, |rate, step| rate <= 50_000 && step != 2);
+        assert_eq!(calm.highest(), hiccups.highest());
+    }
+
+    #[test]
+    fn it_ends_where_nothing_passes_and_where_everything_does() {
+        let (nothing, _) = searched(1_000, |_, _| false);
+        assert_eq!(nothing.highest(), None);
+        let (everything, _) = searched(1_000, |_, _| true);
+        assert_eq!(everything.highest(), Some(u32::MAX));
+    }
+}
