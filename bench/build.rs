@@ -16,7 +16,7 @@ const SOURCES: [&str; 6] = [
 fn main() {
     println!("cargo::rerun-if-env-changed=MILLRACE_COMMIT");
     if std::env::var_os("MILLRACE_COMMIT").is_some() {
-        return; // the build is told
+        return; // The commit is set in the environment.
     }
     // The reflog of HEAD changes with every commit and checkout. Missing paths are skipped because
     // Cargo would rerun this script on every build for them.

@@ -54,15 +54,15 @@ fn stages(criterion: &mut Criterion) {
 
 fn tasks(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("poll");
-    let mut nobody = Context::from_waker(Waker::noop());
+    let mut context = Context::from_waker(Waker::noop());
     group.bench_function("a task", |b| {
         let mut task = pin!(pending::<()>());
-        b.iter(|| black_box(task.as_mut().poll(&mut nobody)));
+        b.iter(|| black_box(task.as_mut().poll(&mut context)));
     });
     task_watch::install(Arc::new(TaskWatch::default()));
     group.bench_function("a task with a name", |b| {
         let mut task = pin!(named(Work::Produce.on(LogId::default()), pending::<()>()));
-        b.iter(|| black_box(task.as_mut().poll(&mut nobody)));
+        b.iter(|| black_box(task.as_mut().poll(&mut context)));
     });
     group.finish();
 }

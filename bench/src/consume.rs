@@ -5,14 +5,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
+use crate::context::{Run, close, joined, tidy};
 use crate::e2e::ends;
 use crate::fill::fill;
 use crate::mixed;
 use crate::options::{Kind, Load, StartFrom};
 use crate::progress::Goal;
-use crate::read::{self, Finish, Look};
+use crate::read::{self, Finish, Inspection};
 use crate::report::Measured;
-use crate::stage::{Run, close, joined, tidy};
 use crate::target::Target;
 use crate::window::Window;
 
@@ -38,14 +38,14 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
     let ends = ends(target, &topics).await?;
     let assigned = read::assigned(&topics, load);
     let whole = assigned.iter().map(|(place, _)| ends[place.0].0).sum();
-    let meters = (target.meter(load)?, target.probe());
-    let run = Run::start(load, Window::all(), Goal::Records(whole), meters);
+    let (meter, probe) = (target.meter(load)?, target.probe());
+    let run = Run::start(load, Window::all(), Goal::Records(whole), meter, probe);
     let (_tell, finish) = watch::channel(Finish::At(ends.into()));
     // Opening is measured too, because the broker starts sending as soon as a stream is open.
     let mut consumers = JoinSet::new();
-    for who in assigned {
-        let reader = read::open(target, &topics, who, load, StartFrom::Beginning).await?;
-        consumers.spawn(reader.run(Look::Count, run.stage.clone(), finish.clone()));
+    for (place, role) in assigned {
+        let reader = read::open(target, &topics, place, role, load, StartFrom::Beginning).await?;
+        consumers.spawn(reader.run(Inspection::Count, run.context.clone(), finish.clone()));
     }
     let tally = joined(consumers).await;
     let mut measured = run.end(tally, |tally| &tally.delivered).await;

@@ -7,12 +7,12 @@ use millrace_model::Offset;
 use tokio::sync::watch;
 
 use crate::BenchError;
+use crate::context::{Run, close, joined, tidy};
 use crate::measure::Tally;
 use crate::options::{Load, StartFrom};
 use crate::produce::{self, Stamping};
-use crate::read::{self, Finish, Look};
+use crate::read::{self, Finish, Inspection};
 use crate::report::Measured;
-use crate::stage::{Run, close, joined, tidy};
 use crate::target::{BenchTopics, Target};
 use crate::window::Window;
 
@@ -34,11 +34,11 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     // The topics are empty, so the beginning is also the tail.
     let readers = read::open_all(target, &topics, load, StartFrom::Beginning).await?;
     let producers = produce::open(target, &topics, load, Stamping::Each).await?;
-    let meters = (target.meter(load)?, target.probe());
-    let run = Run::start(load, Window::new(load), produce::goal(load), meters);
+    let (meter, probe) = (target.meter(load)?, target.probe());
+    let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (tell, finish) = watch::channel(Finish::Open);
-    let consumers = read::start(readers, Look::at_stamps(load), &run.stage, &finish);
-    let mut tally = joined(produce::start(producers, &run.stage)).await;
+    let consumers = read::start(readers, Inspection::at_stamps(load), &run.context, &finish);
+    let mut tally = joined(produce::start(producers, &run.context)).await;
     let told = match told(target, &topics, &tally).await {
         Ok(ends) => Finish::At(Arc::new(ends)),
         Err(error) => {

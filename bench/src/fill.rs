@@ -3,7 +3,7 @@
 use crate::options::{AcksOption, Load};
 use crate::payload::Pool;
 use crate::shape::Shapes;
-use crate::target::{BenchTopics, Place, Target, Who};
+use crate::target::{BenchTopics, ClientRole, PartitionIndex, Target};
 use crate::{BenchError, progress, transport};
 
 /// Batches in flight while the topic is filled.
@@ -40,7 +40,7 @@ struct Filler<'a> {
     target: &'a Target,
     topics: &'a BenchTopics,
     load: &'a Load,
-    place: Place,
+    place: PartitionIndex,
 }
 
 impl Filler<'_> {
@@ -56,9 +56,11 @@ impl Filler<'_> {
         let mut maker = target.batch_maker(topics, place, load, pool, seed);
         let made: Result<Vec<_>, _> = shapes.cycle().iter().map(|of| maker.plain(of)).collect();
         let batches = made?;
-        let who = (place, Who::Producer(place.0));
-        let (mut sender, mut acks) = target.producer(topics, who, load, AcksOption::All).await?;
-        let (mut left, mut number, mut unanswered) = (Left::of(load, place), 0, 0);
+        let role = ClientRole::Producer(place.0);
+        let (mut sender, mut acks) = target
+            .producer(topics, place, role, load, AcksOption::All)
+            .await?;
+        let (mut left, mut number, mut unanswered) = (Remaining::of(load, place), 0, 0);
         while !left.is_nothing() {
             if unanswered == FILL_IN_FLIGHT {
                 stored(&mut acks).await?;
@@ -88,13 +90,13 @@ async fn stored(acks: &mut transport::Acknowledgements) -> Result<bool, BenchErr
 }
 
 /// The amount that remains to be written to one partition.
-enum Left {
+enum Remaining {
     Bytes(u64),
     Records(u64),
 }
 
-impl Left {
-    fn of(load: &Load, place: Place) -> Self {
+impl Remaining {
+    fn of(load: &Load, place: PartitionIndex) -> Self {
         let places = load.places() as u64;
         match load.count {
             Some(count) => {

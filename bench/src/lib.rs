@@ -16,6 +16,7 @@
 pub mod bottleneck;
 pub mod compare;
 pub mod consume;
+mod context;
 pub mod e2e;
 mod embedded;
 mod fill;
@@ -39,7 +40,6 @@ pub mod report;
 pub mod search;
 pub mod shape;
 pub mod sink;
-mod stage;
 pub mod stages;
 mod target;
 pub mod transactions;

@@ -7,13 +7,13 @@
 use tokio::sync::watch;
 
 use crate::BenchError;
+use crate::context::{Run, close, joined, tidy};
 use crate::fill::fill;
 use crate::measure::{Tally, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::produce::{self, Stamping};
-use crate::read::{self, Finish, Look};
+use crate::read::{self, Finish, Inspection};
 use crate::report::Measured;
-use crate::stage::{Run, close, joined, tidy};
 use crate::target::Target;
 use crate::window::Window;
 
@@ -44,11 +44,11 @@ pub(crate) async fn both(
     }
     let readers = read::open_all(target, &topics, load, from).await?;
     let producers = produce::open(target, &topics, load, Stamping::Once).await?;
-    let meters = (target.meter(load)?, target.probe());
-    let run = Run::start(load, Window::new(load), produce::goal(load), meters);
+    let (meter, probe) = (target.meter(load)?, target.probe());
+    let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (tell, finish) = watch::channel(Finish::Open);
-    let consumers = read::start(readers, Look::Count, &run.stage, &finish);
-    let mut tally = joined(produce::start(producers, &run.stage)).await;
+    let consumers = read::start(readers, Inspection::Count, &run.context, &finish);
+    let mut tally = joined(produce::start(producers, &run.context)).await;
     // Failed consumers have already exited; their tallies hold the error.
     let _ = tell.send(Finish::Now);
     tally.merge(&joined(consumers).await);

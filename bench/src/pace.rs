@@ -182,7 +182,7 @@ pub(crate) fn run(clock: Clock, mut schedules: Vec<(Supply, flume::Sender<Parcel
             .take()
             .is_none_or(|parcel| parcels_of.send(parcel).is_err());
         if gone {
-            continue; // the producer has given up
+            continue; // The producer has stopped.
         }
         parcels[producer] = supply.next();
         let next = parcels[producer].map(|parcel| Reverse((parcel.ready, producer)));

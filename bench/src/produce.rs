@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
+use crate::context::{Run, RunContext, close, joined, tidy};
 use crate::flow::Flow;
 use crate::interrupt;
 use crate::measure::Tally;
@@ -18,8 +19,7 @@ use crate::payload::{BatchMaker, Pool};
 use crate::progress::{Goal, Live};
 use crate::report::Measured;
 use crate::shape::Shapes;
-use crate::stage::{Run, Stage, close, joined, tidy};
-use crate::target::{BenchTopics, Target, Who};
+use crate::target::{BenchTopics, ClientRole, Target};
 use crate::transport::{Acknowledgements, BatchSender};
 use crate::window::{Clock, Window};
 
@@ -36,9 +36,9 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
 pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
     let producers = open(target, &topics, load, Stamping::Once).await?;
-    let meters = (target.meter(load)?, target.probe());
-    let run = Run::start(load, Window::new(load), goal(load), meters);
-    let tally = joined(start(producers, &run.stage)).await;
+    let (meter, probe) = (target.meter(load)?, target.probe());
+    let run = Run::start(load, Window::new(load), goal(load), meter, probe);
+    let tally = joined(start(producers, &run.context)).await;
     let mut measured = run.end(tally, |tally| &tally.acked).await;
     tidy(target, &topics, &mut measured).await;
     Ok(measured)
@@ -91,8 +91,10 @@ pub(crate) async fn open(
         let shapes = Arc::new(Shapes::new(load, seed));
         let mut lanes = Vec::new();
         for place in topics.places_of(index, load.producers.get()) {
-            let who = (place, Who::Producer(index));
-            let (sender, acks) = target.producer(topics, who, load, load.acks).await?;
+            let role = ClientRole::Producer(index);
+            let (sender, acks) = target
+                .producer(topics, place, role, load, load.acks)
+                .await?;
             let maker = target.batch_maker(topics, place, load, &pool, seed);
             lanes.push(Lane {
                 sender,
@@ -110,25 +112,25 @@ pub(crate) async fn open(
 }
 
 /// Starts all producers and, in an open loop, the scheduling thread.
-pub(crate) fn start(producers: Vec<Producer>, stage: &Stage) -> JoinSet<Tally> {
+pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<Tally> {
     let (mut running, mut schedules) = (JoinSet::new(), Vec::new());
     for producer in producers {
         let shapes = Arc::clone(&producer.shapes);
-        let supply = Supply::new(&stage.load, stage.window, shapes, producer.index);
+        let supply = Supply::new(&context.load, context.window, shapes, producer.index);
         let coming = match supply.is_open_loop() {
             true => {
                 // Holds batches that are due but unsent. The rate and the run's length bound it.
                 let (due, parcels) = flume::unbounded();
                 let schedule = supply.clone();
                 schedules.push((supply, due));
-                Coming::Due { parcels, schedule }
+                BatchSource::Due { parcels, schedule }
             }
-            false => Coming::OnDemand(supply),
+            false => BatchSource::OnDemand(supply),
         };
-        running.spawn(producer.run(coming, stage.clone()));
+        running.spawn(producer.run(coming, context.clone()));
     }
     if !schedules.is_empty() {
-        let clock = stage.clock;
+        let clock = context.clock;
         std::thread::spawn(move || pace::run(clock, schedules));
     }
     running
@@ -164,7 +166,7 @@ impl Batches {
 }
 
 /// The source of a producer's next batch.
-enum Coming {
+enum BatchSource {
     /// The scheduling thread.
     Due {
         /// Batches that are due.
@@ -211,14 +213,14 @@ fn protocol(why: &str) -> BenchError {
 }
 
 impl Producer {
-    async fn run(self, coming: Coming, stage: Stage) -> Tally {
-        let Stage {
+    async fn run(self, coming: BatchSource, context: RunContext) -> Tally {
+        let RunContext {
             clock,
             window,
             ref live,
             ref load,
             ..
-        } = stage;
+        } = context;
         let shared = Arc::new(Shared {
             flow: Mutex::new(Flow::new(window, load.in_flight.get(), self.lanes.len())),
             room: Notify::new(),
@@ -227,8 +229,8 @@ impl Producer {
         });
         let answered = load.acks != AcksOption::None;
         let late = match &coming {
-            Coming::Due { parcels, schedule } => Some((parcels.clone(), schedule.clone())),
-            Coming::OnDemand(_) => None,
+            BatchSource::Due { parcels, schedule } => Some((parcels.clone(), schedule.clone())),
+            BatchSource::OnDemand(_) => None,
         };
         let mut tasks = JoinSet::new();
         let mut outgoing = Vec::with_capacity(self.lanes.len());
@@ -253,7 +255,7 @@ impl Producer {
             answered,
         };
         tasks.spawn(sending.run(Arc::clone(&shared)));
-        let ended = until_done(&mut tasks, &stage).await;
+        let ended = until_done(&mut tasks, &context).await;
         tasks.shutdown().await;
         let mut flow = std::mem::replace(&mut *shared.flow(), Flow::new(window, 1, 1));
         let late = late.map(|(parcels, schedule)| {
@@ -288,11 +290,11 @@ enum End {
     Broken(BenchError),
 }
 
-async fn until_done(tasks: &mut JoinSet<Result<(), BenchError>>, stage: &Stage) -> End {
+async fn until_done(tasks: &mut JoinSet<Result<(), BenchError>>, context: &RunContext) -> End {
     loop {
         let ended = tokio::select! {
             ended = tasks.join_next() => ended,
-            () = stage.end() => return End::GivenUp,
+            () = context.end() => return End::GivenUp,
         };
         match ended {
             None => return End::Done,
@@ -305,7 +307,7 @@ async fn until_done(tasks: &mut JoinSet<Result<(), BenchError>>, stage: &Stage) 
 
 /// The sending half of a producer.
 struct Sending {
-    coming: Coming,
+    coming: BatchSource,
     lanes: Vec<(BatchSender, Batches)>,
     shapes: Arc<Shapes>,
     answered: bool,
@@ -341,7 +343,7 @@ impl Sending {
     }
 }
 
-impl Coming {
+impl BatchSource {
     async fn next(&mut self, shared: &Shared) -> Option<Parcel> {
         match self {
             Self::Due { parcels, .. } => parcels.recv_async().await.ok(),

@@ -9,11 +9,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
+use crate::context::RunContext;
 use crate::measure::Tally;
 use crate::options::{Load, StartFrom};
 use crate::payload::stamp_of;
-use crate::stage::Stage;
-use crate::target::{BenchTopics, Place, Target, Who};
+use crate::target::{BenchTopics, ClientRole, PartitionIndex, Target};
 use crate::transport::{BatchReceiver, Received};
 
 /// Where consumers stop.
@@ -29,7 +29,7 @@ pub(crate) enum Finish {
 
 /// How much of a batch a consumer inspects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum Inspection {
     /// Only counts records and bytes. The records are decoded only if their sizes vary.
     Count,
     /// Reads the first record's time stamp, which applies to the whole batch.
@@ -38,7 +38,7 @@ pub(crate) enum Look {
     Stamps,
 }
 
-impl Look {
+impl Inspection {
     /// Returns the variant that reads the time stamps of this load.
     pub(crate) fn at_stamps(load: &Load) -> Self {
         match load.linger {
@@ -50,17 +50,17 @@ impl Look {
 
 /// A consumer's stream of one partition.
 pub(crate) struct Reader {
-    place: Place,
+    place: PartitionIndex,
     batches: BatchReceiver,
     from: StartFrom,
 }
 
 /// Assigns partitions to consumers: one each, or round-robin if there are fewer consumers.
-pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(Place, Who)> {
+pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(PartitionIndex, ClientRole)> {
     let consumers = load.consumers();
     let of = |index| {
         let places = topics.places_of(index, consumers).into_iter();
-        places.map(move |place| (place, Who::Consumer(index)))
+        places.map(move |place| (place, ClientRole::Consumer(index)))
     };
     (0..consumers).flat_map(of).collect()
 }
@@ -72,13 +72,14 @@ pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(Place, Who)> {
 pub(crate) async fn open(
     target: &Target,
     topics: &BenchTopics,
-    who: (Place, Who),
+    place: PartitionIndex,
+    role: ClientRole,
     load: &Load,
     from: StartFrom,
 ) -> Result<Reader, BenchError> {
     Ok(Reader {
-        place: who.0,
-        batches: target.consumer(topics, who, load, from).await?,
+        place,
+        batches: target.consumer(topics, place, role, load, from).await?,
         from,
     })
 }
@@ -94,8 +95,8 @@ pub(crate) async fn open_all(
     from: StartFrom,
 ) -> Result<Vec<Reader>, BenchError> {
     let mut readers = Vec::new();
-    for who in assigned(topics, load) {
-        readers.push(open(target, topics, who, load, from).await?);
+    for (place, role) in assigned(topics, load) {
+        readers.push(open(target, topics, place, role, load, from).await?);
     }
     Ok(readers)
 }
@@ -103,13 +104,13 @@ pub(crate) async fn open_all(
 /// Spawns a task for each reader.
 pub(crate) fn start(
     readers: Vec<Reader>,
-    look: Look,
-    stage: &Stage,
+    look: Inspection,
+    context: &RunContext,
     finish: &watch::Receiver<Finish>,
 ) -> JoinSet<Tally> {
     let mut running = JoinSet::new();
     for reader in readers {
-        running.spawn(reader.run(look, stage.clone(), finish.clone()));
+        running.spawn(reader.run(look, context.clone(), finish.clone()));
     }
     running
 }
@@ -117,18 +118,18 @@ pub(crate) fn start(
 impl Reader {
     pub(crate) async fn run(
         mut self,
-        look: Look,
-        stage: Stage,
+        look: Inspection,
+        context: RunContext,
         mut finish: watch::Receiver<Finish>,
     ) -> Tally {
         let mut tally = Tally::default();
         let mut counter = Counter {
             look,
-            stage: &stage,
+            context: &context,
             scratch: Decompressor::new(),
         };
         // A reader at the tail learns its position only from the first batch.
-        let ended = stage.end();
+        let ended = context.end();
         tokio::pin!(ended);
         let mut position = (self.from == StartFrom::Beginning).then_some(Offset::ZERO);
         loop {
@@ -144,7 +145,7 @@ impl Reader {
                 batch = self.batches.next() => batch,
                 told = finish.changed() => match told {
                     Ok(()) => continue,
-                    Err(_) => return tally, // the run was given up
+                    Err(_) => return tally, // The run was aborted.
                 },
                 () = &mut ended, if end.is_some() => {
                     missing(&mut tally, position, end);
@@ -164,7 +165,8 @@ impl Reader {
                     return tally;
                 }
                 Err(error) => {
-                    let since = stage.clock.now().as_secs_f64() - stage.window.from.as_secs_f64();
+                    let since =
+                        context.clock.now().as_secs_f64() - context.window.from.as_secs_f64();
                     tally.lost.broken_at = Some(since);
                     tally.error(error);
                     missing(&mut tally, position, end);
@@ -184,29 +186,33 @@ fn missing(tally: &mut Tally, position: Option<Offset>, end: Option<Offset>) {
 }
 
 struct Counter<'a> {
-    look: Look,
-    stage: &'a Stage,
+    look: Inspection,
+    context: &'a RunContext,
     scratch: Decompressor,
 }
 
 impl Counter<'_> {
     fn count(&mut self, batch: Received, tally: &mut Tally) -> Result<(), String> {
-        let now = self.stage.clock.now();
+        let now = self.context.clock.now();
         let records = batch.records();
-        let size = self.stage.load.record_size;
+        let size = self.context.load.record_size;
         let track = &mut tally.delivered;
         let mut counted = 0;
         let mut count = |due: Duration, records, bytes, latency| {
-            if self.stage.window.counts(due) {
-                let since = due - self.stage.window.from;
+            if self.context.window.counts(due) {
+                let since = due - self.context.window.from;
                 track.count(since, records, bytes, latency);
-                track.until = track.until.max(now.saturating_sub(self.stage.window.from));
+                track.until = track
+                    .until
+                    .max(now.saturating_sub(self.context.window.from));
                 counted += records;
             }
         };
         match self.look {
-            Look::Count if size.is_fixed() => count(now, records, records * size.mean(), None),
-            Look::Count => {
+            Inspection::Count if size.is_fixed() => {
+                count(now, records, records * size.mean(), None)
+            }
+            Inspection::Count => {
                 let mut bytes = 0;
                 batch.values(&mut self.scratch, |value| {
                     bytes += value.len() as u64;
@@ -214,7 +220,7 @@ impl Counter<'_> {
                 })?;
                 count(now, records, bytes, None);
             }
-            Look::Stamp => {
+            Inspection::Stamp => {
                 let (mut due, mut bytes) = (None, 0);
                 batch.values(&mut self.scratch, |value| {
                     due = due.or(stamp_of(value));
@@ -230,14 +236,14 @@ impl Counter<'_> {
                 let due = due.ok_or("a record without a stamp")?;
                 count(due, records, bytes, Some(now.saturating_sub(due)));
             }
-            Look::Stamps => batch.values(&mut self.scratch, |value| {
+            Inspection::Stamps => batch.values(&mut self.scratch, |value| {
                 if let Some(due) = stamp_of(value) {
                     count(due, 1, value.len() as u64, Some(now.saturating_sub(due)));
                 }
                 ControlFlow::Continue(())
             })?,
         }
-        self.stage.live.delivered(counted);
+        self.context.live.delivered(counted);
         Ok(())
     }
 }

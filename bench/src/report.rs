@@ -12,7 +12,7 @@ use crate::measure::{Latencies, Lost, Series, Step, Tally, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::search::Ramp;
 use crate::stages::Breakdown;
-use crate::usage::{Place, Usage, file_system, is_in_memory};
+use crate::usage::{Environment, Usage, file_system, is_in_memory};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
@@ -90,7 +90,7 @@ pub struct Report {
     /// The load options, by name.
     pub load: BTreeMap<String, String>,
     /// The machine and the build.
-    pub place: Place,
+    pub place: Environment,
     /// The file system of an embedded broker's data.
     #[serde(default)]
     pub file_system: Option<String>,
@@ -238,7 +238,7 @@ impl Report {
             broker_cpu_seconds_per_gb: usage.broker.filter(|_| counted.bytes > 0).map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
             load: described,
-            place: Place::here(),
+            place: Environment::here(),
             file_system: load.own_directory().and_then(|of| file_system(&of)),
             made_at: SystemTime::now()
                 .duration_since(UNIX_EPOCH)

@@ -27,13 +27,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A broker and its clients.
 pub(crate) struct Target {
-    broker: Reached,
+    broker: BrokerClients,
     embedded: Option<Embedded>,
     scratch: tempfile::TempDir,
 }
 
 /// The clients of a broker, by protocol.
-enum Reached {
+enum BrokerClients {
     /// Independent native-protocol clients; at least one.
     Quic(Vec<Client>),
     /// A Kafka-protocol cluster.
@@ -49,21 +49,24 @@ pub(crate) struct BenchTopics {
 
 /// The index of a partition across all topics of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place(pub(crate) usize);
+pub(crate) struct PartitionIndex(pub(crate) usize);
 
 impl BenchTopics {
     /// Returns all partitions.
-    pub(crate) fn places(&self) -> impl Iterator<Item = Place> + use<> {
-        (0..self.topics.len() * self.partitions as usize).map(Place)
+    pub(crate) fn places(&self) -> impl Iterator<Item = PartitionIndex> + use<> {
+        (0..self.topics.len() * self.partitions as usize).map(PartitionIndex)
     }
 
     /// Returns the partitions of client `index` out of `clients`: one each, or round-robin if there
     /// are fewer clients.
-    pub(crate) fn places_of(&self, index: usize, clients: usize) -> Vec<Place> {
+    pub(crate) fn places_of(&self, index: usize, clients: usize) -> Vec<PartitionIndex> {
         let places = self.places().count();
         match clients >= places {
-            true => vec![Place(index % places)],
-            false => (index..places).step_by(clients).map(Place).collect(),
+            true => vec![PartitionIndex(index % places)],
+            false => (index..places)
+                .step_by(clients)
+                .map(PartitionIndex)
+                .collect(),
         }
     }
 
@@ -72,17 +75,17 @@ impl BenchTopics {
         &self.topics[0].0
     }
 
-    fn partition(&self, place: Place) -> PartitionId {
+    fn partition(&self, place: PartitionIndex) -> PartitionId {
         // Topics are interleaved, so that a few clients reach many topics.
         let partition = place.0 / self.topics.len();
         PartitionId(u32::try_from(partition).expect("below the partitions of a topic"))
     }
 
-    fn name(&self, place: Place) -> &str {
+    fn name(&self, place: PartitionIndex) -> &str {
         &self.topics[place.0 % self.topics.len()].0
     }
 
-    fn log(&self, place: Place) -> LogId {
+    fn log(&self, place: PartitionIndex) -> LogId {
         LogId {
             topic: self.topics[place.0 % self.topics.len()].1,
             partition: self.partition(place),
@@ -92,14 +95,14 @@ impl BenchTopics {
 
 /// Identifies a client of the run, to select its connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Who {
+pub(crate) enum ClientRole {
     /// The producer with this index.
     Producer(usize),
     /// The consumer with this index.
     Consumer(usize),
 }
 
-impl Who {
+impl ClientRole {
     /// Returns the index among all clients.
     fn number(self, load: &Load) -> usize {
         match self {
@@ -119,15 +122,15 @@ impl Target {
         millrace_engine::checks::raise_limits();
         let scratch = scratch(load)?;
         let (broker, embedded) = match (&load.kafka, load.running_broker()) {
-            (Some(address), _) => (Reached::Kafka(Cluster::reach(address).await?), None),
+            (Some(address), _) => (BrokerClients::Kafka(Cluster::reach(address).await?), None),
             (None, Some(address)) => {
                 let first_use = || Trust::FirstUse(scratch.path().join("known_brokers"));
                 let trust = load.ca.clone().map_or_else(first_use, Trust::File);
-                (Reached::quic(load, address, &trust).await?, None)
+                (BrokerClients::quic(load, address, &trust).await?, None)
             }
             (None, None) => {
                 let broker = Embedded::start(load, scratch.path())?;
-                let reached = Reached::quic(load, broker.address(), &broker.trust()).await?;
+                let reached = BrokerClients::quic(load, broker.address(), &broker.trust()).await?;
                 (reached, Some(broker))
             }
         };
@@ -147,12 +150,12 @@ impl Target {
             let why = "only an embedded broker can be started anew";
             return Err(BenchError::Options(why.to_owned()));
         };
-        if let Reached::Quic(clients) = &mut self.broker {
+        if let BrokerClients::Quic(clients) = &mut self.broker {
             farewell(std::mem::take(clients)).await;
         }
         embedded.stop()?;
         let embedded = Embedded::start(load, self.scratch.path())?;
-        self.broker = Reached::quic(load, embedded.address(), &embedded.trust()).await?;
+        self.broker = BrokerClients::quic(load, embedded.address(), &embedded.trust()).await?;
         self.embedded = Some(embedded);
         Ok(())
     }
@@ -168,7 +171,7 @@ impl Target {
         for _ in 0..load.topics.get() {
             let name = format!("bench-{:016x}", fastrand::u64(..));
             let id = match &self.broker {
-                Reached::Quic(clients) => {
+                BrokerClients::Quic(clients) => {
                     let replicas = replicas.map(NonZeroU8::get);
                     let client = &clients[0];
                     let made = client.create_replicated_topic(
@@ -179,9 +182,10 @@ impl Target {
                     );
                     made.await?
                 }
-                Reached::Kafka(cluster) => {
-                    let shape = (partitions, replicas);
-                    cluster.create_topic(&name, shape, &settings).await?
+                BrokerClients::Kafka(cluster) => {
+                    cluster
+                        .create_topic(&name, partitions, replicas, &settings)
+                        .await?
                 }
             };
             topics.push((name, id));
@@ -206,8 +210,8 @@ impl Target {
     /// protocol.
     pub(crate) fn probe(&self) -> Probe {
         Probe::new(match &self.broker {
-            Reached::Quic(clients) => clients.first().cloned(),
-            Reached::Kafka(_) => None,
+            BrokerClients::Quic(clients) => clients.first().cloned(),
+            BrokerClients::Kafka(_) => None,
         })
     }
 
@@ -217,8 +221,8 @@ impl Target {
     /// If the target uses the Kafka protocol.
     pub(crate) fn client(&self) -> &Client {
         match &self.broker {
-            Reached::Quic(clients) => &clients[0],
-            Reached::Kafka(_) => unreachable!("the options were checked"),
+            BrokerClients::Quic(clients) => &clients[0],
+            BrokerClients::Kafka(_) => unreachable!("the options were checked"),
         }
     }
 
@@ -226,14 +230,14 @@ impl Target {
     pub(crate) fn batch_maker(
         &self,
         topics: &BenchTopics,
-        place: Place,
+        place: PartitionIndex,
         load: &Load,
         pool: &Pool,
         seed: u64,
     ) -> BatchMaker {
         let form = match self.broker {
-            Reached::Quic(_) => Form::Frame(topics.log(place)),
-            Reached::Kafka(_) => Form::Bare,
+            BrokerClients::Quic(_) => Form::Frame(topics.log(place)),
+            BrokerClients::Kafka(_) => Form::Bare,
         };
         BatchMaker::new(form, load, pool.clone(), seed)
     }
@@ -245,18 +249,19 @@ impl Target {
     pub(crate) async fn producer(
         &self,
         topics: &BenchTopics,
-        (place, who): (Place, Who),
+        place: PartitionIndex,
+        role: ClientRole,
         load: &Load,
         acks: AcksOption,
     ) -> Result<(BatchSender, Acknowledgements), BenchError> {
         Ok(match &self.broker {
-            Reached::Quic(clients) => {
-                let client = &clients[who.number(load) % clients.len()];
+            BrokerClients::Quic(clients) => {
+                let client = &clients[role.number(load) % clients.len()];
                 let log = topics.log(place);
                 let (sender, acks) = follow::produce(client, log, acks.into()).await?;
                 (BatchSender::Quic(sender), Acknowledgements::Quic(acks))
             }
-            Reached::Kafka(cluster) => {
+            BrokerClients::Kafka(cluster) => {
                 let partition = topics.partition(place);
                 let (sender, acks) = cluster
                     .producer(topics.name(place), partition, acks)
@@ -273,13 +278,14 @@ impl Target {
     pub(crate) async fn consumer(
         &self,
         topics: &BenchTopics,
-        (place, who): (Place, Who),
+        place: PartitionIndex,
+        role: ClientRole,
         load: &Load,
         from: StartFrom,
     ) -> Result<BatchReceiver, BenchError> {
         Ok(match &self.broker {
-            Reached::Quic(clients) => {
-                let client = &clients[who.number(load) % clients.len()];
+            BrokerClients::Quic(clients) => {
+                let client = &clients[role.number(load) % clients.len()];
                 let log = topics.log(place);
                 let from = match from {
                     StartFrom::Beginning => OffsetSpec::Earliest,
@@ -287,7 +293,7 @@ impl Target {
                 };
                 BatchReceiver::Quic(FollowingFrames::open(client, log, from).await?)
             }
-            Reached::Kafka(cluster) => {
+            BrokerClients::Kafka(cluster) => {
                 let (name, partition) = (topics.name(place), topics.partition(place));
                 let position = match from {
                     StartFrom::Beginning => Offset::ZERO,
@@ -306,14 +312,14 @@ impl Target {
     pub(crate) async fn end(
         &self,
         topics: &BenchTopics,
-        place: Place,
+        place: PartitionIndex,
     ) -> Result<Offset, BenchError> {
         Ok(match &self.broker {
-            Reached::Quic(clients) => {
+            BrokerClients::Quic(clients) => {
                 let end = clients[0].list_offset(topics.log(place), OffsetSpec::Latest);
                 end.await?.offset
             }
-            Reached::Kafka(cluster) => {
+            BrokerClients::Kafka(cluster) => {
                 let partition = topics.partition(place);
                 cluster.end(topics.name(place), partition).await?
             }
@@ -328,8 +334,8 @@ impl Target {
         let deleted = async {
             for (name, _) in &topics.topics {
                 match &self.broker {
-                    Reached::Quic(clients) => clients[0].delete_topic(name).await?,
-                    Reached::Kafka(cluster) => cluster.delete_topic(name).await?,
+                    BrokerClients::Quic(clients) => clients[0].delete_topic(name).await?,
+                    BrokerClients::Kafka(cluster) => cluster.delete_topic(name).await?,
                 }
             }
             Ok(())
@@ -344,7 +350,7 @@ impl Target {
     /// # Errors
     /// The embedded broker does not stop cleanly.
     pub(crate) async fn close(self) -> Result<(), BenchError> {
-        if let Reached::Quic(clients) = self.broker {
+        if let BrokerClients::Quic(clients) = self.broker {
             farewell(clients).await;
         }
         match self.embedded {
@@ -378,7 +384,7 @@ fn scratch(load: &Load) -> Result<tempfile::TempDir, BenchError> {
     }
 }
 
-impl Reached {
+impl BrokerClients {
     async fn quic(load: &Load, address: SocketAddr, trust: &Trust) -> Result<Self, BenchError> {
         let all = load.producers.get() + load.consumers();
         let wanted = match load.connections {

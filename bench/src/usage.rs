@@ -116,7 +116,7 @@ impl Meter {
         let reading = tokio::spawn(async move {
             tokio::time::sleep_until(from.into()).await;
             let before = self.read()?;
-            let (mut last, mut marks) = (before, Marks::new(before));
+            let (mut last, mut marks) = (before, IntervalReadings::new(before));
             loop {
                 let over = tokio::select! {
                     _ = &mut ended => true,
@@ -176,12 +176,12 @@ impl Reading {
 /// The readings at the interval boundaries of a series. For a long run the width doubles as needed
 /// to stay within [`MAX_STRETCHES`].
 #[derive(Debug)]
-struct Marks {
+struct IntervalReadings {
     width: Duration,
     readings: Vec<Reading>,
 }
 
-impl Marks {
+impl IntervalReadings {
     fn new(first: Reading) -> Self {
         Self {
             width: FIRST_STRETCH,
@@ -366,7 +366,7 @@ fn unreadable(file: &str) -> io::Error {
 
 /// The machine and the build of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct Environment {
     /// CPUs that this process may use.
     pub cores: usize,
     /// The CPU's name.
@@ -379,7 +379,7 @@ pub struct Place {
     pub commit: Option<String>,
 }
 
-impl Place {
+impl Environment {
     /// Describes this machine and build.
     #[must_use]
     pub fn here() -> Self {
@@ -399,7 +399,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             cores, cpu, kernel, ..
@@ -488,7 +488,7 @@ mod tests {
     fn a_series_has_a_stretch_each_second_and_no_short_one() {
         let start = Instant::now();
         let at = |millis: u64| start + Duration::from_millis(millis);
-        let mut marks = Marks::new(reading(start, 0, 0, 0));
+        let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
         for quarter in 1..=8 {
             let stolen = Duration::from_secs(u64::from(quarter > 4));
             let mut read = reading(at(quarter * 250), quarter, 0, quarter);
@@ -510,7 +510,7 @@ mod tests {
     #[test]
     fn a_long_series_has_longer_stretches() {
         let start = Instant::now();
-        let mut marks = Marks::new(reading(start, 0, 0, 0));
+        let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
         let read = |second| reading(start + Duration::from_secs(second), second, 0, second);
         (1..=3_000).for_each(|second| marks.see(read(second)));
         let series = marks.stretches(read(3_001));

@@ -67,7 +67,8 @@ impl Binding {
     /// Compares the report with the measured limits. Returns `None` if nothing was measured.
     #[must_use]
     pub fn judge(&self, report: &Report, before: Vec<Item>, after: Vec<Item>) -> Option<Reached> {
-        let items: Vec<Item> = before.iter().zip(&after).map(mean).collect();
+        let pairs = before.iter().zip(&after);
+        let items: Vec<Item> = pairs.map(|(before, after)| mean(before, after)).collect();
         let found = |probe: &Probe| items.iter().find(|of| of.name == probe.name());
         let parts: Vec<&Item> = self.probes.iter().filter_map(found).collect();
         let (binding, limit, reached) = match self.measure {
@@ -113,7 +114,7 @@ fn mean_write(load: &Load, batch: u64) -> AppendSize {
     AppendSize::holding(mean).map_or(LARGEST, |size| size.min(LARGEST))
 }
 
-fn mean((before, after): (&Item, &Item)) -> Item {
+fn mean(before: &Item, after: &Item) -> Item {
     let mid = |of: fn(&Quantiles) -> f64| {
         let both = before.latency.as_ref().zip(after.latency.as_ref());
         both.map_or(0.0, |(one, other)| f64::midpoint(of(one), of(other)))

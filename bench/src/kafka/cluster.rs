@@ -46,7 +46,8 @@ impl Cluster {
     pub(crate) async fn create_topic(
         &self,
         name: &str,
-        (partitions, replicas): (u32, Option<NonZeroU8>),
+        partitions: u32,
+        replicas: Option<NonZeroU8>,
         configs: &[(&str, &str)],
     ) -> Result<TopicId, KafkaError> {
         let mut connection = Connection::open(&self.bootstrap).await?;
@@ -150,7 +151,7 @@ impl Cluster {
         max_bytes: u64,
     ) -> Result<FetchStream, KafkaError> {
         let connection = self.connect_to_leader(topic, partition).await?;
-        FetchStream::new(connection, (topic, index(partition)), position, max_bytes)
+        FetchStream::new(connection, topic, index(partition), position, max_bytes)
     }
 
     async fn connect_to_leader(

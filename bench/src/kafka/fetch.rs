@@ -54,7 +54,8 @@ pub(crate) struct FetchStream {
 impl FetchStream {
     pub(super) fn new(
         connection: Connection,
-        (topic, partition): (&str, i32),
+        topic: &str,
+        partition: i32,
         position: Offset,
         max_bytes: u64,
     ) -> Result<Self, KafkaError> {

@@ -38,12 +38,12 @@ const SEQUENTIAL_DEPTH: usize = 4;
 
 /// A file with zeroed or reserved blocks.
 #[derive(Debug)]
-pub(super) struct Field {
+pub(super) struct TestFile {
     path: TempPath,
     ground: Ground,
 }
 
-impl Field {
+impl TestFile {
     /// Creates the file in `directory`. It is removed on drop.
     pub(super) fn prepare(directory: &Path, ground: Ground) -> Result<Self, BenchError> {
         let refused = |what: &str, error: io::Error| {
@@ -77,7 +77,7 @@ impl Field {
                 };
                 let len = if again { ZEROED_LEN } else { RESERVED_LEN };
                 self.run(&Pattern {
-                    way: Way::Append,
+                    way: IoKind::Append,
                     piece: size.bytes(),
                     depth: 1,
                     from,
@@ -88,14 +88,14 @@ impl Field {
                 })
             }
             Probe::RestedAppend => self.run(&Pattern {
-                way: Way::Append,
+                way: IoKind::Append,
                 piece: super::AppendSize::Kib4.bytes(),
                 depth: 1,
                 rest: REST,
-                ..sequential(Way::Append, time)
+                ..sequential(IoKind::Append, time)
             }),
-            Probe::Write => self.run(&sequential(Way::Write, time)),
-            Probe::Read => self.run(&sequential(Way::Read, time)),
+            Probe::Write => self.run(&sequential(IoKind::Write, time)),
+            Probe::Read => self.run(&sequential(IoKind::Read, time)),
             other => panic!("{} is not of the device", other.name()),
         };
         let (latencies, bytes, took) = done.map_err(|error| {
@@ -118,7 +118,7 @@ impl Field {
 
     /// Fills the file with zeros and syncs it.
     fn fill(&self) -> io::Result<()> {
-        let file = self.open(Way::Write)?;
+        let file = self.open(IoKind::Write)?;
         let zeros = AlignedBytes::zeroed(SEQUENTIAL);
         let mut at = 0;
         while at < ZEROED_LEN {
@@ -129,7 +129,7 @@ impl Field {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let file = self.open(Way::Write)?;
+        let file = self.open(IoKind::Write)?;
         let len = i64::try_from(len).map_err(io::Error::other)?;
         // SAFETY: a system call with an open descriptor and plain numbers.
         match unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, len) } {
@@ -138,10 +138,10 @@ impl Field {
         }
     }
 
-    fn open(&self, way: Way) -> io::Result<File> {
+    fn open(&self, way: IoKind) -> io::Result<File> {
         let durable = match way {
-            Way::Append => libc::O_DSYNC,
-            Way::Write | Way::Read => 0,
+            IoKind::Append => libc::O_DSYNC,
+            IoKind::Write | IoKind::Read => 0,
         };
         OpenOptions::new()
             .read(true)
@@ -191,7 +191,7 @@ pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
     }
 }
 
-fn sequential(way: Way, time: Duration) -> Pattern {
+fn sequential(way: IoKind, time: Duration) -> Pattern {
     Pattern {
         way,
         piece: SEQUENTIAL,
@@ -205,7 +205,7 @@ fn sequential(way: Way, time: Duration) -> Pattern {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum IoKind {
     Append,
     Write,
     Read,
@@ -214,7 +214,7 @@ enum Way {
 /// An I/O pattern.
 #[derive(Debug)]
 struct Pattern {
-    way: Way,
+    way: IoKind,
     piece: usize,
     depth: usize,
     from: u64,
@@ -265,10 +265,10 @@ impl<'a> Flight<'a> {
         let (bytes, started) = &mut self.slots[slot];
         let (fd, piece) = (types::Fd(file.as_raw_fd()), piece as u32);
         let entry = match self.pattern.way {
-            Way::Append | Way::Write => opcode::Write::new(fd, bytes.as_ptr(), piece)
+            IoKind::Append | IoKind::Write => opcode::Write::new(fd, bytes.as_ptr(), piece)
                 .offset(at)
                 .build(),
-            Way::Read => opcode::Read::new(fd, bytes.as_mut_ptr(), piece)
+            IoKind::Read => opcode::Read::new(fd, bytes.as_mut_ptr(), piece)
                 .offset(at)
                 .build(),
         };

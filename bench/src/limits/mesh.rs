@@ -21,7 +21,7 @@ const INBOX_SLOTS: usize = 1024;
 const AWAKE: Duration = Duration::from_millis(1);
 
 /// A request, which consists of its reply channel.
-type Question = flume::Sender<()>;
+type ReplySender = flume::Sender<()>;
 
 /// Runs one mesh probe.
 pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> {
@@ -82,7 +82,7 @@ fn round_trips(
     spin: Duration,
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<Latencies, BenchError> {
-    let (inbox, asked) = flume::bounded::<Question>(INBOX_SLOTS);
+    let (inbox, asked) = flume::bounded::<ReplySender>(INBOX_SLOTS);
     let refused = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
     let answering = executor("answers").spawn(move || async move {
         let queue = foreground();
@@ -130,7 +130,7 @@ pub(super) async fn in_queue<T: 'static>(
         .await
 }
 
-async fn answer(asked: flume::Receiver<Question>, spinner: Spinner) {
+async fn answer(asked: flume::Receiver<ReplySender>, spinner: Spinner) {
     while let Ok(question) = across(asked.recv_async()).await {
         spinner.active();
         let _ = question.try_send(());
@@ -138,7 +138,7 @@ async fn answer(asked: flume::Receiver<Question>, spinner: Spinner) {
 }
 
 async fn ask(
-    inbox: flume::Sender<Question>,
+    inbox: flume::Sender<ReplySender>,
     spinner: Spinner,
     mut done: impl FnMut(u64, Duration) -> bool,
 ) -> Latencies {
@@ -149,7 +149,7 @@ async fn ask(
         let asked = Instant::now();
         let (reply, answered) = flume::bounded(1);
         if inbox.send_async(reply).await.is_err() || across(answered.recv_async()).await.is_err() {
-            break; // the other has ended, and says why when it is joined
+            break; // The other executor has exited. Joining it returns the error.
         }
         latencies.record(asked.elapsed());
         count += 1;
@@ -204,7 +204,7 @@ async fn ask_shared(
     while !done(count, began.elapsed()) {
         spinner.active();
         if to.send(()).await.is_err() || elsewhere(from.recv()).await.is_none() {
-            break; // the other has ended, and says why when it is joined
+            break; // The other executor has exited. Joining it returns the error.
         }
         count += 1;
     }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::BenchError;
 use crate::measure::Latencies;
-use crate::usage::{BrokerProcess, Meter, Place, Usage, file_system};
+use crate::usage::{BrokerProcess, Environment, Meter, Usage, file_system};
 
 pub use mesh::{MeshBy, MeshRest, mesh_round_trips};
 pub use probe::{AppendSize, Ground, Probe};
@@ -141,7 +141,7 @@ pub struct Limits {
     /// results understate the machine.
     pub usage: Usage,
     /// The machine and the build.
-    pub place: Place,
+    pub place: Environment,
 }
 
 impl Limits {
@@ -163,7 +163,7 @@ impl Limits {
             seconds_each: each.as_secs_f64(),
             items,
             usage,
-            place: Place::here(),
+            place: Environment::here(),
         })
     }
 }
@@ -171,8 +171,8 @@ impl Limits {
 /// Runs probes and owns the files prepared for them.
 pub(crate) struct Gauge {
     directory: PathBuf,
-    zeroed: Option<disk::Field>,
-    reserved: Option<disk::Field>,
+    zeroed: Option<disk::TestFile>,
+    reserved: Option<disk::TestFile>,
 }
 
 impl Gauge {
@@ -231,7 +231,7 @@ impl Gauge {
     async fn on_disk<T: Send + 'static>(
         &mut self,
         ground: Ground,
-        work: impl FnOnce(&mut disk::Field) -> Result<T, BenchError> + Send + 'static,
+        work: impl FnOnce(&mut disk::TestFile) -> Result<T, BenchError> + Send + 'static,
     ) -> Result<T, BenchError> {
         let held = match ground {
             Ground::Zeroed => &mut self.zeroed,
@@ -241,7 +241,7 @@ impl Gauge {
         let (field, done) = blocking(move || {
             let mut field = match field {
                 Some(field) => field,
-                None => disk::Field::prepare(&directory, ground)?,
+                None => disk::TestFile::prepare(&directory, ground)?,
             };
             let done = work(&mut field)?;
             Ok((field, done))
@@ -305,7 +305,7 @@ pub(crate) mod tests {
                 Item::rate(Probe::StreamUp, 3, 2_000_000, Duration::from_secs(2)),
             ],
             usage: Usage::default(),
-            place: Place::here(),
+            place: Environment::here(),
         };
         let json = serde_json::to_value(&limits).unwrap();
         assert_eq!(json["items"][0]["name"], "disk.append.4KiB");
@@ -328,7 +328,7 @@ pub(crate) mod tests {
             seconds_each: 0.5,
             items: vec![item(Ground::Zeroed), item(Ground::Reserved)],
             usage: Usage::default(),
-            place: Place::here(),
+            place: Environment::here(),
         };
         let table = limits.to_string();
         let row = table.lines().find(|line| line.contains("disk.append.4KiB"));

@@ -226,7 +226,7 @@ impl Shard {
     }
 
     fn end(self) -> Result<(), BenchError> {
-        let _ = self.stop.send(()); // or it has ended already
+        let _ = self.stop.send(()); // Fails only if the shard has already stopped.
         self.running.join().map_err(|error| refused(&error))
     }
 }

@@ -13,7 +13,7 @@ use millrace_wire::{
 };
 
 use crate::bootstrap::Bootstrap;
-use crate::directory::Place;
+use crate::directory::ShardAddress;
 use crate::link::{Link, Shared};
 use crate::links::Links;
 use crate::{
@@ -283,7 +283,7 @@ impl Client {
             ));
         };
         let shard = ShardId(0);
-        let link = self.links.at(Place {
+        let link = self.links.at(ShardAddress {
             broker,
             addr,
             shard,

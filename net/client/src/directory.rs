@@ -15,7 +15,7 @@ use millrace_wire::{Metadata, PartitionLeader, Topic};
 /// The cached brokers, partition leaders and topic names.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
-    brokers: HashMap<BrokerId, Known>,
+    brokers: HashMap<BrokerId, BrokerEntry>,
     leaders: HashMap<LogId, PartitionLeader>,
     names: HashMap<TopicId, String>,
     /// The id and partition count of the group offsets topic.
@@ -23,7 +23,7 @@ pub(crate) struct Directory {
 }
 
 #[derive(Clone, Debug)]
-struct Known {
+struct BrokerEntry {
     addr: SocketAddr,
     /// The advertised host name.
     host: Option<String>,
@@ -34,7 +34,7 @@ struct Known {
 
 /// A shard of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct ShardAddress {
     pub(crate) broker: BrokerId,
     pub(crate) addr: SocketAddr,
     pub(crate) shard: ShardId,
@@ -47,7 +47,7 @@ impl Directory {
             let said = broker.address.as_ref().and_then(resolve);
             let own = (broker.id == metadata.broker).then_some(reached);
             let Some(addr) = own.or(said) else { continue };
-            let known = Known {
+            let known = BrokerEntry {
                 addr,
                 host: broker.address.as_ref().map(|(host, _)| host.clone()),
                 shards: count(broker.shards),
@@ -58,7 +58,7 @@ impl Directory {
         }
         let before = self.brokers.remove(&metadata.broker);
         let (host, rack) = before.map_or((None, None), |before| (before.host, before.rack));
-        let known = Known {
+        let known = BrokerEntry {
             addr: reached,
             host,
             shards: count(metadata.shards),
@@ -90,15 +90,15 @@ impl Directory {
     }
 
     /// Returns the shard that serves a partition, if known.
-    pub(crate) fn place(&self, log: LogId) -> Option<Place> {
+    pub(crate) fn place(&self, log: LogId) -> Option<ShardAddress> {
         let broker = self.leaders.get(&log)?.broker?;
         self.place_at(broker, log)
     }
 
     /// Returns the shard that would serve a partition on this broker.
-    pub(crate) fn place_at(&self, broker: BrokerId, log: LogId) -> Option<Place> {
+    pub(crate) fn place_at(&self, broker: BrokerId, log: LogId) -> Option<ShardAddress> {
         let known = self.brokers.get(&broker)?;
-        Some(Place {
+        Some(ShardAddress {
             broker,
             addr: known.addr,
             shard: log.shard(known.shards),
@@ -138,7 +138,7 @@ impl Directory {
 
     /// Returns the serving brokers in a rack.
     pub(crate) fn in_rack(&self, rack: &str) -> Vec<BrokerId> {
-        let stands_here = |known: &Known| known.serves && known.rack.as_deref() == Some(rack);
+        let stands_here = |known: &BrokerEntry| known.serves && known.rack.as_deref() == Some(rack);
         let near = self.brokers.iter().filter(|(_, known)| stands_here(known));
         near.map(|(id, _)| *id).collect()
     }

@@ -11,11 +11,11 @@ use millrace_wire::{Request, Response};
 use tokio::sync::Mutex;
 
 use crate::bootstrap::Bootstrap;
-use crate::directory::{Directory, Place};
+use crate::directory::{Directory, ShardAddress};
 use crate::login::{self, KnownKeys};
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
-use crate::socket::Refusals;
+use crate::socket::UnreachableSender;
 use crate::tls::CertificateCheck;
 use crate::watch::{Probe, Watch};
 use crate::{ClientError, ConnectOptions, control, transport};
@@ -141,7 +141,7 @@ impl Link {
     }
 
     /// Creates a link to this shard.
-    pub(crate) fn to(shared: Arc<Shared>, place: Place) -> Self {
+    pub(crate) fn to(shared: Arc<Shared>, place: ShardAddress) -> Self {
         Self {
             broker: OnceLock::from(place.broker),
             shard: OnceLock::from(place.shard),
@@ -234,7 +234,7 @@ impl Link {
     async fn shake_hands(
         &self,
         endpoint: &quinn::Endpoint,
-        refusals: &Refusals,
+        refusals: &UnreachableSender,
     ) -> Result<quinn::Connection, ClientError> {
         let (options, broker) = (&self.remote.options, self.addr());
         let hosts = self.remote.hosts(broker);
@@ -316,7 +316,7 @@ impl Link {
     /// The host may have lost the previous local address, or a middlebox may have dropped the port
     /// mapping. The old endpoint is not rebound because quinn 0.11 notifies its connections of a
     /// rebind and panics on the reply from one that has just ended.
-    fn new_endpoint(&self) -> Result<(quinn::Endpoint, Refusals), ClientError> {
+    fn new_endpoint(&self) -> Result<(quinn::Endpoint, UnreachableSender), ClientError> {
         let broker = self.addr();
         let failed = |reason: String| ClientError::Connect { broker, reason };
         let mut endpoints = self.endpoints();
@@ -340,7 +340,7 @@ impl Link {
         &self,
         connection: &quinn::Connection,
         endpoint: quinn::Endpoint,
-        refusals: &Refusals,
+        refusals: &UnreachableSender,
     ) -> Result<Watch, ClientError> {
         let remote = &self.remote;
         let hosts = remote.hosts(self.addr());

@@ -12,7 +12,7 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LogId};
 use millrace_wire::{Request, Response};
 
-use crate::directory::Place;
+use crate::directory::ShardAddress;
 use crate::link::{Link, Shared};
 use crate::runtime::{Either, race};
 use crate::{ClientError, control};
@@ -34,7 +34,7 @@ struct State {
     any: Arc<Link>,
     /// Fallback links to other brokers, not tied to a shard.
     others: Vec<Arc<Link>>,
-    by_place: HashMap<Place, Arc<Link>>,
+    by_place: HashMap<ShardAddress, Arc<Link>>,
 }
 
 impl Drop for Links {
@@ -89,11 +89,11 @@ impl Links {
     }
 
     /// Returns the link to a broker's shard.
-    pub(crate) fn at(&self, place: Place) -> Arc<Link> {
+    pub(crate) fn at(&self, place: ShardAddress) -> Arc<Link> {
         self.link_to(&mut self.state(), place)
     }
 
-    fn link_to(&self, state: &mut State, place: Place) -> Arc<Link> {
+    fn link_to(&self, state: &mut State, place: ShardAddress) -> Arc<Link> {
         let State { any, by_place, .. } = state;
         let link = by_place.entry(place).or_insert_with(|| {
             // Reuse the general link if it is connected to this shard.

@@ -26,12 +26,12 @@ const MAX_REPORTS: u32 = 16;
 
 /// Broadcasts "port unreachable" errors for the broker's port.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusals(watch::Sender<()>);
+pub(crate) struct UnreachableSender(watch::Sender<()>);
 
-impl Refusals {
+impl UnreachableSender {
     /// Subscribes to future errors.
-    pub(crate) fn later(&self) -> Refused {
-        Refused(self.0.subscribe())
+    pub(crate) fn later(&self) -> UnreachableReceiver {
+        UnreachableReceiver(self.0.subscribe())
     }
 
     fn tell(&self) {
@@ -39,11 +39,11 @@ impl Refusals {
     }
 }
 
-/// The receiver returned by [`Refusals::later`].
+/// The receiver returned by [`UnreachableSender::later`].
 #[derive(Debug)]
-pub(crate) struct Refused(watch::Receiver<()>);
+pub(crate) struct UnreachableReceiver(watch::Receiver<()>);
 
-impl Refused {
+impl UnreachableReceiver {
     /// Resolves on the next "port unreachable" error.
     pub(crate) async fn told(&mut self) {
         if self.0.changed().await.is_err() {
@@ -59,7 +59,7 @@ pub(crate) struct Socket {
     inner: Arc<dyn AsyncUdpSocket>,
     /// A clone of the socket, for reading its pending error.
     reports: UdpSocket,
-    refusals: Refusals,
+    refusals: UnreachableSender,
     /// Whether a datagram was sent since the last receive. Only then can an error be pending.
     is_unanswered: AtomicBool,
 }
@@ -68,7 +68,7 @@ impl Socket {
     pub(crate) fn new(
         socket: UdpSocket,
         runtime: &Runtime,
-        refusals: Refusals,
+        refusals: UnreachableSender,
     ) -> io::Result<Arc<Self>> {
         let reports = socket.try_clone()?;
         Ok(Arc::new(Self {

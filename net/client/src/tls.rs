@@ -139,7 +139,7 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
 
 /// The certificate that a broker presented.
 #[derive(Clone, Debug)]
-struct Seen {
+struct PresentedCertificate {
     fingerprint: [u8; 32],
     /// The verification result, with the reason for a rejection.
     verdict: Result<(), String>,
@@ -152,7 +152,7 @@ pub(crate) struct CertificateCheck {
     /// The broker's host names, from the bootstrap list and the metadata.
     hosts: Vec<String>,
     expected: Expected,
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<PresentedCertificate>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -190,7 +190,7 @@ impl CertificateCheck {
 
     /// Pins a first-use or replaced certificate. Call this after the handshake.
     pub(crate) fn accepted(&self) -> Result<(), ClientError> {
-        let Some(Seen { fingerprint, .. }) = self.seen() else {
+        let Some(PresentedCertificate { fingerprint, .. }) = self.seen() else {
             return Ok(());
         };
         let broker = self.broker.to_string();
@@ -234,7 +234,7 @@ impl CertificateCheck {
         })
     }
 
-    fn seen(&self) -> Option<Seen> {
+    fn seen(&self) -> Option<PresentedCertificate> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.clone()
     }
@@ -322,7 +322,7 @@ impl ServerCertVerifier for CertificateCheck {
         let fingerprint = certificate_fingerprint(end_entity);
         let verdict = self.judge(end_entity, &fingerprint, intermediates, now);
         let is_trusted = verdict.is_ok();
-        let seen = Seen {
+        let seen = PresentedCertificate {
             fingerprint,
             verdict,
         };

@@ -15,7 +15,7 @@ use rustls::crypto::ring;
 
 use crate::ConnectOptions;
 use crate::runtime::Runtime;
-use crate::socket::{Refusals, Socket};
+use crate::socket::{Socket, UnreachableSender};
 
 /// Maximum unacknowledged bytes across all streams of a connection.
 const SEND_WINDOW_BYTES: u64 = 16 << 20;
@@ -80,8 +80,8 @@ pub(crate) fn config(
 pub(crate) fn endpoint(
     broker: SocketAddr,
     runtime: &Runtime,
-) -> std::io::Result<(quinn::Endpoint, Refusals)> {
-    let refusals = Refusals::default();
+) -> std::io::Result<(quinn::Endpoint, UnreachableSender)> {
+    let refusals = UnreachableSender::default();
     let socket = socket(broker, runtime, &refusals)?;
     let mut config = EndpointConfig::default();
     config
@@ -96,7 +96,7 @@ pub(crate) fn endpoint(
 fn socket(
     broker: SocketAddr,
     runtime: &Runtime,
-    refusals: &Refusals,
+    refusals: &UnreachableSender,
 ) -> std::io::Result<Arc<Socket>> {
     let any: SocketAddr = match broker {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),

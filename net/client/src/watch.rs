@@ -18,7 +18,7 @@ use quinn::{Connection, ConnectionStats, VarInt};
 use tokio::sync::oneshot;
 
 use crate::runtime::{Either, Runtime, race};
-use crate::socket::Refused;
+use crate::socket::UnreachableReceiver;
 
 /// A broker is silent if it acknowledges nothing for this long, which covers several
 /// retransmissions.
@@ -51,7 +51,7 @@ impl Watch {
     pub(crate) fn begin(
         runtime: &Runtime,
         connection: Connection,
-        mut refused: Refused,
+        mut refused: UnreachableReceiver,
         probe: Probe,
     ) -> Self {
         let (watched, over) = oneshot::channel::<()>();
@@ -75,12 +75,12 @@ impl Watch {
 
 /// Resolves when the connection should be closed because the broker is silent.
 async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
-    let mut ear = Ear::default();
+    let mut detector = SilenceDetector::default();
     loop {
         runtime.sleep(LOOK).await;
         let stats = connection.stats();
         let limit = SILENCE.max(stats.path.rtt * SILENCE_ROUND_TRIPS);
-        if !ear.is_silent(runtime.now(), Heard::of(&stats), limit) {
+        if !detector.is_silent(runtime.now(), TrafficCounters::of(&stats), limit) {
             continue;
         }
         let trying = async {
@@ -101,7 +101,7 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
         };
         match race(trying, revived).await {
             Either::Left(()) => return,
-            Either::Right(()) => ear = Ear::default(),
+            Either::Right(()) => detector = SilenceDetector::default(),
         }
     }
 }
@@ -114,14 +114,14 @@ impl Probe {
 
 /// A snapshot of a connection's counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Heard {
+struct TrafficCounters {
     /// Datagrams received.
     received: u64,
     /// Ack-eliciting frames sent.
     asked: u64,
 }
 
-impl Heard {
+impl TrafficCounters {
     fn of(stats: &ConnectionStats) -> Self {
         let sent = &stats.frame_tx;
         Self {
@@ -138,15 +138,15 @@ impl Heard {
 
 /// Measures how long a connection has been silent while an acknowledgement is due.
 #[derive(Debug, Default)]
-struct Ear {
+struct SilenceDetector {
     /// The counters at the first check after the last received datagram.
-    last: Option<Heard>,
+    last: Option<TrafficCounters>,
     /// The time at which an unacknowledged frame was first noticed.
     waits_since: Option<Instant>,
 }
 
-impl Ear {
-    fn is_silent(&mut self, now: Instant, heard: Heard, limit: Duration) -> bool {
+impl SilenceDetector {
+    fn is_silent(&mut self, now: Instant, heard: TrafficCounters, limit: Duration) -> bool {
         match self.last {
             Some(last) if last.received == heard.received => {
                 if heard.asked > last.asked {
@@ -173,14 +173,14 @@ mod tests {
     /// Runs one check per second on (received, sent) counters and returns whether each found
     /// silence.
     fn looks(all: &[(u64, u64)]) -> Vec<bool> {
-        let mut ear = Ear::default();
+        let mut detector = SilenceDetector::default();
         let start = Instant::now();
         let look = |(second, (received, asked)): (u64, &(u64, u64))| {
-            let heard = Heard {
+            let heard = TrafficCounters {
                 received: *received,
                 asked: *asked,
             };
-            ear.is_silent(start + Duration::from_secs(second), heard, SILENCE)
+            detector.is_silent(start + Duration::from_secs(second), heard, SILENCE)
         };
         (0..).zip(all).map(look).collect()
     }

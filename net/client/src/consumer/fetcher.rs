@@ -44,25 +44,25 @@ const SILENCE: Duration = SIGN_OF_LIFE.saturating_mul(2);
 pub(crate) enum Item {
     /// The stream was opened for the first time.
     Opened(ConsumeOpened),
-    Frame(Fetched),
+    Frame(BufferedFrame),
     /// The partition failed; no more items follow.
     Failed(ClientError),
 }
 
 /// A frame that the consumer has not decoded yet.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct BufferedFrame {
     pub(crate) bytes: Bytes,
     /// Whether the stream ended with `CORRUPT_MESSAGE` just before this frame. If so, an empty
     /// frame marks lost records.
     pub(crate) is_behind_damage: bool,
     /// The frame's buffer permits, released on drop.
-    pub(crate) room: Room,
+    pub(crate) room: BufferPermits,
 }
 
 /// The permits that a frame holds until its records have been returned to the application.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct BufferPermits {
     _bytes: OwnedSemaphorePermit,
     _turn: OwnedSemaphorePermit,
 }
@@ -244,11 +244,11 @@ impl Fetcher {
         let next = header.next_offset();
         if next > *position {
             *position = next;
-            let room = Room {
+            let room = BufferPermits {
                 _bytes: bytes,
                 _turn: turn,
             };
-            self.tell(Item::Frame(Fetched {
+            self.tell(Item::Frame(BufferedFrame {
                 bytes: frame.into_bytes(),
                 is_behind_damage: std::mem::take(is_behind_damage),
                 room,

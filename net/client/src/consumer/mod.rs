@@ -14,7 +14,7 @@ use millrace_model::{Decompressor, LogId, MAX_FRAME_LEN, Offset, PartitionId};
 use millrace_wire::{OffsetSpec, Topic};
 use tokio::sync::Semaphore;
 
-use self::fetcher::{Fetched, Fetcher, Item, Opening, Room};
+use self::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, Opening};
 pub use self::record::{ConsumerRecord, RecordHeader};
 pub use self::stream::RecordStream;
 use crate::{Client, ClientError};
@@ -119,7 +119,7 @@ pub struct Consumer {
     /// Items from the fetchers, tagged with the task number.
     items: flume::Receiver<(usize, Item)>,
     /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
-    parked: VecDeque<(usize, Fetched)>,
+    parked: VecDeque<(usize, BufferedFrame)>,
     current: Option<Current>,
     /// Errors of other partitions that occurred while waiting for one partition to open.
     failures: VecDeque<ClientError>,
@@ -164,7 +164,7 @@ struct Current {
     partition: usize,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _room: Room,
+    _room: BufferPermits,
 }
 
 /// Selects the partitions to read.
@@ -217,8 +217,8 @@ impl Consumer {
             consumer.spawn_fetcher(index, from);
         }
         while consumer.partitions.iter().any(|partition| !partition.open) {
-            let item = consumer.receive().await?;
-            consumer.keep(item)?;
+            let (number, item) = consumer.receive().await?;
+            consumer.keep(number, item)?;
         }
         Ok(consumer)
     }
@@ -344,7 +344,7 @@ impl Consumer {
     }
 
     /// Handles an item, but parks a frame for later instead of decoding it.
-    fn keep(&mut self, (number, item): (usize, Item)) -> Result<(), ClientError> {
+    fn keep(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
         match (item, self.index_of(number)) {
             (Item::Frame(fetched), Some(index)) => {
                 self.parked.push_back((index, fetched));
@@ -399,7 +399,7 @@ impl Consumer {
         let is_wanted = |index: usize| wanted(&self.partitions[index]);
         match self.index_of(number).is_some_and(is_wanted) {
             true => self.handle(number, item),
-            false => self.keep((number, item)),
+            false => self.keep(number, item),
         }
     }
 
@@ -434,7 +434,7 @@ impl Consumer {
         }
     }
 
-    fn decode(&mut self, index: usize, fetched: Fetched) -> Result<(), ClientError> {
+    fn decode(&mut self, index: usize, fetched: BufferedFrame) -> Result<(), ClientError> {
         let partition = &mut self.partitions[index];
         if partition.failed {
             return Ok(());

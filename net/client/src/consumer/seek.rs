@@ -80,7 +80,7 @@ impl Consumer {
         let number = self.partitions[index].number;
         while !self.partitions[index].open {
             let (of, item) = self.receive().await?;
-            match self.keep((of, item)) {
+            match self.keep(of, item) {
                 Err(error) if of == number => return Err(error),
                 // Another partition failed. Report that when records are next requested.
                 Err(error) => self.failures.push_back(error),

@@ -9,7 +9,7 @@ use millrace_wire::{
 };
 
 use crate::link::Link;
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, control};
 
@@ -158,7 +158,7 @@ pub(super) async fn commit_offsets(
 /// Commits offsets that take effect when the writer's transaction commits.
 pub(super) async fn commit_offsets_in(
     client: &Client,
-    writer: &Writer,
+    writer: &TransactionState,
     commit: GroupCommit,
 ) -> Result<Vec<ErrorCode>, ClientError> {
     let count = commit.offsets.len();

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::GroupPartition;
 use super::admin::{commit_offset, commit_offsets, commit_offsets_in};
 use super::reader::Slot;
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::{Client, ClientError};
 
 /// Delay before retrying a commit. It lets a heartbeat response with a newer epoch arrive.
@@ -68,7 +68,7 @@ impl Committer {
     pub(super) async fn commit_in_transaction(
         &self,
         offsets: &[CommitOffset],
-        writer: &Writer,
+        writer: &TransactionState,
     ) -> Result<(), ClientError> {
         writer.begin();
         let attempt = async || {
@@ -109,7 +109,7 @@ pub(crate) async fn commit_from_outside(
     client: &Client,
     group: &str,
     offsets: Vec<CommitOffset>,
-    writer: &Writer,
+    writer: &TransactionState,
 ) -> Result<(), ClientError> {
     writer.begin();
     let attempt = async || {

@@ -16,7 +16,7 @@ use super::driver::{Activity, Command, Driver, Event};
 use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
 use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceListener};
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, OffsetReset};
 
@@ -223,7 +223,7 @@ impl GroupConsumer {
     /// Commits the position of every partition as part of a transaction.
     pub(crate) async fn commit_in_transaction(
         &mut self,
-        writer: &Writer,
+        writer: &TransactionState,
     ) -> Result<(), ClientError> {
         if self.options.commit != CommitMode::Manual {
             return Err(ClientError::Options {

@@ -62,7 +62,7 @@ impl Activity {
 }
 
 /// The last observed call counter, and since when it has been unchanged.
-struct Seen {
+struct ActivitySample {
     calls: u64,
     since: Instant,
 }
@@ -88,7 +88,7 @@ impl Driver {
         let mut effects = Vec::new();
         let mut answer: Option<Answer> = None;
         let mut gone = false;
-        let mut seen = Seen {
+        let mut seen = ActivitySample {
             calls: 0,
             since: self.now(),
         };
@@ -129,7 +129,7 @@ impl Driver {
         &self,
         answer: &mut Option<Answer>,
         gone: &mut bool,
-        seen: &mut Seen,
+        seen: &mut ActivitySample,
     ) -> Input {
         let answered = async {
             match answer.as_mut() {
@@ -171,19 +171,19 @@ impl Driver {
     }
 
     /// Returns the earlier of the next heartbeat and the next stall check.
-    fn wake_at(&self, seen: &mut Seen) -> Option<Instant> {
+    fn wake_at(&self, seen: &mut ActivitySample) -> Option<Instant> {
         let now = self.now();
         let calls = self.activity.calls.load(Ordering::SeqCst);
         let away = self.activity.stalled.load(Ordering::SeqCst);
         if calls != seen.calls || !calls.is_multiple_of(2) || away {
-            *seen = Seen { calls, since: now };
+            *seen = ActivitySample { calls, since: now };
         }
         let due = self.membership.wake_at();
         let look = (!away).then(|| seen.since + self.processing_timeout);
         due.into_iter().chain(look).min()
     }
 
-    fn has_stalled(&self, seen: &Seen) -> bool {
+    fn has_stalled(&self, seen: &ActivitySample) -> bool {
         if self.now() < seen.since + self.processing_timeout {
             return false;
         }

@@ -13,7 +13,7 @@ use millrace_wire::OffsetSpec;
 use tokio::sync::Semaphore;
 
 use super::{GroupPartition, GroupRecord};
-use crate::consumer::fetcher::{Fetched, Fetcher, Item, Opening, Room};
+use crate::consumer::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, Opening};
 use crate::consumer::{FRAMES_PER_PARTITION, record};
 use crate::{Client, ClientError, ConsumerRecord, OffsetReset};
 
@@ -55,7 +55,7 @@ pub(super) struct Reader {
     items: flume::Receiver<(usize, Item)>,
     bytes: Arc<Semaphore>,
     /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
-    parked: VecDeque<(usize, Fetched)>,
+    parked: VecDeque<(usize, BufferedFrame)>,
     current: Option<Current>,
     /// The slot whose records were returned last.
     last: Option<usize>,
@@ -69,7 +69,7 @@ struct Current {
     topic: Arc<str>,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _room: Room,
+    _room: BufferPermits,
 }
 
 /// Selects the partitions to read.
@@ -341,7 +341,7 @@ impl Reader {
         })
     }
 
-    fn decode(&mut self, number: usize, fetched: Fetched) -> Result<(), ClientError> {
+    fn decode(&mut self, number: usize, fetched: BufferedFrame) -> Result<(), ClientError> {
         let Some(slot) = self.slots.get_mut(&number) else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Compression, ErrorCode, FRAME_HEADER_LEN, LogId, ProducerStamp,
 };
 
-use super::inbox::{Gathering, Reservation};
+use super::inbox::{OpenBatch, Reservation};
 use super::record::Completion;
 
 /// A batch that is waiting to be sent or acknowledged.
@@ -36,7 +36,7 @@ enum Content {
 }
 
 impl Batch {
-    pub(super) fn new(gathering: Gathering, deadline: Instant) -> Self {
+    pub(super) fn new(gathering: OpenBatch, deadline: Instant) -> Self {
         Self {
             record_count: gathering.builder.record_count(),
             content: Content::Records(gathering.builder),
@@ -122,7 +122,7 @@ mod tests {
         builder
             .append(None, Some(b"value"), [], Timestamp(7))
             .unwrap();
-        let gathering = Gathering {
+        let gathering = OpenBatch {
             builder,
             completion: Completion::default(),
             reservation: None,

@@ -18,16 +18,16 @@ const UNKNOWN: &str = "its disk may be full, its log says more";
 
 /// The cached explanation for a partition's storage errors.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cause(Arc<Mutex<Known>>);
+pub(super) struct StorageErrorReason(Arc<Mutex<CachedReason>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedReason {
     /// The time of the last query.
     asked: Option<Instant>,
     why: Option<Arc<str>>,
 }
 
-impl Cause {
+impl StorageErrorReason {
     /// Reports a storage error, with the broker's explanation once it is available.
     pub(super) fn look(&self, client: &Client, options: &QueueOptions, reports: &Reports) {
         let now = client.shared().runtime.now();
@@ -56,7 +56,7 @@ impl Cause {
     }
 
     /// No code can panic while holding this lock.
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, CachedReason> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

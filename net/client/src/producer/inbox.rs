@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use millrace_model::{BatchBuilder, Header, PartitionId, Timestamp};
 use tokio::sync::{Semaphore, oneshot};
 
-use super::record::{Completion, Fate};
-use super::writer::Writer;
+use super::record::{BatchResult, Completion};
+use super::writer::TransactionState;
 use super::{Delivery, ProducerRecord};
 use crate::{ClientError, ErrorCode};
 
@@ -33,7 +33,7 @@ impl Drop for Reservation {
 
 /// The records accumulated for one batch.
 #[derive(Debug)]
-pub(super) struct Gathering {
+pub(super) struct OpenBatch {
     pub(super) builder: BatchBuilder,
     pub(super) completion: Completion,
     pub(super) reservation: Option<Reservation>,
@@ -43,7 +43,7 @@ pub(super) struct Gathering {
 
 /// The limits at which a batch is closed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Closing {
+pub(super) struct BatchLimits {
     pub(super) batch_bytes: usize,
     pub(super) max_message_bytes: usize,
     pub(super) linger: Duration,
@@ -56,13 +56,13 @@ pub(super) type Receipt = oneshot::Sender<()>;
 /// The records of one partition that the pump has not taken yet.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    closing: Closing,
+    closing: BatchLimits,
     /// The transaction state, for a transactional producer.
-    writer: Option<Arc<Writer>>,
-    open: Option<Gathering>,
-    closed: VecDeque<Gathering>,
+    writer: Option<Arc<TransactionState>>,
+    open: Option<OpenBatch>,
+    closed: VecDeque<OpenBatch>,
     /// The results of all started batches. Completed ones are removed from the front.
-    undecided: VecDeque<Fate>,
+    undecided: VecDeque<BatchResult>,
     /// Whether the open batch must be sent immediately.
     flush: bool,
     /// Whether the inbox accepts no more records.
@@ -72,7 +72,7 @@ pub(super) struct Inbox {
 }
 
 /// The result of adding a record to the inbox.
-pub(super) struct Left {
+pub(super) struct AppendOutcome {
     pub(super) delivery: Delivery,
     /// A batch was closed because it was full.
     pub(super) closed: bool,
@@ -81,7 +81,7 @@ pub(super) struct Left {
 }
 
 impl Inbox {
-    pub(super) fn new(closing: Closing, writer: Option<Arc<Writer>>) -> Self {
+    pub(super) fn new(closing: BatchLimits, writer: Option<Arc<TransactionState>>) -> Self {
         Self {
             closing,
             writer,
@@ -103,7 +103,7 @@ impl Inbox {
         record: &ProducerRecord,
         timestamp: Timestamp,
         reservation: Reservation,
-    ) -> Result<Left, ClientError> {
+    ) -> Result<AppendOutcome, ClientError> {
         if self.ended {
             return Err(ClientError::Closed);
         }
@@ -147,7 +147,7 @@ impl Inbox {
         } else {
             self.open = Some(batch);
         }
-        Ok(Left {
+        Ok(AppendOutcome {
             delivery,
             closed,
             wake: wake || closed,
@@ -156,7 +156,7 @@ impl Inbox {
 
     /// Takes the next batch to send. The open batch is taken if nothing is in flight (`idle`), or
     /// if its linger time has passed and it could be sent now (`room`).
-    pub(super) fn take(&mut self, now: Instant, idle: bool, room: bool) -> Option<Gathering> {
+    pub(super) fn take(&mut self, now: Instant, idle: bool, room: bool) -> Option<OpenBatch> {
         if let Some(closed) = self.closed.pop_front() {
             return Some(closed);
         }
@@ -182,7 +182,7 @@ impl Inbox {
     }
 
     /// Marks the open batch for sending and returns the results of the pending batches.
-    pub(super) fn flush(&mut self) -> Vec<Fate> {
+    pub(super) fn flush(&mut self) -> Vec<BatchResult> {
         self.flush = self.open.is_some();
         self.undecided.iter().cloned().collect()
     }
@@ -220,7 +220,7 @@ impl Inbox {
         self.spare = Some(builder);
     }
 
-    fn start(&mut self, now: Instant) -> Gathering {
+    fn start(&mut self, now: Instant) -> OpenBatch {
         self.flush = false;
         let completion = Completion::of(self.writer.clone());
         while self
@@ -231,7 +231,7 @@ impl Inbox {
         self.undecided.push_back(completion.fate());
         let mut builder = self.spare.take().unwrap_or_default();
         builder.set_in_transaction(self.writer.is_some());
-        Gathering {
+        OpenBatch {
             builder,
             completion,
             reservation: None,

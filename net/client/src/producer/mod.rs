@@ -20,7 +20,7 @@ use millrace_model::{Compression, ErrorCode, LogId, PartitionId, Timestamp};
 use millrace_wire::{Acks, Topic};
 use tokio::sync::Semaphore;
 
-use self::inbox::{Closing, Inbox, Reservation};
+use self::inbox::{BatchLimits, Inbox, Reservation};
 pub(crate) use self::outstanding::Outstanding;
 pub use self::partitioner::Partitioner;
 use self::partitioner::Sticky;
@@ -29,7 +29,7 @@ use self::queue::QueueOptions;
 pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
 use self::trouble::Reports;
 pub use self::trouble::Troubles;
-pub(crate) use self::writer::Writer;
+pub(crate) use self::writer::TransactionState;
 use crate::runtime::{race, wait_at_end};
 use crate::{Client, ClientError};
 pub use millrace_model::murmur2;
@@ -138,7 +138,7 @@ pub struct Producer {
     mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
     reports: Reports,
     /// The transaction state, for a transactional producer.
-    writer: Option<Arc<Writer>>,
+    writer: Option<Arc<TransactionState>>,
 }
 
 impl Producer {
@@ -169,7 +169,7 @@ impl Producer {
     pub(crate) async fn open_in_transactions(
         client: Client,
         options: ProducerOptions,
-        writer: Arc<Writer>,
+        writer: Arc<TransactionState>,
     ) -> Result<Self, ClientError> {
         let mut producer = Self::open(client, options).await?;
         producer.writer = Some(writer);
@@ -330,9 +330,9 @@ impl Producer {
         })
     }
 
-    fn closing(&self) -> Closing {
+    fn closing(&self) -> BatchLimits {
         let max_message_bytes = self.topic.max_message_bytes as usize;
-        Closing {
+        BatchLimits {
             batch_bytes: self.options.batch_bytes.min(max_message_bytes),
             max_message_bytes,
             linger: self.options.linger,

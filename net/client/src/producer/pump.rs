@@ -14,7 +14,7 @@ use super::inbox::{Inbox, Receipt};
 use super::partitioner::Sticky;
 use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF, asks_for_numbers};
 use super::trouble::Reports;
-use super::writer::Writer;
+use super::writer::TransactionState;
 use crate::client::SILENCE;
 use crate::link::Link;
 use crate::runtime::{Either, Runtime, race};
@@ -170,7 +170,7 @@ impl Pump {
         while self.wait_for_batches().await {
             let log = self.options.log;
             let link = self.client.link(log);
-            let writer = self.options.writer.as_deref().map(Writer::id);
+            let writer = self.options.writer.as_deref().map(TransactionState::id);
             let opening = open_produce(&link, log, self.options.acks, writer.map(|id| &**id));
             match race(opening, self.client.led_elsewhere(log, &link)).await {
                 Either::Left(Ok((mut sender, mut acks, _))) => {

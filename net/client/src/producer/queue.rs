@@ -26,10 +26,10 @@ use millrace_model::{
 use millrace_wire::{Ack, Acks, ProducerIdentity};
 
 use super::batch::Batch;
-use super::cause::Cause;
-use super::inbox::Gathering;
+use super::cause::StorageErrorReason;
+use super::inbox::OpenBatch;
 use super::record::Stored;
-use super::writer::Writer;
+use super::writer::TransactionState;
 use crate::ClientError;
 
 /// Delay before resending a batch after a retriable error. Kafka's `retry.backoff.ms`.
@@ -52,7 +52,7 @@ pub(super) struct QueueOptions {
     pub(super) max_in_flight: usize,
     pub(super) delivery_timeout: Duration,
     /// The transaction state, for a transactional producer.
-    pub(super) writer: Option<Arc<Writer>>,
+    pub(super) writer: Option<Arc<TransactionState>>,
 }
 
 impl QueueOptions {
@@ -86,7 +86,7 @@ pub(super) struct Queue {
     gap: bool,
     not_before: Option<Instant>,
     /// The broker's explanation for its storage errors.
-    why: Cause,
+    why: StorageErrorReason,
     /// Whether any batch was answered on the current stream.
     progress: bool,
     spare: Option<BatchBuilder>,
@@ -103,14 +103,14 @@ impl Queue {
             next_sequence: Sequence(0),
             gap: false,
             not_before: None,
-            why: Cause::default(),
+            why: StorageErrorReason::default(),
             progress: false,
             spare: None,
         }
     }
 
     /// Appends a batch to the queue.
-    pub(super) fn accept(&mut self, gathering: Gathering) {
+    pub(super) fn accept(&mut self, gathering: OpenBatch) {
         let deadline = gathering.since + self.options.delivery_timeout;
         self.waiting.push_back(Batch::new(gathering, deadline));
     }
@@ -298,7 +298,7 @@ impl Queue {
     }
 
     /// Returns the broker's explanation for `KAFKA_STORAGE_ERROR`, if known.
-    pub(super) fn why(&self) -> &Cause {
+    pub(super) fn why(&self) -> &StorageErrorReason {
         &self.why
     }
 

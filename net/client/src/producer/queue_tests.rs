@@ -14,9 +14,9 @@ use millrace_model::{
 };
 use millrace_wire::{Ack, Acks};
 
-use super::inbox::Gathering;
+use super::inbox::OpenBatch;
 use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF};
-use super::record::{Completion, Delivery, Fate};
+use super::record::{BatchResult, Completion, Delivery};
 use crate::{ClientError, PartitionId};
 
 const HISTORIES: u64 = 3000;
@@ -37,7 +37,7 @@ fn options() -> QueueOptions {
 }
 
 /// A batch of one to three records, the first of which holds `value`.
-fn gathering(value: u32, now: Instant) -> (Gathering, Fate) {
+fn gathering(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
     let mut builder = BatchBuilder::new();
     for _ in 0..=value % 3 {
         builder
@@ -47,7 +47,7 @@ fn gathering(value: u32, now: Instant) -> (Gathering, Fate) {
     let completion = Completion::default();
     let fate = completion.fate();
     (
-        Gathering {
+        OpenBatch {
             builder,
             completion,
             reservation: None,
@@ -57,7 +57,7 @@ fn gathering(value: u32, now: Instant) -> (Gathering, Fate) {
     )
 }
 
-fn result(fate: Fate) -> Option<Result<Option<Offset>, ClientError>> {
+fn result(fate: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
     let (partition, timestamp) = (PartitionId(0), Timestamp(1));
     let delivery = Delivery {
         fate,
@@ -228,7 +228,7 @@ fn random_faults_neither_lose_nor_double_nor_reorder() {
     }
 }
 
-fn check(seed: u64, history: &History, fates: Vec<Fate>) {
+fn check(seed: u64, history: &History, fates: Vec<BatchResult>) {
     assert!(history.queue.is_idle(), "seed {seed}: something never ends");
     let stored = &history.broker.stored;
     assert!(stored.is_sorted_by(|a, b| a < b), "seed {seed}: {stored:?}");

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use millrace_model::{Offset, PartitionId, Timestamp};
 
-use super::writer::Writer;
+use super::writer::TransactionState;
 use crate::{ClientError, RecordHeader};
 
 /// Maximum size of a record's fixed fields: attributes, a 10-byte timestamp, and five lengths and
@@ -114,7 +114,7 @@ pub(super) struct Stored {
 /// A future for the result of a sent record. Dropping it does not cancel the record.
 #[derive(Debug)]
 pub struct Delivery {
-    pub(super) fate: Fate,
+    pub(super) fate: BatchResult,
     /// The record's index in its batch.
     pub(super) index: u32,
     pub(super) partition: PartitionId,
@@ -144,16 +144,16 @@ impl Future for Delivery {
 
 /// The result of a batch, which any number of tasks may await.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fate(Arc<Mutex<FateState>>);
+pub(super) struct BatchResult(Arc<Mutex<BatchResultState>>);
 
 #[derive(Debug, Default)]
-struct FateState {
+struct BatchResultState {
     result: Option<Result<Stored, ClientError>>,
     wakers: Vec<Waker>,
 }
 
-impl Fate {
-    fn lock(&self) -> MutexGuard<'_, FateState> {
+impl BatchResult {
+    fn lock(&self) -> MutexGuard<'_, BatchResultState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -202,20 +202,20 @@ impl Fate {
 /// The handle that sets a batch's result. Dropping it first fails the batch with `Closed`.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
-    fate: Fate,
+    fate: BatchResult,
     /// The transaction that cannot commit without this batch.
-    writer: Option<Arc<Writer>>,
+    writer: Option<Arc<TransactionState>>,
 }
 
 impl Completion {
-    pub(super) fn of(writer: Option<Arc<Writer>>) -> Self {
+    pub(super) fn of(writer: Option<Arc<TransactionState>>) -> Self {
         Self {
-            fate: Fate::default(),
+            fate: BatchResult::default(),
             writer,
         }
     }
 
-    pub(super) fn fate(&self) -> Fate {
+    pub(super) fn fate(&self) -> BatchResult {
         self.fate.clone()
     }
 

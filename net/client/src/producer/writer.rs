@@ -8,7 +8,7 @@ use crate::ClientError;
 
 /// A transactional id and the state of its current transaction.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct TransactionState {
     id: Arc<str>,
     state: Mutex<State>,
 }
@@ -22,7 +22,7 @@ struct State {
     failure: Option<ClientError>,
 }
 
-impl Writer {
+impl TransactionState {
     pub(crate) fn new(id: Arc<str>, producer: ProducerIdentity) -> Self {
         let state = State {
             producer,

@@ -7,7 +7,7 @@ use millrace_wire::{ProducerIdentity, TransactionRequest};
 use tokio::sync::watch;
 
 use super::asking::{is_fenced, next_producer};
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::{Client, ClientError};
 
 /// The outcome of a transaction.
@@ -28,7 +28,7 @@ pub(super) struct Ending {
 
 impl Ending {
     /// Spawns a task that asks the coordinator to end the transaction.
-    pub(super) fn begin(client: &Client, writer: &Writer, commits: bool) -> Self {
+    pub(super) fn begin(client: &Client, writer: &TransactionState, commits: bool) -> Self {
         let (tell, ended) = watch::channel(None);
         let (id, producer) = (Arc::clone(writer.id()), writer.producer());
         let runtime = client.shared().runtime.clone();

@@ -27,7 +27,7 @@ use millrace_wire::{Acks, CommitOffset, TransactionRequest};
 use self::asking::next_producer;
 use self::ending::Ending;
 pub use self::error::TransactionError;
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::runtime::wait_at_end;
 use crate::{
     Client, ClientError, Delivery, GroupConsumer, Producer, ProducerOptions, ProducerRecord,
@@ -79,7 +79,7 @@ impl TransactionalOptions {
 pub struct TransactionalProducer {
     client: Client,
     options: TransactionalOptions,
-    writer: Arc<Writer>,
+    writer: Arc<TransactionState>,
     /// One producer per topic, reused after a commit.
     producers: BTreeMap<String, Producer>,
     /// The previous transaction, until its outcome is known.
@@ -108,7 +108,7 @@ impl Client {
         let id = options.transactional_id.as_str().into();
         Ok(TransactionalProducer {
             client: self.clone(),
-            writer: Arc::new(Writer::new(id, producer)),
+            writer: Arc::new(TransactionState::new(id, producer)),
             options,
             producers: BTreeMap::new(),
             ending: None,
@@ -173,7 +173,7 @@ impl TransactionalProducer {
     /// transaction.
     fn renew(&mut self) {
         let (id, producer) = (Arc::clone(self.writer.id()), self.writer.producer());
-        self.writer = Arc::new(Writer::new(id, producer));
+        self.writer = Arc::new(TransactionState::new(id, producer));
     }
 
     async fn producer_of(&mut self, topic: &str) -> Result<&Producer, ClientError> {

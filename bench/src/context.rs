@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// A client's view of the run.
 #[derive(Clone, Debug)]
-pub(crate) struct Stage {
+pub(crate) struct RunContext {
     pub(crate) load: Arc<Load>,
     pub(crate) clock: Clock,
     pub(crate) window: Window,
@@ -38,7 +38,7 @@ pub(crate) struct Stage {
     pub(crate) given_up: watch::Receiver<bool>,
 }
 
-impl Stage {
+impl RunContext {
     /// Completes when the run stops waiting.
     pub(crate) async fn end(&self) {
         let mut given_up = self.given_up.clone();
@@ -49,7 +49,7 @@ impl Stage {
 
 /// A run in progress.
 pub(crate) struct Run {
-    pub(crate) stage: Stage,
+    pub(crate) context: RunContext,
     metering: Metering,
     observation: Observation,
     watchdog: AbortHandle,
@@ -62,7 +62,8 @@ impl Run {
         load: &Load,
         window: Window,
         goal: Goal,
-        (meter, probe): (Meter, Probe),
+        meter: Meter,
+        probe: Probe,
     ) -> Self {
         let clock = Clock::start();
         let live = Arc::new(Live::default());
@@ -81,14 +82,14 @@ impl Run {
                 () = interrupt::asked() => {}
             }
             let _ = tell.send(true);
-            std::future::pending::<()>().await; // the word must stay
+            std::future::pending::<()>().await; // Keeps the sender alive.
         });
         Self {
             metering: meter.start(clock.at(window.from)),
             observation: probe.start(clock.at(window.from)),
             watchdog: watchdog.abort_handle(),
             _progress: Progress::start(clock, window, goal, Arc::clone(&live)),
-            stage: Stage {
+            context: RunContext {
                 load: Arc::new(load.clone()),
                 clock,
                 window,
@@ -102,7 +103,7 @@ impl Run {
     /// result.
     pub(crate) async fn end(self, mut tally: Tally, counted: fn(&Tally) -> &Track) -> Measured {
         self.watchdog.abort();
-        let ended = self.stage.clock.now();
+        let ended = self.context.clock.now();
         let usage = self.metering.end().await.unwrap_or_else(|error| {
             tally.error(format!("what the broker took is not known: {error}"));
             Usage::default()
@@ -114,10 +115,10 @@ impl Run {
         };
         interrupt::measures(false);
         let is_broken = tally.lost.broken_at.is_some();
-        let mut wall = self.stage.window.wall(counted(&tally).until);
-        if interrupt::is_asked() || is_broken && self.stage.load.rate.is_none() {
+        let mut wall = self.context.window.wall(counted(&tally).until);
+        if interrupt::is_asked() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
-            let ran = ended.saturating_sub(self.stage.window.from);
+            let ran = ended.saturating_sub(self.context.window.from);
             wall = wall.min(ran).max(counted(&tally).until);
         }
         if interrupt::is_asked() {
