@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use millrace_model::text::hex;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId};
 use millrace_wire::{DecodeError, WireError};
 
@@ -43,7 +44,7 @@ pub enum ClientError {
     /// The broker's certificate is not trusted.
     #[error(
         "{broker} shows the certificate sha256:{found}, which is not the one to trust ({trusted})",
-        found = Hex(found)
+        found = hex(found)
     )]
     CertificateUntrusted {
         /// The broker's address.
@@ -133,7 +134,7 @@ pub enum ClientError {
     "the certificate of {broker} has changed! Line {line} of {file} pins sha256:{pinned}, the \
      broker shows sha256:{found}. Someone may be between you and the broker. If the broker was \
      set up anew, remove that line.",
-    file = file.display(), pinned = Hex(pinned), found = Hex(found)
+    file = file.display(), pinned = hex(pinned), found = hex(found)
 )]
 pub struct CertificateChange {
     /// The broker's address.
@@ -209,14 +210,5 @@ impl From<DecodeError> for ClientError {
             },
             _ => Self::Protocol(error.to_string()),
         }
-    }
-}
-
-/// A fingerprint as hexadecimal digits.
-pub(crate) struct Hex<'a>(pub(crate) &'a [u8; 32]);
-
-impl std::fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }

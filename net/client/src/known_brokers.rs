@@ -9,8 +9,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use millrace_model::text::{hex, unhex};
+
 use crate::ClientError;
-use crate::error::Hex;
 
 /// Only the owner may read or write the file.
 const FILE_MODE: u32 = 0o600;
@@ -119,7 +120,7 @@ fn with_pin(content: &str, broker: &str, fingerprint: &[u8; 32]) -> String {
         true => "",
         false => "\n",
     };
-    format!("{content}{line_end}{broker} sha256:{}\n", Hex(fingerprint))
+    format!("{content}{line_end}{broker} sha256:{}\n", hex(fingerprint))
 }
 
 /// Replaces the file's content with the result of `edit`, unless that is `None`.
@@ -205,15 +206,7 @@ fn pins(content: &str) -> impl Iterator<Item = Result<(&str, Pin), Unreadable>> 
 }
 
 fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
-    let digits = text.strip_prefix("sha256:")?;
-    if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut fingerprint = [0; 32];
-    for (byte, at) in fingerprint.iter_mut().zip((0..64).step_by(2)) {
-        *byte = u8::from_str_radix(&digits[at..at + 2], 16).ok()?;
-    }
-    Some(fingerprint)
+    unhex(text.strip_prefix("sha256:")?)?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use millrace_model::text::hex;
 use millrace_wire::PeerName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -21,7 +22,7 @@ use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::error::{CertificateChange, Hex};
+use crate::error::CertificateChange;
 use crate::known_brokers::{self, Pin};
 use crate::{ClientError, Trust, own_broker};
 
@@ -227,7 +228,7 @@ impl CertificateCheck {
                 };
                 ClientError::CertificateChanged(Box::new(change))
             }
-            Expected::Fingerprint(known) => untrusted(format!("sha256:{}", Hex(known))),
+            Expected::Fingerprint(known) => untrusted(format!("sha256:{}", hex(known))),
             Expected::File(file, _, _) => {
                 untrusted(format!("those in {}; {reason}", file.display()))
             }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use millrace_model::text::hex;
 use millrace_model::{ErrorCode, Offset};
 use millrace_wire::{CommitOffset, TopicPartitions};
 use rustls::crypto::ring;
@@ -552,9 +553,12 @@ impl Drop for Call {
 /// Generates a unique member id from 128 random bits.
 fn member_id() -> String {
     let mut id = [0; 16];
-    // The system's random source fails only before it has been seeded.
-    let _ = ring::default_provider().secure_random.fill(&mut id);
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    let source = ring::default_provider().secure_random;
+    if source.fill(&mut id).is_err() {
+        // The id must be unique, but it need not be unpredictable.
+        id = fastrand::u128(..).to_le_bytes();
+    }
+    hex(&id)
 }
 
 fn commit_interval(options: &GroupOptions) -> Duration {
