@@ -105,7 +105,7 @@ impl Run {
         self.watchdog.abort();
         let ended = self.context.clock.now();
         let usage = self.metering.end().await.unwrap_or_else(|error| {
-            tally.error(format!("what the broker took is not known: {error}"));
+            tally.error(format!("cannot read the broker's resource usage: {error}"));
             Usage::default()
         });
         // Querying a lost broker would only wait for the timeout.
@@ -122,7 +122,7 @@ impl Run {
             wall = wall.min(ran).max(counted(&tally).until);
         }
         if interrupt::is_asked() {
-            tally.error("interrupted before its time");
+            tally.error("interrupted before the end of the run");
         }
         if is_broken {
             let last = tally.acked.until.max(tally.delivered.until);

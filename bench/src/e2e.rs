@@ -69,7 +69,7 @@ async fn told(
         return Err(None);
     }
     let found = tokio::time::timeout(END_TIMEOUT, ends(target, topics)).await;
-    let silent = BenchError::Unanswered("where its partitions end");
+    let silent = BenchError::Unanswered("the end offsets were not listed");
     found.unwrap_or(Err(silent)).map_err(Some)
 }
 

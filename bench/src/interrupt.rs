@@ -56,7 +56,7 @@ pub async fn unless_interrupted<T>(
                 return;
             }
             eprintln!(
-                "millrace-bench: interrupted; the report comes, or a second signal ends this at once"
+                "millrace-bench: interrupted; finishing the report (a second signal exits immediately)"
             );
         }
     };

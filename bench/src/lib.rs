@@ -76,10 +76,10 @@ pub enum BenchError {
     #[error("interrupted")]
     Interrupted,
     /// The broker did not respond in time.
-    #[error("the broker did not answer: {0}")]
+    #[error("the broker did not respond: {0}")]
     Unanswered(&'static str),
     /// The broker rejected a batch while the topic was being filled.
-    #[error("the broker refused a batch while the topic was filled: {0}")]
+    #[error("the broker rejected a batch while the topic was being filled: {0}")]
     Fill(millrace_model::ErrorCode),
     /// The machine's limits could not be measured.
     #[error("limits: {0}")]

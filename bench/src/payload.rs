@@ -88,7 +88,7 @@ impl Pool {
                     .and_then(|file| file.take(MAX_FILE_LEN).read_to_end(&mut bytes))
                     .map_err(|error| wrong(error.to_string()))?;
                 if bytes.is_empty() {
-                    return Err(wrong("it is empty".to_owned()));
+                    return Err(wrong("the file is empty".to_owned()));
                 }
                 // Repeat a short file until it covers the longest value.
                 let times = load.record_size.to.div_ceil(bytes.len());

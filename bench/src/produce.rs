@@ -195,7 +195,8 @@ impl Shared {
 
     /// Counts a completed batch and wakes the sender. Fails if no batch was in flight.
     fn freed(&self, counted: Option<u64>) -> Result<(), BenchError> {
-        let counted = counted.ok_or_else(|| protocol("an answer to nothing that was sent"))?;
+        let counted = counted
+            .ok_or_else(|| protocol("received an acknowledgement with no batch in flight"))?;
         self.live.acked(counted);
         self.room.notify_one();
         Ok(())
@@ -368,7 +369,7 @@ async fn take_answers(
     match shared.flow().in_flight_on(lane) {
         0 => Ok(()),
         _ => Err(protocol(
-            "the broker ended a stream that it owes answers on",
+            "the broker ended a stream with acknowledgements outstanding",
         )),
     }
 }

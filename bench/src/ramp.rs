@@ -19,7 +19,7 @@ const FIRST_RATE: u32 = 1_000;
 /// # Errors
 /// The broker is unreachable or rejects the topic.
 pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchError> {
-    let first = NonZeroU32::new(FIRST_RATE).expect("it is a constant above zero");
+    let first = NonZeroU32::new(FIRST_RATE).expect("the constant is not zero");
     let mut search = Search::new(load.rate.unwrap_or(first));
     let (mut steps, mut best, mut last) = (Vec::new(), None, None);
     let mut target = Target::open(load).await?;

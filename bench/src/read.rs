@@ -160,7 +160,7 @@ impl Reader {
                     }
                 }
                 Ok(None) => {
-                    tally.error("the broker ended a stream that was to be read further");
+                    tally.error("the broker ended a stream before all records were read");
                     missing(&mut tally, position, end);
                     return tally;
                 }
@@ -233,7 +233,7 @@ impl Counter<'_> {
                 if size.is_fixed() {
                     bytes = records * size.mean();
                 }
-                let due = due.ok_or("a record without a stamp")?;
+                let due = due.ok_or("a record has no timestamp in its value")?;
                 count(due, records, bytes, Some(now.saturating_sub(due)));
             }
             Inspection::Stamps => batch.values(&mut self.scratch, |value| {

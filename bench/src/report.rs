@@ -271,7 +271,7 @@ impl Report {
             let reached = self.achieved_rate.unwrap_or(self.records_per_second);
             let percent = 100.0 * reached / f64::from(rate);
             caveats.push(format!(
-                "the rate of {rate} records/s was NOT reached: {reached:.0} records/s were, {percent:.0} %"
+                "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
             ));
         }
         let lost = &self.lost;
@@ -280,10 +280,10 @@ impl Report {
             caveats.push(match (at < 0.0, last > at) {
                 (true, _) => "the BROKER WAS LOST in the warm-up".to_owned(),
                 (false, false) => format!(
-                    "the BROKER WAS LOST: its last answer came after {last:.1} s, the connection broke after {at:.1} s"
+                    "the BROKER WAS LOST: its last response came after {last:.1} s, the connection broke after {at:.1} s"
                 ),
                 (false, true) => format!(
-                    "a BROKER WAS LOST: a connection broke after {at:.1} s, others were answered until {last:.1} s"
+                    "a BROKER WAS LOST: a connection broke after {at:.1} s, others received responses until {last:.1} s"
                 ),
             });
         }
@@ -302,7 +302,7 @@ impl Report {
         }
         if self.file_system.as_deref().is_some_and(is_in_memory) {
             caveats.push(
-                "the data is in MEMORY (tmpfs), and nothing here durable: --data-dir names a place on a device"
+                "the data is in MEMORY (tmpfs) and is not durable: set --data-dir to a directory on a disk"
                     .to_owned(),
             );
         }
@@ -392,7 +392,7 @@ impl fmt::Display for Report {
             writeln!(f, "  {caveat}")?;
         }
         let of_what = match self.fell_short() {
-            true => " of what was due in this time",
+            true => " of the records scheduled in this period",
             false => "",
         };
         writeln!(

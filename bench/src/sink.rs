@@ -118,7 +118,7 @@ impl Sink {
                     let answer = offered(ErrorCode::UnsupportedVersion).into();
                     (0, correlation_id, answer)
                 }
-                Err(_) => return Err(KafkaError::Protocol("a request that is not served")),
+                Err(_) => return Err(KafkaError::Protocol("unsupported request")),
             };
             let mut rope = Rope::from(encode_response(version, correlation, &answer)?);
             stream.write_all_buf(&mut rope).await.map_err(failed)?;

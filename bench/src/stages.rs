@@ -136,7 +136,7 @@ impl Breakdown {
         };
         writeln!(
             f,
-            "  sum of the broker's medians {sum:.1} us, the client's median {client:.1} us: {:.1} us on the way and in the client",
+            "  sum of the broker's medians {sum:.1} us, the client's median {client:.1} us: {:.1} us in the network and the client",
             client - sum
         )
     }

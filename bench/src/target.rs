@@ -78,7 +78,7 @@ impl BenchTopics {
     fn partition(&self, place: PartitionIndex) -> PartitionId {
         // Topics are interleaved, so that a few clients reach many topics.
         let partition = place.0 / self.topics.len();
-        PartitionId(u32::try_from(partition).expect("below the partitions of a topic"))
+        PartitionId(u32::try_from(partition).expect("the index is below the partition count"))
     }
 
     fn name(&self, place: PartitionIndex) -> &str {
@@ -147,7 +147,7 @@ impl Target {
     /// The broker is not embedded, does not stop cleanly or fails to start.
     pub(crate) async fn restart(&mut self, load: &Load) -> Result<(), BenchError> {
         let Some(embedded) = self.embedded.take() else {
-            let why = "only an embedded broker can be started anew";
+            let why = "only an embedded broker can be restarted";
             return Err(BenchError::Options(why.to_owned()));
         };
         if let BrokerClients::Quic(clients) = &mut self.broker {

@@ -190,7 +190,7 @@ impl IntervalReadings {
     }
 
     fn newest(&self) -> &Reading {
-        self.readings.last().expect("it began with one")
+        self.readings.last().expect("there is an initial reading")
     }
 
     /// Keeps the reading if a full interval has passed since the last one kept.
@@ -360,7 +360,7 @@ fn gone() -> io::Error {
 fn unreadable(file: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("/proc has another {file} than this program knows"),
+        format!("{file} in /proc has an unexpected format"),
     )
 }
 

@@ -77,8 +77,8 @@ fn directory(load: &Load, binding: &Binding) -> Result<PathBuf, BenchError> {
     match load.running_broker() {
         Some(_) if binding.probes.iter().any(|probe| probe.is_of_the_device()) => {
             Err(BenchError::Options(
-                "--limits measures the device that the broker writes to: say with --limits-dir where \
-                 a directory of it is on this machine"
+                "--limits measures the device that the broker writes to: set --limits-dir to a \
+                 local directory on that device"
                     .to_owned(),
             ))
         }

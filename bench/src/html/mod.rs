@@ -116,8 +116,8 @@ fn figures(report: &Report) -> String {
     }
     if let Some(limits) = &report.limits {
         let what = match limits.measure {
-            crate::limits::Measure::Latency => "times the least that the machine allows",
-            crate::limits::Measure::Throughput => "of the most that the machine allows",
+            crate::limits::Measure::Latency => "times the machine's minimum latency",
+            crate::limits::Measure::Throughput => "of the machine's maximum throughput",
         };
         shown.push((format!("{:.2}", limits.ratio), what));
     }
@@ -347,8 +347,8 @@ mod tests {
         assert!(page.contains("<title>a &lt;run&gt;</title>"));
         assert_eq!(page.matches("<div class=\"chart\">").count(), 6);
         for part in [
-            "where the median goes",
-            "on the way and in the client",
+            "median latency by stage",
+            "in the network and the client",
             "device: 75",
             "p99.99",
             "3.47 ms",

@@ -64,11 +64,11 @@ pub(super) fn medians(reports: &[Report]) -> String {
         return String::new();
     }
     let height = bars.len() as f64 * (BAR + GAP);
-    let mut out = String::from("<h2>Where the median goes</h2>\n<div class=\"chart\">");
+    let mut out = String::from("<h2>Median latency by stage</h2>\n<div class=\"chart\">");
     legend(&bars, &mut out);
     let _ = write!(
         out,
-        "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"where the median goes\">"
+        "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"median latency by stage\">"
     );
     for (number, (report, parts)) in bars.iter().enumerate() {
         let top = number as f64 * (BAR + GAP) + GAP;
@@ -131,7 +131,7 @@ fn parts(report: &Report) -> Option<Vec<Part>> {
         }
     }
     parts.push(Part {
-        name: "on the way and in the client".to_owned(),
+        name: "in the network and the client".to_owned(),
         us: outside.max(0.0),
         class: "rest".to_owned(),
     });

@@ -74,10 +74,12 @@ impl Cluster {
             ..CreateTopicsRequest::default()
         };
         let Response::CreateTopics(mut answer) = connection.call(request).await? else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         let made = answer.topics.pop();
-        let made = made.ok_or(KafkaError::Protocol("an answer without the topic"))?;
+        let made = made.ok_or(KafkaError::Protocol(
+            "the response does not contain the topic",
+        ))?;
         accepted(api, made.error_code, made.error_message)?;
         self.await_leaders(name, partitions).await?;
         Ok(made.topic_id)
@@ -92,10 +94,12 @@ impl Cluster {
             ..DeleteTopicsRequest::default()
         };
         let Response::DeleteTopics(mut answer) = connection.call(request).await? else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         let gone = answer.responses.pop();
-        let gone = gone.ok_or(KafkaError::Protocol("an answer without the topic"))?;
+        let gone = gone.ok_or(KafkaError::Protocol(
+            "the response does not contain the topic",
+        ))?;
         accepted(ApiKey::DeleteTopics, gone.error_code, gone.error_message)
     }
 
@@ -120,14 +124,16 @@ impl Cluster {
             ..ListOffsetsRequest::default()
         };
         let Response::ListOffsets(mut answer) = connection.call(request).await? else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         let found = answer.topics.pop().and_then(|mut of| of.partitions.pop());
-        let found = found.ok_or(KafkaError::Protocol("an answer without the partition"))?;
+        let found = found.ok_or(KafkaError::Protocol(
+            "the response does not contain the partition",
+        ))?;
         accepted(ApiKey::ListOffsets, found.error_code, None)?;
         let offset = u64::try_from(found.offset);
         Ok(Offset(offset.map_err(|_| {
-            KafkaError::Protocol("the end of a partition is negative")
+            KafkaError::Protocol("the end offset of a partition is negative")
         })?))
     }
 
@@ -179,7 +185,7 @@ impl Cluster {
                     return Err(error);
                 }
                 if Instant::now() > deadline {
-                    return Err(KafkaError::TimedOut("the election of leaders"));
+                    return Err(KafkaError::TimedOut("leader election"));
                 }
                 tokio::time::sleep(LEADER_POLL).await;
             }
@@ -217,7 +223,7 @@ async fn metadata(
         ..MetadataRequest::default()
     };
     let Response::Metadata(found) = connection.call(request).await? else {
-        unreachable!("an answer is of the API that it was decoded as")
+        unreachable!("the response was decoded for this API")
     };
     Ok(found)
 }

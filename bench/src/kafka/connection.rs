@@ -74,7 +74,7 @@ impl Connection {
         };
         let answer = connection.call(ApiVersionsRequest::default()).await?;
         let Response::ApiVersions(served) = answer else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         accepted(api, served.error_code, None)?;
         let ranges = served.api_keys.iter();
@@ -139,7 +139,9 @@ pub(super) fn decode(
     let (found, response) = decode_response(api, version, frame)?;
     match found == correlation {
         true => Ok(response),
-        false => Err(KafkaError::Protocol("an answer to another request")),
+        false => Err(KafkaError::Protocol(
+            "the response does not match the request",
+        )),
     }
 }
 
@@ -162,7 +164,7 @@ impl Frames {
                     let len = usize::try_from(i32::from_be_bytes(*len))
                         .ok()
                         .filter(|len| *len <= MAX_FRAME_LEN)
-                        .ok_or(KafkaError::Protocol("a frame of an impossible length"))?;
+                        .ok_or(KafkaError::Protocol("invalid frame length"))?;
                     let whole = len + 4;
                     if self.buffer.len() >= whole {
                         self.buffer.advance(4);
@@ -219,7 +221,7 @@ impl Buf for Rope {
             count -= piece.len();
             self.0.pop_front();
         }
-        assert_eq!(count, 0, "no more is taken than there is");
+        assert_eq!(count, 0, "the length is within the buffered bytes");
     }
 }
 

@@ -131,12 +131,14 @@ impl FetchStream {
     /// Queues the batches of a response.
     fn take(&mut self, answer: Response) -> Result<(), KafkaError> {
         let Response::Fetch(mut answer) = answer else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         accepted(ApiKey::Fetch, answer.error_code, None)?;
         let topic = answer.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partitions.pop());
-        let partition = partition.ok_or(KafkaError::Protocol("an answer without the partition"))?;
+        let partition = partition.ok_or(KafkaError::Protocol(
+            "the response does not contain the partition",
+        ))?;
         accepted(ApiKey::Fetch, partition.error_code, None)?;
         let records = partition.records.into_bytes();
         let some = !records.is_empty();
@@ -149,7 +151,9 @@ impl FetchStream {
             }
         }
         if some && self.ready.is_empty() {
-            return Err(KafkaError::Protocol("a batch longer than what is fetched"));
+            return Err(KafkaError::Protocol(
+                "a batch is larger than the fetch size",
+            ));
         }
         Ok(())
     }

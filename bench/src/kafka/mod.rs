@@ -32,10 +32,10 @@ pub enum KafkaError {
         error: std::io::Error,
     },
     /// The peer closed the connection.
-    #[error("the other side closed the connection")]
+    #[error("the peer closed the connection")]
     Closed,
     /// The broker and this client have no version of an API in common.
-    #[error("the broker serves {name} in no version that is known here", name = .0.name())]
+    #[error("the broker supports no version of {name} that this client knows", name = .0.name())]
     NotServed(ApiKey),
     /// The broker returned an error code.
     #[error("{name}: {code}{}", why.as_ref().map_or(String::new(), |why| format!(" ({why})")), name = api.name())]

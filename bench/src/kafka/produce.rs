@@ -101,7 +101,7 @@ impl ProduceSender {
         let stream = self
             .stream
             .as_mut()
-            .expect("it is there until this is dropped");
+            .expect("the value is present until drop");
         let written = stream.write_all_buf(&mut rope).await;
         written.map_err(|error| KafkaError::Connection {
             address: self.address.clone(),
@@ -134,11 +134,13 @@ impl ProduceAcks {
         let frame = self.answers.next(&mut self.stream, &self.address).await?;
         let answer = decode(ApiKey::Produce, self.version, correlation, frame)?;
         let Response::Produce(mut answer) = answer else {
-            unreachable!("an answer is of the API that it was decoded as")
+            unreachable!("the response was decoded for this API")
         };
         let topic = answer.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partition_responses.pop());
-        let partition = partition.ok_or(KafkaError::Protocol("an answer without the batch"))?;
+        let partition = partition.ok_or(KafkaError::Protocol(
+            "the response has no result for the batch",
+        ))?;
         Ok(Some(ErrorCode::from_i16(partition.error_code)))
     }
 }

@@ -52,13 +52,13 @@ impl TestFile {
         let path = tempfile::Builder::new()
             .prefix("millrace-limits.")
             .tempfile_in(directory)
-            .map_err(|error| refused("cannot make a file", error))?
+            .map_err(|error| refused("cannot create a file", error))?
             .into_temp_path();
         let field = Self { path, ground };
         match ground {
             Ground::Zeroed => field
                 .fill()
-                .map_err(|error| refused("cannot write past the cache (O_DIRECT)", error))?,
+                .map_err(|error| refused("cannot write with direct I/O (O_DIRECT)", error))?,
             Ground::Reserved => field
                 .reserve(RESERVED_LEN * RESERVED_FIELDS)
                 .map_err(|error| refused("cannot reserve blocks", error))?,
@@ -70,7 +70,10 @@ impl TestFile {
     pub(super) fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
         let done = match probe {
             Probe::Append(size, ground) => {
-                assert_eq!(ground, self.ground, "an append goes to its own ground");
+                assert_eq!(
+                    ground, self.ground,
+                    "the append probe matches the block state of the file"
+                );
                 let (from, again) = match ground {
                     Ground::Zeroed => (0, true),
                     Ground::Reserved => (size as u64 * RESERVED_LEN, false),
@@ -96,7 +99,7 @@ impl TestFile {
             }),
             Probe::Write => self.run(&sequential(IoKind::Write, time)),
             Probe::Read => self.run(&sequential(IoKind::Read, time)),
-            other => panic!("{} is not of the device", other.name()),
+            other => panic!("{} is not a disk probe", other.name()),
         };
         let (latencies, bytes, took) = done.map_err(|error| {
             BenchError::Limits(format!(
@@ -288,7 +291,9 @@ impl<'a> Flight<'a> {
             return Err(io::Error::from_raw_os_error(-result));
         }
         if result as usize != self.pattern.piece {
-            return Err(io::Error::other("the device took only a part of it"));
+            return Err(io::Error::other(
+                "the device transferred only part of the data",
+            ));
         }
         Ok(now - self.slots[slot as usize].1)
     }
@@ -310,8 +315,9 @@ struct AlignedBytes {
 
 impl AlignedBytes {
     fn zeroed(len: usize) -> Self {
-        assert!(len > 0, "a buffer has bytes");
-        let layout = Layout::from_size_align(len, ALIGNMENT).expect("a power of two, and small");
+        assert!(len > 0, "the buffer is not empty");
+        let layout =
+            Layout::from_size_align(len, ALIGNMENT).expect("the alignment is a small power of two");
         // SAFETY: the layout is not empty.
         let start = unsafe { alloc(layout) };
         let Some(start) = std::ptr::NonNull::new(start) else {

@@ -28,7 +28,7 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> 
     let spin = match probe {
         Probe::MeshAwake => AWAKE,
         Probe::MeshAsleep => Duration::ZERO,
-        other => panic!("{} is not of the mesh", other.name()),
+        other => panic!("{} is not a mesh probe", other.name()),
     };
     let latencies = round_trips(spin, move |_, since| since >= time)?;
     Ok(Item::latency(probe, &latencies))

@@ -26,7 +26,7 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Item {
                 black_box(&mut into);
             })
         }
-        other => panic!("{} is not of the processor", other.name()),
+        other => panic!("{} is not a CPU probe", other.name()),
     }
 }
 

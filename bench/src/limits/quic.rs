@@ -66,7 +66,7 @@ pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchE
                 Probe::RoundTrip | Probe::RestedRoundTrip => {
                     round_trips(&connection, probe, time).await
                 }
-                other => panic!("{} is not of the transport", other.name()),
+                other => panic!("{} is not a transport probe", other.name()),
             };
             connection.close(0_u32.into(), b"measured");
             item.map_err(|error| BenchError::Limits(format!("{}: {error}", probe.name())))
@@ -292,7 +292,7 @@ async fn stream(
 async fn read_exact(receive: &mut RecvStream, mut into: &mut [u8]) -> Result<(), Broken> {
     while !into.is_empty() {
         let chunk = receive.read_chunk(into.len(), true).await?;
-        let bytes = chunk.ok_or("the stream ends early")?.bytes;
+        let bytes = chunk.ok_or("the stream ended early")?.bytes;
         into[..bytes.len()].copy_from_slice(&bytes);
         into = &mut into[bytes.len()..];
     }

@@ -21,7 +21,7 @@ impl fmt::Display for Limits {
         if is_in_memory(file_system) {
             writeln!(
                 f,
-                "  the figures of the disk are those of MEMORY: --dir names a place on a device"
+                "  the disk figures were measured in MEMORY: set --dir to a directory on a disk"
             )?;
         }
         write_items(f, &self.items)?;

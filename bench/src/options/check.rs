@@ -20,8 +20,8 @@ impl TransactionsOptions {
         match shaped || reported || !is_one || load.kafka.is_some() || load.acks != AcksOption::All
         {
             true => Err(
-                "transactions measures one native producer as fast as it can: leave --kafka, --rate, --ramp, --count, --topics, \
-                 --producers, --acks, --batch, --hgrm, --html and --limits away"
+                "transactions measures one native producer at full speed: remove --kafka, --rate, --ramp, --count, --topics, \
+                 --producers, --acks, --batch, --hgrm, --html and --limits"
                     .to_owned(),
             ),
             false => Ok(()),
@@ -66,8 +66,8 @@ impl Load {
             ),
             (
                 self.linger.is_some() && one,
-                "--linger waits for more records of a batch, and a batch has one: give --batch or \
-                 --batch-bytes too",
+                "--linger has no effect with one record per batch: also set --batch or \
+                 --batch-bytes",
             ),
             (
                 self.places() > MAX_PLACES,
@@ -88,25 +88,25 @@ impl Load {
         [
             (
                 self.ca.is_some() && self.running_broker().is_none(),
-                "--ca is of a broker that runs: say with --broker where it is",
+                "--ca applies to a running broker: set its address with --broker",
             ),
             (
                 !self.broker_pid.is_empty() && self.running_broker().is_none() && !kafka,
-                "--broker-pid is of a broker that runs: say with --broker or --kafka where it is",
+                "--broker-pid applies to a running broker: set its address with --broker or --kafka",
             ),
             (
                 self.consumers.is_some() && !consumes,
-                "produce has no consumers: leave --consumers away, or run mixed or e2e",
+                "produce has no consumers: remove --consumers, or run mixed or e2e",
             ),
             (
                 self.fetch.is_some() && !(kafka && consumes),
-                "--fetch is what a consumer of the Kafka protocol asks for: it goes with --kafka \
+                "--fetch sets the fetch size of Kafka consumers: it requires --kafka \
                  and consume, e2e or mixed",
             ),
             (
                 self.connections.is_some() && kafka,
                 "with --kafka every client has a connection for each of its partitions already: \
-                 leave --connections away",
+                 remove --connections",
             ),
             (
                 self.from.is_some() && !matches!(kind, Kind::Consume | Kind::Mixed),
@@ -136,7 +136,7 @@ impl Load {
             ),
             (
                 unanswered && kind != Kind::E2e && self.ramp.is_some(),
-                "--acks 0 has no acknowledgement to measure: --ramp could not see its bound",
+                "--acks 0 has no acknowledgement to measure: --ramp cannot check its bound",
             ),
             (
                 self.hgrm.is_some() && kind == Kind::Consume,
@@ -153,12 +153,12 @@ impl Load {
         [
             (
                 self.linger.is_some() && !paced && !reads_back,
-                "--linger waits for records that are due later, and without --rate they all are \
-                 due at once: give --rate too",
+                "--linger waits for records that are due later, but without --rate all records are \
+                 due immediately: also set --rate",
             ),
             (
                 nothing(self.duration),
-                "--duration 0 measures nothing: give a time, or --count",
+                "--duration 0 measures nothing: set a duration or --count",
             ),
             (
                 reads_back && (self.rate.is_some() || self.linger.is_some()),
@@ -168,15 +168,15 @@ impl Load {
             (
                 reads_back && self.duration.is_some(),
                 "consume --from beginning takes as long as it takes to read --fill bytes or \
-                 --count records: leave --duration away",
+                 --count records: remove --duration",
             ),
             (
                 reads_back && self.warm_up.is_some(),
-                "consume --from beginning reads what is there once: leave --warm-up away",
+                "consume --from beginning reads the existing records once: remove --warm-up",
             ),
             (
                 reads && !reads_back && self.count.is_some(),
-                "consume --from tail ends by time: give --duration instead of --count",
+                "consume --from tail runs for a fixed time: use --duration instead of --count",
             ),
             (
                 reads && self.ramp.is_some(),
@@ -184,7 +184,7 @@ impl Load {
             ),
             (
                 self.ramp.is_some() && self.count.is_some(),
-                "each step of --ramp ends by time: give --duration instead of --count",
+                "each step of --ramp runs for a fixed time: use --duration instead of --count",
             ),
         ]
     }

@@ -42,7 +42,7 @@ impl FromStr for SizeRange {
             to: size(to)?,
         };
         if range.from == 0 {
-            return Err("a record has one byte or more".to_owned());
+            return Err("a record must have at least one byte".to_owned());
         }
         if range.from > range.to {
             return Err(format!("{from} is more than {to}"));
@@ -76,7 +76,7 @@ impl FromStr for Connections {
         match (text, text.parse()) {
             ("each", _) => Ok(Self::Each),
             (_, Ok(number)) if number > 0 => Ok(Self::Shared(number)),
-            _ => Err("neither `each` nor a number from 1 on".to_owned()),
+            _ => Err("expected `each` or a positive number".to_owned()),
         }
     }
 }
@@ -109,7 +109,7 @@ impl FromStr for Payload {
             ("random", _) => Ok(Self::Random),
             ("text", _) => Ok(Self::Text),
             (_, Some(path)) if !path.is_empty() => Ok(Self::File(path.into())),
-            _ => Err("it is `random`, `text` or `file:PATH`".to_owned()),
+            _ => Err("expected `random`, `text` or `file:PATH`".to_owned()),
         }
     }
 }
@@ -142,7 +142,7 @@ impl FromStr for Setting {
                 name: name.to_owned(),
                 value: value.to_owned(),
             }),
-            _ => Err("it is NAME=VALUE, for example retention.ms=60000".to_owned()),
+            _ => Err("expected NAME=VALUE, for example retention.ms=60000".to_owned()),
         }
     }
 }
@@ -162,13 +162,13 @@ impl FromStr for Bound {
     fn from_str(text: &str) -> Result<Self, String> {
         let (quantile, bound) = text
             .split_once('=')
-            .ok_or("it is QUANTILE=BOUND, for example p99=10ms")?;
+            .ok_or("expected QUANTILE=BOUND, for example p99=10ms")?;
         let bound = Self {
             quantile: quantile.parse()?,
             latency: duration(bound)?,
         };
         match bound.latency.is_zero() {
-            true => Err("no latency keeps a bound of nothing".to_owned()),
+            true => Err("the bound must be greater than zero".to_owned()),
             false => Ok(bound),
         }
     }
@@ -195,7 +195,7 @@ impl FromStr for Stall {
     fn from_str(text: &str) -> Result<Self, String> {
         let (after, length) = text
             .split_once('+')
-            .ok_or("it is AFTER+LENGTH, for example 2s+1s")?;
+            .ok_or("expected AFTER+LENGTH, for example 2s+1s")?;
         Ok(Self {
             after: duration(after)?,
             length: duration(length)?,
@@ -211,7 +211,7 @@ pub(super) fn broker(text: &str) -> Result<SocketAddr, String> {
     match found {
         Ok(Some(address)) => Ok(address),
         Ok(None) => Err(format!("{first:?} has no address")),
-        Err(error) => Err(format!("{first:?} is no host with a port: {error}")),
+        Err(error) => Err(format!("{first:?} is not a valid host:port: {error}")),
     }
 }
 

@@ -29,7 +29,7 @@ impl Bootstrap {
         match list.is_empty() {
             true => Err(ClientError::Options {
                 name: "brokers",
-                reason: "none is named; a broker is written host:port".to_owned(),
+                reason: "no broker is specified; use host:port".to_owned(),
             }),
             false => Ok(list),
         }
@@ -61,12 +61,14 @@ impl Bootstrap {
             .name("resolver".to_owned())
             .spawn(look_up)
             .map_err(|error| unknown(error.to_string()))?;
-        let found = told.await.map_err(|_| unknown("no answer".to_owned()))?;
+        let found = told
+            .await
+            .map_err(|_| unknown("the resolver did not respond".to_owned()))?;
         let mut addresses = found.map_err(|error| unknown(error.to_string()))?;
         addresses.sort_by_key(|address| !address.is_ipv4());
         addresses.dedup();
         match addresses.is_empty() {
-            true => Err(unknown("it has no address".to_owned())),
+            true => Err(unknown("no address was found".to_owned())),
             false => Ok(addresses),
         }
     }
@@ -80,7 +82,7 @@ impl FromStr for Bootstrap {
     fn from_str(text: &str) -> Result<Self, ClientError> {
         let wrong = |reason: &str| ClientError::Options {
             name: "brokers",
-            reason: format!("'{text}' is no broker: {reason}"),
+            reason: format!("'{text}' is not a valid broker address: {reason}"),
         };
         let broker = text
             .rsplit("://")
@@ -113,10 +115,10 @@ impl FromStr for Bootstrap {
                 .parse()
                 .ok()
                 .filter(|port| *port != 0)
-                .ok_or_else(|| wrong("a port is a number from 1 to 65535"))?,
+                .ok_or_else(|| wrong("the port must be a number from 1 to 65535"))?,
         };
         if host.contains(char::is_whitespace) {
-            return Err(wrong("a host has no blanks"));
+            return Err(wrong("the host must not contain whitespace"));
         }
         let host = match host {
             "" | "*" => "localhost",

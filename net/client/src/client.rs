@@ -78,7 +78,7 @@ impl Client {
         let bound = shared.options.request_timeout;
         let delivered = shared.outstanding.delivered();
         if shared.runtime.timeout(bound, delivered).await.is_none() {
-            tracing::warn!("the client is closed before all records are sent");
+            tracing::warn!("the client was closed before all records were sent");
         }
         let all = self.links.all();
         all.iter().for_each(|link| link.close());
@@ -276,7 +276,7 @@ impl Client {
     ) -> Result<String, ClientError> {
         let serving = self.shared().directory().serving();
         let Some((_, addr)) = serving.into_iter().find(|(id, _)| *id == broker) else {
-            let message = format!("broker {broker} does not serve");
+            let message = format!("broker {broker} is not available");
             return Err(ClientError::refused(
                 ErrorCode::BrokerIdNotRegistered,
                 message,
@@ -396,7 +396,7 @@ impl Client {
         let directory = self.shared().directory();
         let message = match directory.name(log.topic) {
             Some(name) if code == ErrorCode::UnknownTopicId => {
-                format!("topic {name} is not there any more, or was made anew")
+                format!("topic {name} was deleted or recreated")
             }
             Some(name) => message.replace(&log.topic.to_string(), name),
             None => message,

@@ -53,7 +53,7 @@ pub(crate) async fn exchange(
 pub(crate) fn unexpected(response: Response) -> ClientError {
     let mut text = format!("{response:?}");
     text.truncate(text.find([' ', '(', '{']).unwrap_or(text.len()));
-    ClientError::Protocol(format!("{text} answers another request"))
+    ClientError::Protocol(format!("{text} does not match the request"))
 }
 
 async fn converse(

@@ -45,13 +45,13 @@ impl Credentials {
         let refuse = |why: String| options_error(format!("{}: {why}", file.display()));
         let metadata = fs::metadata(file).map_err(|error| refuse(error.to_string()))?;
         if metadata.permissions().mode() & OTHERS != 0 {
-            let why = "others than its owner can read it, or write to it; `chmod 600` ends that";
+            let why = "other users can read or write the file; restrict it with `chmod 600`";
             return Err(refuse(why.to_owned()));
         }
         let line = fs::read(file).map_err(|error| refuse(error.to_string()))?;
         let parts = Secret::new(line).name_and_password();
         let (user, password) =
-            parts.ok_or_else(|| refuse("it has no line with name:password".to_owned()))?;
+            parts.ok_or_else(|| refuse("the file has no name:password line".to_owned()))?;
         Ok(Self { user, password })
     }
 
@@ -69,14 +69,14 @@ impl Credentials {
             None => Ok(None),
             Some(value) => match value.into_string() {
                 Ok(text) => Ok(Some(text)),
-                Err(_) => Err(options_error(format!("{name} is no text in UTF-8"))),
+                Err(_) => Err(options_error(format!("{name} is not valid UTF-8"))),
             },
         };
         match (text(USER_VARIABLE)?, text(PASSWORD_VARIABLE)?) {
             (Some(user), Some(password)) => Ok(Some(Self::new(user, password))),
             (None, None) => Ok(None),
             _ => Err(options_error(format!(
-                "{USER_VARIABLE} and {PASSWORD_VARIABLE} are set both or not at all"
+                "{USER_VARIABLE} and {PASSWORD_VARIABLE} must be set together"
             ))),
         }
     }

@@ -23,7 +23,7 @@ pub enum ClientError {
         reason: String,
     },
     /// A broker's host name could not be resolved.
-    #[error("the host {host} is not known: {reason}")]
+    #[error("cannot resolve host {host}: {reason}")]
     UnknownHost {
         /// The host name.
         host: String,
@@ -31,7 +31,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The connection or stream broke. A retry opens a new one.
-    #[error("the connection to {broker} broke: {reason}")]
+    #[error("the connection to {broker} was lost: {reason}")]
     Disconnected {
         /// The broker's address.
         broker: SocketAddr,
@@ -43,7 +43,7 @@ pub enum ClientError {
     CertificateChanged(Box<CertificateChange>),
     /// The broker's certificate is not trusted.
     #[error(
-        "{broker} shows the certificate sha256:{found}, which is not the one to trust ({trusted})",
+        "{broker} presented the certificate sha256:{found}, which is not trusted (expected {trusted})",
         found = hex(found)
     )]
     CertificateUntrusted {
@@ -71,7 +71,7 @@ pub enum ClientError {
         message: String,
     },
     /// The response did not arrive in time. The request may or may not have taken effect.
-    #[error("{what} was not done after {after:?}")]
+    #[error("{what} timed out after {after:?}")]
     TimedOut {
         /// The operation that timed out.
         what: &'static str,
@@ -79,10 +79,10 @@ pub enum ClientError {
         after: Duration,
     },
     /// The broker's response violates the protocol.
-    #[error("the broker's answer cannot be read: {0}")]
+    #[error("invalid response from the broker: {0}")]
     Protocol(String),
     /// The broker sent a corrupt frame.
-    #[error("a damaged frame in {log} at or after offset {position}: {reason}")]
+    #[error("a corrupt frame in {log} at or after offset {position}: {reason}")]
     Damaged {
         /// The partition.
         log: LogId,
@@ -94,8 +94,8 @@ pub enum ClientError {
     /// Stored records were corrupted and no replica has a copy. The consumer reports the loss once
     /// and continues with the following records.
     #[error(
-        "{topic}-{partition}: the records from offset {from} to {to} are lost, for they were damaged on the broker's disk; \
-         those behind them follow"
+        "{topic}-{partition}: the records from offset {from} to {to} are lost because they were corrupted on the broker's disk; \
+         reading continues after them"
     )]
     Lost {
         /// The topic.
@@ -131,9 +131,9 @@ pub enum ClientError {
 /// Details of a broker certificate that differs from the one pinned on first use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the certificate of {broker} has changed! Line {line} of {file} pins sha256:{pinned}, the \
-     broker shows sha256:{found}. Someone may be between you and the broker. If the broker was \
-     set up anew, remove that line.",
+    "the certificate of {broker} has changed! Line {line} of {file} pins sha256:{pinned}, but the \
+     broker presented sha256:{found}. The connection may have been intercepted. If the broker was \
+     reinstalled, remove that line.",
     file = file.display(), pinned = hex(pinned), found = hex(found)
 )]
 pub struct CertificateChange {

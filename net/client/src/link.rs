@@ -256,12 +256,12 @@ impl Link {
                 return Err(check.refusal().unwrap_or_else(|| failed(error.to_string())));
             }
             Some(Either::Right(())) => {
-                return Err(failed("nobody listens at this port".to_owned()));
+                return Err(failed("nothing is listening on this port".to_owned()));
             }
             None => {
                 let after = options.connect_timeout;
                 return Err(failed(format!(
-                    "no answer after {after:?}: is a broker running there, and its UDP port open?"
+                    "no response after {after:?}: is a broker running there, and is its UDP port open?"
                 )));
             }
         };
@@ -299,7 +299,7 @@ impl Link {
                 let wanted = self.shard.get_or_init(|| landed);
                 let broker = metadata.broker;
                 if *self.broker.get_or_init(|| broker) != broker {
-                    let reason = format!("broker {broker} answers there, which is another one");
+                    let reason = format!("a different broker ({broker}) responded at this address");
                     let broker = self.addr();
                     return Err(ClientError::Connect { broker, reason });
                 }
@@ -324,7 +324,7 @@ impl Link {
             return Err(failed("the client is closed".to_owned()));
         }
         let (endpoint, refusals) = transport::endpoint(broker, &self.remote.runtime)
-            .map_err(|error| failed(format!("no UDP socket: {error}")))?;
+            .map_err(|error| failed(format!("cannot open a UDP socket: {error}")))?;
         endpoints.last = Some(endpoint.clone());
         Ok((endpoint, refusals))
     }

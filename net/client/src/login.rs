@@ -55,7 +55,7 @@ pub(crate) async fn log_in(
     let told = match say(remote, connection, format!("{LOGIN_HEADER}{first}")).await {
         Ok(told) => told,
         Err(ClientError::Broker { code, message }) if needs_none(code) => {
-            tracing::debug!(message, "the broker asks for no login");
+            tracing::debug!(message, "the broker does not require authentication");
             return Ok(());
         }
         Err(error) => return Err(error),
@@ -82,7 +82,7 @@ pub(crate) async fn log_in(
     match answer.message == expected.as_bytes() {
         true => Ok(()),
         false => Err(ClientError::Protocol(format!(
-            "it does not prove that it knows the user {}",
+            "the SCRAM server signature is invalid for user {}",
             credentials.user
         ))),
     }
@@ -115,7 +115,7 @@ fn nonce() -> Result<String, ClientError> {
         Ok(()) => Ok(BASE64_STANDARD.encode(drawn)),
         Err(_) => Err(ClientError::Options {
             name: "credentials",
-            reason: "the system gives no random bytes for a login".to_owned(),
+            reason: "cannot generate a random nonce for authentication".to_owned(),
         }),
     }
 }
@@ -123,9 +123,9 @@ fn nonce() -> Result<String, ClientError> {
 fn key_of(connection: &quinn::Connection) -> Result<[u8; LOGIN_KEY_LEN], ClientError> {
     let mut key = [0; LOGIN_KEY_LEN];
     let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
-    exported
-        .map(|()| key)
-        .map_err(|_| ClientError::Protocol("TLS gives no key to bind a login to".to_owned()))
+    exported.map(|()| key).map_err(|_| {
+        ClientError::Protocol("cannot export a TLS key for channel binding".to_owned())
+    })
 }
 
 /// Escapes a user name for a SCRAM message.
@@ -152,7 +152,7 @@ fn text(message: &[u8]) -> Result<&str, ClientError> {
 }
 
 fn unreadable() -> ClientError {
-    ClientError::Protocol("it does not log clients in as SCRAM says".to_owned())
+    ClientError::Protocol("malformed SCRAM message".to_owned())
 }
 
 impl KnownKeys {

@@ -80,7 +80,7 @@ impl Socket {
     }
 
     fn hear(&self, report: &io::Error) {
-        tracing::trace!(%report, "the network says of a datagram");
+        tracing::trace!(%report, "the socket reported an error for a datagram");
         if report.kind() == io::ErrorKind::ConnectionRefused {
             self.refusals.tell();
         }

@@ -415,7 +415,7 @@ fn reset(remote: &Remote, code: VarInt) -> ClientError {
     match reset_error(code.into_inner()) {
         ErrorCode::None => remote.disconnected("the broker ended the stream"),
         code @ ErrorCode::TopicAuthorizationFailed => {
-            let message = "the access rules do not allow it any more".to_owned();
+            let message = "access is no longer authorized".to_owned();
             ClientError::Broker { code, message }
         }
         code => {

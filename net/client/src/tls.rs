@@ -34,7 +34,7 @@ const NOT_TLS12: &str = "QUIC has no TLS 1.2";
 pub fn certificate_fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256
         .tls13()
-        .expect("a suite of TLS 1.3 by its name");
+        .expect("the named suite is a TLS 1.3 suite");
     let digest = suite.common.hash_provider.hash(certificate);
     digest.as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
@@ -100,14 +100,14 @@ fn certificates_in(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, Strin
         return Ok(vec![certificate.into_owned()]);
     }
     if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
-        return Err("it is UTF-16; save it as UTF-8".to_owned());
+        return Err("the file is UTF-16; save it as UTF-8".to_owned());
     }
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(content)
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
     match certificates.is_empty() {
-        true if has_key(content) => Err("there is a key in it, and no certificate".to_owned()),
-        true => Err("no certificate in it".to_owned()),
+        true if has_key(content) => Err("the file contains a key but no certificate".to_owned()),
+        true => Err("the file contains no certificate".to_owned()),
         false => Ok(certificates),
     }
 }
@@ -181,7 +181,7 @@ impl CertificateCheck {
         let verifier: Arc<dyn ServerCertVerifier> = Arc::<Self>::clone(self);
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("the ring provider serves TLS 1.3")
+            .expect("the ring provider supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
@@ -198,7 +198,7 @@ impl CertificateCheck {
         match &self.expected {
             Expected::First(file) => known_brokers::add(file, &broker, &fingerprint),
             Expected::Pinned(file, pin) if pin.fingerprint != fingerprint => {
-                tracing::warn!(%broker, "a broker of this user on this machine has a new certificate, which is trusted");
+                tracing::warn!(%broker, "trusting the new certificate of a local broker that runs as the same user");
                 known_brokers::replace(file, &broker, &fingerprint)
             }
             _ => Ok(()),
@@ -230,7 +230,7 @@ impl CertificateCheck {
             }
             Expected::Fingerprint(known) => untrusted(format!("sha256:{}", hex(known))),
             Expected::File(file, _, _) => {
-                untrusted(format!("those in {}; {reason}", file.display()))
+                untrusted(format!("a certificate in {}; {reason}", file.display()))
             }
         })
     }
@@ -263,17 +263,19 @@ impl CertificateCheck {
                     now,
                     self.algorithms.all,
                 )
-                .map_err(|error| format!("by its authority: {error}"))?;
+                .map_err(|error| format!("CA verification failed: {error}"))?;
                 match self.is_of_host(&parsed) || is_of_broker(certificate) {
                     true => Ok(()),
                     false => Err(format!(
-                        "an authority in it has signed the certificate, but for another host than {}",
+                        "the certificate is signed by a CA in the file, but is not valid for {}",
                         self.names().join(", ")
                     )),
                 }
             }
-            Expected::File(..) => Err("there is no authority in it that is in date".to_owned()),
-            _ => Err("it is another".to_owned()),
+            Expected::File(..) => {
+                Err("the file contains no currently valid CA certificate".to_owned())
+            }
+            _ => Err("the certificate does not match".to_owned()),
         }
     }
 

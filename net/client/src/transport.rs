@@ -86,7 +86,7 @@ pub(crate) fn endpoint(
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(MAX_DATAGRAM_LEN)
-        .expect("a payload above QUIC's least of 1,200 bytes is a legal size");
+        .expect("the payload size is above QUIC's minimum of 1,200 bytes");
     let endpoint =
         quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime.quinn())?;
     Ok((endpoint, refusals))

@@ -60,12 +60,12 @@ impl Watch {
             let ended = race(over, connection.closed());
             let gone = async {
                 match race(refused.told(), silence(&timers, &connection, &probe)).await {
-                    Either::Left(()) => "nobody listens at the broker's port",
-                    Either::Right(()) => "the broker is silent",
+                    Either::Left(()) => "nothing is listening on the broker's port",
+                    Either::Right(()) => "the broker is not responding",
                 }
             };
             if let Either::Right(why) = race(ended, gone).await {
-                tracing::debug!(broker = %probe.broker, why, "a connection is given up");
+                tracing::debug!(broker = %probe.broker, why, "closing a dead connection");
                 connection.close(VarInt::from_u32(0), why.as_bytes());
             }
         });

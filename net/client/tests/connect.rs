@@ -233,7 +233,7 @@ async fn an_authority_vouches_for_brokers_and_hosts() {
     for (name, expired, reason) in [
         (peer, false, None),
         ("127.0.0.1", false, None),
-        ("elsewhere.example.com", false, Some("for another host")),
+        ("elsewhere.example.com", false, Some("but is not valid for")),
         (peer, true, Some("expired")),
     ] {
         let broker = authority.broker(name, expired);

@@ -151,6 +151,9 @@ async fn a_port_where_nobody_listens_any_more_is_noticed() {
     let client = connect(&broker, &network, NEVER).await;
     network.end().await;
     let error = client.metadata(Some(&[TOPIC])).await.unwrap_err();
-    assert!(error.to_string().contains("nobody listens"), "{error}");
+    assert!(
+        error.to_string().contains("nothing is listening"),
+        "{error}"
+    );
     assert!(error.is_retriable());
 }

@@ -89,7 +89,11 @@ impl ChunkQueue {
                 return;
             }
             len -= front.len();
-            each(self.chunks.pop_front().expect("it was just looked at"));
+            each(
+                self.chunks
+                    .pop_front()
+                    .expect("the chunk was just inspected"),
+            );
         }
     }
 }

@@ -86,7 +86,7 @@ pub enum DecodeError {
     #[error(transparent)]
     Preface(#[from] PrefaceError),
     /// The stream has an unexpected kind.
-    #[error("a {found:?} stream where a {expected:?} stream belongs")]
+    #[error("found a {found:?} stream, expected a {expected:?} stream")]
     Kind {
         /// The expected kind.
         expected: StreamKind,
@@ -103,7 +103,7 @@ pub enum DecodeError {
     #[error("a message of {0} bytes is over the limit of {limit}", limit = MAX_MESSAGE_LEN)]
     MessageLength(usize),
     /// The input is truncated or has trailing bytes.
-    #[error("{found} bytes where the message has {expected}")]
+    #[error("found {found} bytes, but the message has {expected}")]
     Length {
         /// The length of the preface and message.
         expected: usize,

@@ -32,7 +32,8 @@ pub fn messages(data: &[u8]) {
 
 fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
     if let Ok(message) = M::from_archive(data) {
-        let bytes = encode(StreamKind::Control, &message).expect("it came in fewer bytes");
+        let bytes = encode(StreamKind::Control, &message)
+            .expect("a decoded message fits within the size limit");
         let (_, again) = decode::<M>(&bytes).expect("what was encoded can be decoded");
         assert_eq!(again, message);
     }

@@ -122,7 +122,7 @@ const MAX_HEADERS_LEN: usize = 14 + 40 + 8;
 
 const _: () = assert!(
     MAX_TRAIN_PACKETS * MAX_DATAGRAM_LEN as usize + MAX_HEADERS_LEN < 1 << 16,
-    "a train of the longest packets fits into what the kernel passes on in one piece"
+    "a batch of maximum-size packets fits in one segmentation offload buffer"
 );
 
 /// The default port of the native protocol.

@@ -27,7 +27,7 @@ impl fmt::Display for PeerName {
 
 /// The error for text that is not a broker name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a broker's name is broker-<number>.<32 hexadecimal digits>.millrace")]
+#[error("a broker's name must be broker-<number>.<32 hexadecimal digits>.millrace")]
 pub struct PeerNameError;
 
 impl FromStr for PeerName {

@@ -50,13 +50,13 @@ pub struct Preface {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefaceError {
     /// The magic bytes are wrong.
-    #[error("a stream of the native protocol starts with MRQ1")]
+    #[error("a native protocol stream must start with MRQ1")]
     Magic,
     /// The protocol version is not supported.
-    #[error("version {0} is not served, only {only}", only = crate::VERSION)]
+    #[error("version {0} is not supported; the supported version is {only}", only = crate::VERSION)]
     Version(u16),
     /// The stream kind is unknown.
-    #[error("no stream is of kind {0}")]
+    #[error("unknown stream kind {0}")]
     Kind(u16),
     /// The message is too long.
     #[error("a message of {0} bytes is over the limit of {limit}", limit = crate::MAX_MESSAGE_LEN)]

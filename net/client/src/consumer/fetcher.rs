@@ -140,7 +140,9 @@ impl Fetcher {
                     }
                 }
                 Either::Left(Err(error)) => error,
-                Either::Right(()) => link.remote().disconnected("another broker leads by now"),
+                Either::Right(()) => link
+                    .remote()
+                    .disconnected("the partition leader has changed"),
             };
             let is_damage = error.code() == ErrorCode::CorruptMessage;
             is_behind_damage |= is_damage;
@@ -156,7 +158,7 @@ impl Fetcher {
                 After::Elsewhere(spec) => from = spec,
                 After::Fail => return self.fail(error),
             }
-            tracing::debug!(log = %self.log, %error, "the consume stream is opened again");
+            tracing::debug!(log = %self.log, %error, "reopening the consume stream");
             let moved = self.client.find_leader(self.log).await;
             if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
                 self.client.shared().runtime.sleep(RETRY_BACKOFF).await;
@@ -209,12 +211,14 @@ impl Fetcher {
                 continue;
             }
             if source == Source::Nearby {
-                return Err(link.remote().disconnected("the replica has fallen silent"));
+                return Err(link.remote().disconnected("the replica stopped responding"));
             }
             // Treat a failed lookup as an unchanged leader.
             let _ = self.client.find_leader(self.log).await;
             if !Arc::ptr_eq(&self.client.link(self.log), link) {
-                return Err(link.remote().disconnected("another broker leads by now"));
+                return Err(link
+                    .remote()
+                    .disconnected("the partition leader has changed"));
             }
         }
     }
@@ -260,11 +264,11 @@ impl Fetcher {
     fn after(&self, error: &ClientError, position: Option<Offset>, attempt: u32) -> After {
         match (error.code(), self.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
-                tracing::warn!(log = %self.log, ?position, "out of range, going to the earliest");
+                tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
                 After::Elsewhere(OffsetSpec::Earliest)
             }
             (ErrorCode::OffsetOutOfRange, OffsetReset::Latest) => {
-                tracing::warn!(log = %self.log, ?position, "out of range, going to the latest");
+                tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the latest offset");
                 After::Elsewhere(OffsetSpec::Latest)
             }
             // An error during the initial open is reported; an established consumer retries.
@@ -286,7 +290,7 @@ impl Fetcher {
         match self.client.reason(self.log).await {
             Some(why) => ClientError::Broker {
                 code,
-                message: format!("{} cannot be read on: {why}", self.log),
+                message: format!("cannot continue reading {}: {why}", self.log),
             },
             None => error,
         }

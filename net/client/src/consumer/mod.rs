@@ -181,7 +181,7 @@ impl Consumer {
         options: ConsumerOptions,
     ) -> Result<Self, ClientError> {
         if options.buffer_bytes == 0 || options.buffer_bytes > Semaphore::MAX_PERMITS {
-            let reason = "at least 1, and less than memory has".to_owned();
+            let reason = "must be at least 1 and fit in memory".to_owned();
             return Err(ClientError::Options {
                 name: "buffer_bytes",
                 reason,
@@ -507,14 +507,14 @@ fn chosen(topic: &Topic, options: &ConsumerOptions) -> Result<Vec<PartitionId>, 
         Some(last) => Err(ClientError::refused(
             crate::ErrorCode::UnknownTopicOrPartition,
             format!(
-                "{} has {} partitions, none of number {last}",
+                "{} has {} partitions, so partition {last} does not exist",
                 topic.name,
                 topic.partitions()
             ),
         )),
         None => Err(ClientError::Options {
             name: "partitions",
-            reason: "none is named".into(),
+            reason: "no partition is specified".into(),
         }),
     }
 }

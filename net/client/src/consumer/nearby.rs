@@ -34,7 +34,7 @@ impl Fetcher {
             Ok(()) => {}
             Err(error) => {
                 *is_behind_damage |= error.code() == ErrorCode::CorruptMessage;
-                tracing::debug!(log = %self.log, %error, "a replica nearby is not read any more");
+                tracing::debug!(log = %self.log, %error, "stopped fetching from the nearby replica");
             }
         }
         (position.map_or(from, OffsetSpec::At), position)

@@ -229,9 +229,8 @@ impl GroupConsumer {
         if self.options.commit != CommitMode::Manual {
             return Err(ClientError::Options {
                 name: "commit",
-                reason:
-                    "CommitMode::Manual for a member whose offsets are committed in transactions"
-                        .to_owned(),
+                reason: "must be CommitMode::Manual when offsets are committed in transactions"
+                    .to_owned(),
             });
         }
         let _call = self.begin_call();
@@ -417,7 +416,7 @@ impl GroupConsumer {
         let offsets = match fetched.await {
             Ok(offsets) => offsets,
             Err(error) if error.is_retriable() => {
-                tracing::debug!(group = %self.options.group, %error, "committed offsets are asked for again");
+                tracing::debug!(group = %self.options.group, %error, "retrying the fetch of committed offsets");
                 // This delays an event, such as the loss of these partitions, by one backoff at
                 // most.
                 runtime.sleep(RETRY_BACKOFF).await;
@@ -449,7 +448,7 @@ impl GroupConsumer {
             Some(partition) => Err(ClientError::refused(
                 ErrorCode::OffsetOutOfRange,
                 format!(
-                    "group {} has committed nothing for partition {} of {}",
+                    "group {} has no committed offset for partition {} of {}",
                     self.options.group, partition.log.partition, partition.topic
                 ),
             )),
@@ -481,7 +480,7 @@ impl GroupConsumer {
             && let Err(error) = self.committer.commit(&offsets, CommitRetries::Long).await
         {
             // The next owner will reread some records, as after a crash.
-            tracing::warn!(group = %self.options.group, %error, "partitions are given up without a commit");
+            tracing::warn!(group = %self.options.group, %error, "partitions were revoked without a commit");
         }
         self.steps.pop_front();
         self.reader.remove(&partitions);

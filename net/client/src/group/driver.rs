@@ -101,7 +101,10 @@ impl Driver {
             for effect in effects.drain(..) {
                 let event = match effect {
                     Effect::Heartbeat(heartbeat) => {
-                        assert!(answer.is_none(), "one heartbeat is under way at a time");
+                        assert!(
+                            answer.is_none(),
+                            "only one heartbeat is in flight at a time"
+                        );
                         answer = Some(Box::pin(send(self.client.clone(), heartbeat)));
                         continue;
                     }

@@ -134,16 +134,16 @@ impl GroupOptions {
             })
         };
         if self.group.is_empty() {
-            return wrong("group", "it is empty");
+            return wrong("group", "must not be empty");
         }
         if self.topics.is_empty() && self.pattern.is_none() {
-            return wrong("topics", "neither a topic nor a pattern is named");
+            return wrong("topics", "specify a topic or a pattern");
         }
         if self.rebalance_timeout.is_zero() {
-            return wrong("rebalance_timeout", "it is zero");
+            return wrong("rebalance_timeout", "must not be zero");
         }
         if matches!(self.commit, CommitMode::Every(interval) if interval.is_zero()) {
-            return wrong("commit", "the interval is zero");
+            return wrong("commit", "the interval must not be zero");
         }
         Ok(())
     }

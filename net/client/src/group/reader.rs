@@ -91,7 +91,7 @@ impl Reader {
         if buffer_bytes == 0 || buffer_bytes > Semaphore::MAX_PERMITS {
             return Err(ClientError::Options {
                 name: "buffer_bytes",
-                reason: "at least 1, and less than memory has".to_owned(),
+                reason: "must be at least 1 and fit in memory".to_owned(),
             });
         }
         let (sender, items) = flume::unbounded();

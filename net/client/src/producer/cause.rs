@@ -14,7 +14,7 @@ use crate::{Client, ClientError};
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// The fallback if the broker gives no explanation.
-const UNKNOWN: &str = "its disk may be full, its log says more";
+const UNKNOWN: &str = "its disk may be full; check the broker's log";
 
 /// The cached explanation for a partition's storage errors.
 #[derive(Clone, Debug, Default)]
@@ -64,6 +64,6 @@ impl StorageErrorReason {
 fn refused(name: &str, why: &str) -> ClientError {
     ClientError::Broker {
         code: ErrorCode::KafkaStorageError,
-        message: format!("the broker refuses records for {name} at present: {why}"),
+        message: format!("the broker is currently rejecting records for {name}: {why}"),
     }
 }

@@ -247,7 +247,8 @@ fn append(
     max_message_bytes: usize,
 ) -> Result<(), ClientError> {
     let too_large = |len: usize| {
-        let message = format!("a batch of {len} bytes, max.message.bytes is {max_message_bytes}");
+        let message =
+            format!("the batch has {len} bytes, but max.message.bytes is {max_message_bytes}");
         ClientError::refused(ErrorCode::MessageTooLarge, message)
     };
     let headers = record.headers.iter().map(|header| Header {

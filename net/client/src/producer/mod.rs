@@ -109,10 +109,10 @@ impl ProducerOptions {
             })
         };
         if self.max_in_flight == 0 {
-            return wrong("max_in_flight", "at least 1");
+            return wrong("max_in_flight", "must be at least 1");
         }
         if self.buffer_bytes == 0 || self.buffer_bytes > Semaphore::MAX_PERMITS {
-            return wrong("buffer_bytes", "at least 1, and less than memory has");
+            return wrong("buffer_bytes", "must be at least 1 and fit in memory");
         }
         Ok(())
     }
@@ -150,7 +150,7 @@ impl Producer {
         let topic = client.topic(&options.topic).await?;
         if topic.leaders.is_empty() {
             return Err(ClientError::Protocol(
-                "a topic without partitions".to_owned(),
+                "the topic has no partitions".to_owned(),
             ));
         }
         Ok(Self {
@@ -280,7 +280,7 @@ impl Producer {
     async fn reserve(&self, bytes: usize) -> Result<Reservation, ClientError> {
         let too_large = |_| {
             let message = format!(
-                "{bytes} bytes, the producer's buffer has {}",
+                "the record needs {bytes} bytes, but the producer's buffer has {}",
                 self.options.buffer_bytes
             );
             ClientError::refused(ErrorCode::MessageTooLarge, message)

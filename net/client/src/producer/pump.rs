@@ -210,7 +210,7 @@ impl Pump {
     }
 
     async fn broken(&mut self, error: &ClientError) {
-        tracing::debug!(log = %self.options.log, %error, "the produce stream broke");
+        tracing::debug!(log = %self.options.log, %error, "the produce stream failed");
         self.outgoing.clear();
         self.queue.stream_broken(self.runtime().now(), error);
         if error.code() == ErrorCode::NotLeaderOrFollower {
@@ -232,7 +232,7 @@ impl Pump {
         if error.code() != ErrorCode::NotLeaderOrFollower {
             self.reports.tell(error.clone());
         }
-        tracing::debug!(log = %self.options.log, %error, "no produce stream");
+        tracing::debug!(log = %self.options.log, %error, "cannot open the produce stream");
         // The link backs off after a failed connection, but not after a rejected stream.
         let moved = self.client.find_leader(self.options.log).await;
         if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
@@ -367,7 +367,7 @@ impl Pump {
             // The leader has changed, so the following batches would be rejected too.
             code @ ErrorCode::NotLeaderOrFollower => Err(ClientError::Broker {
                 code,
-                message: "the broker does not lead the partition any more".to_owned(),
+                message: "the broker is no longer the partition leader".to_owned(),
             }),
             _ => Ok(()),
         }
@@ -386,7 +386,7 @@ impl Pump {
             && !asks_for_numbers(code);
         if is_told {
             let message = format!(
-                "the broker refuses records for {} at present",
+                "the broker is currently rejecting records for {}",
                 self.options.name()
             );
             self.reports.tell(ClientError::Broker { code, message });
@@ -402,7 +402,9 @@ impl Pump {
         self.heard = self.runtime().now();
         match Arc::ptr_eq(&self.client.link(log), link) {
             true => Ok(()),
-            false => Err(link.remote().disconnected("another broker leads by now")),
+            false => Err(link
+                .remote()
+                .disconnected("the partition leader has changed")),
         }
     }
 

@@ -121,7 +121,7 @@ impl Queue {
             if self.gap {
                 self.fail(&ClientError::Broker {
                     code: ErrorCode::TransactionAbortable,
-                    message: "a batch before it was lost, so the transaction can only be aborted"
+                    message: "an earlier batch was lost, so the transaction must be aborted"
                         .to_owned(),
                 });
                 return Next::Wait(None);
@@ -231,7 +231,7 @@ impl Queue {
     /// Handles the acknowledgement of the oldest batch in flight.
     pub(super) fn acknowledged(&mut self, now: Instant, ack: &Ack) -> Result<(), ClientError> {
         let Some(mut batch) = self.awaiting.pop_front() else {
-            let what = "an acknowledgement without a frame".to_owned();
+            let what = "received an acknowledgement with no frame in flight".to_owned();
             return Err(ClientError::Protocol(what));
         };
         self.progress = true;
@@ -274,7 +274,8 @@ impl Queue {
             }
             code => {
                 self.gap |= stamped;
-                let mut message = format!("the broker refused a batch for {}", self.options.name());
+                let mut message =
+                    format!("the broker rejected a batch for {}", self.options.name());
                 if code == ErrorCode::InvalidRecord {
                     message.push_str("; if the topic is compacted, each record needs a key");
                 }
@@ -290,7 +291,7 @@ impl Queue {
         ClientError::Broker {
             code: ErrorCode::CorruptMessage,
             message: format!(
-                "a batch for {} was damaged when the broker got it, each of {DAMAGED_ATTEMPTS} times: the memory of this \
+                "a batch for {} arrived corrupt at the broker in all {DAMAGED_ATTEMPTS} attempts: the memory of this \
                  machine may be faulty",
                 self.options.name()
             ),
@@ -307,7 +308,7 @@ impl Queue {
     /// `write.caching`.
     fn put_aside_for_numbers(&mut self, now: Instant, mut batch: Batch, code: ErrorCode) {
         if self.refused.is_empty() && !self.gap {
-            tracing::warn!(log = %self.options.log, %code, "the broker forgot this producer");
+            tracing::warn!(log = %self.options.log, %code, "the broker has no state for this producer");
         }
         self.gap |= self.refused.is_empty();
         batch.may_be_stored = false;
@@ -385,7 +386,7 @@ impl Queue {
                 let why = self.why.known_by_now();
                 let why = why.filter(|_| code == ErrorCode::KafkaStorageError);
                 let message = format!(
-                    "the broker refused a batch for {}, again and again for {:?}{}",
+                    "the broker repeatedly rejected a batch for {} for {:?}{}",
                     self.options.name(),
                     self.options.delivery_timeout,
                     why.map_or_else(String::new, |why| format!(": {why}"))

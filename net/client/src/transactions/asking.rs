@@ -44,7 +44,7 @@ pub(super) async fn next_producer(
                 return Err(control::unexpected(response));
             }
             Err(error) if error.is_retriable() && runtime.now() < until => {
-                tracing::debug!(%error, "the coordinator of a transaction is asked again");
+                tracing::debug!(%error, "retrying a request to the transaction coordinator");
             }
             Err(error) => return Err(error),
         }

@@ -7,12 +7,12 @@ use crate::ClientError;
 pub enum TransactionError {
     /// The transaction was aborted and has no visible effect. The producer can repeat the work in a
     /// new transaction.
-    #[error("the transaction is aborted, its work can be done again: {0}")]
+    #[error("the transaction was aborted and can be retried: {0}")]
     Aborted(ClientError),
     /// The producer is unusable: either another producer has taken its transactional id, or the
     /// brokers were unreachable for so long that the outcome is unknown. Create a new one with
     /// [`crate::Client::transactional_producer`] and resume from the group's committed offsets.
-    #[error("the producer can do nothing more, another has to begin: {0}")]
+    #[error("the producer has failed permanently and must be recreated: {0}")]
     BeginAnew(ClientError),
 }
 
