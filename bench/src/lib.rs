@@ -7,15 +7,19 @@
 //! from the send time.
 //!
 //! Scheduling and accounting are done by state machines that do no I/O and read no clock:
-//! [`shape`], [`pace`], [`flow`] and the search in [`ramp`]. This lets `tests/synthetic.rs` check
+//! [`shape`], [`pace`], [`flow`] and [`search`]. This lets `tests/synthetic.rs` check
 //! the benchmark against a server with known latencies.
 //!
-//! [`limits`] measures the limits of the machine itself, without a broker.
+//! [`limits`] measures the limits of the machine itself, without a broker, and [`bottleneck`]
+//! compares a run with them.
 
+pub mod bottleneck;
 pub mod compare;
 pub mod consume;
+mod context;
 pub mod e2e;
 mod embedded;
+mod fill;
 pub mod flow;
 mod follow;
 pub mod hgrm;
@@ -33,9 +37,9 @@ mod progress;
 pub mod ramp;
 mod read;
 pub mod report;
+pub mod search;
 pub mod shape;
 pub mod sink;
-mod stage;
 pub mod stages;
 mod target;
 pub mod transactions;
@@ -72,10 +76,10 @@ pub enum BenchError {
     #[error("interrupted")]
     Interrupted,
     /// The broker did not respond in time.
-    #[error("the broker did not answer: {0}")]
+    #[error("the broker did not respond: {0}")]
     Unanswered(&'static str),
     /// The broker rejected a batch while the topic was being filled.
-    #[error("the broker refused a batch while the topic was filled: {0}")]
+    #[error("the broker rejected a batch while the topic was being filled: {0}")]
     Fill(millrace_model::ErrorCode),
     /// The machine's limits could not be measured.
     #[error("limits: {0}")]

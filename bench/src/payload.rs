@@ -9,11 +9,8 @@ use bytes::{Bytes, BytesMut};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Header, LogId, Timestamp};
 
 use crate::BenchError;
-use crate::options::{CompressionOption, Load, Payload};
+use crate::options::{CompressionOption, Load, Payload, STAMP_LEN};
 use crate::shape::Shape;
-
-/// Length of the scheduled-time stamp at the start of each value in `e2e`.
-pub(crate) const STAMP_LEN: usize = 8;
 
 /// Size of the pool from which values are cut cyclically. It exceeds the window of most codecs, so
 /// random data stays incompressible.
@@ -91,7 +88,7 @@ impl Pool {
                     .and_then(|file| file.take(MAX_FILE_LEN).read_to_end(&mut bytes))
                     .map_err(|error| wrong(error.to_string()))?;
                 if bytes.is_empty() {
-                    return Err(wrong("it is empty".to_owned()));
+                    return Err(wrong("the file is empty".to_owned()));
                 }
                 // Repeat a short file until it covers the longest value.
                 let times = load.record_size.to.div_ceil(bytes.len());

@@ -8,39 +8,14 @@ use millrace_latency::Document;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::Reached;
-use crate::measure::{Latencies, Lost, Series, Tally, Track};
-use crate::options::{Load, StartFrom};
-use crate::ramp::Ramp;
+use crate::measure::{Latencies, Lost, Series, Step, Tally, Track};
+use crate::options::{Kind, Load, StartFrom};
+use crate::search::Ramp;
 use crate::stages::Breakdown;
-use crate::usage::{Place, Usage, file_system, is_in_memory};
+use crate::usage::{Environment, Usage, file_system, is_in_memory};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
-
-/// The mode of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Kind {
-    /// Producers only.
-    Produce,
-    /// Consumers of a filled topic.
-    Consume,
-    /// Producers and consumers, with end-to-end latency.
-    E2e,
-    /// Producers and consumers concurrently.
-    Mixed,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Produce => "produce",
-            Self::Consume => "consume",
-            Self::E2e => "e2e",
-            Self::Mixed => "mixed",
-        })
-    }
-}
 
 /// The combined measurements of all clients, with the resource usage.
 #[derive(Debug)]
@@ -115,7 +90,7 @@ pub struct Report {
     /// The load options, by name.
     pub load: BTreeMap<String, String>,
     /// The machine and the build.
-    pub place: Place,
+    pub place: Environment,
     /// The file system of an embedded broker's data.
     #[serde(default)]
     pub file_system: Option<String>,
@@ -179,17 +154,6 @@ pub struct Summary {
     pub max_us: f64,
     /// The whole distribution, in steps that get finer towards 100 %.
     pub distribution: Vec<Step>,
-}
-
-/// A step of a distribution.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Step {
-    /// The quantile, from 0 to 1.
-    pub quantile: f64,
-    /// The latency at the quantile, in microseconds.
-    pub us: f64,
-    /// Number of samples at or below that latency.
-    pub count: u64,
 }
 
 /// One interval of a time series.
@@ -274,7 +238,7 @@ impl Report {
             broker_cpu_seconds_per_gb: usage.broker.filter(|_| counted.bytes > 0).map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
             load: described,
-            place: Place::here(),
+            place: Environment::here(),
             file_system: load.own_directory().and_then(|of| file_system(&of)),
             made_at: SystemTime::now()
                 .duration_since(UNIX_EPOCH)
@@ -307,7 +271,7 @@ impl Report {
             let reached = self.achieved_rate.unwrap_or(self.records_per_second);
             let percent = 100.0 * reached / f64::from(rate);
             caveats.push(format!(
-                "the rate of {rate} records/s was NOT reached: {reached:.0} records/s were, {percent:.0} %"
+                "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
             ));
         }
         let lost = &self.lost;
@@ -316,10 +280,10 @@ impl Report {
             caveats.push(match (at < 0.0, last > at) {
                 (true, _) => "the BROKER WAS LOST in the warm-up".to_owned(),
                 (false, false) => format!(
-                    "the BROKER WAS LOST: its last answer came after {last:.1} s, the connection broke after {at:.1} s"
+                    "the BROKER WAS LOST: its last response came after {last:.1} s, the connection broke after {at:.1} s"
                 ),
                 (false, true) => format!(
-                    "a BROKER WAS LOST: a connection broke after {at:.1} s, others were answered until {last:.1} s"
+                    "a BROKER WAS LOST: a connection broke after {at:.1} s, others received responses until {last:.1} s"
                 ),
             });
         }
@@ -338,7 +302,7 @@ impl Report {
         }
         if self.file_system.as_deref().is_some_and(is_in_memory) {
             caveats.push(
-                "the data is in MEMORY (tmpfs), and nothing here durable: --data-dir names a place on a device"
+                "the data is in MEMORY (tmpfs) and is not durable: set --data-dir to a directory on a disk"
                     .to_owned(),
             );
         }
@@ -428,7 +392,7 @@ impl fmt::Display for Report {
             writeln!(f, "  {caveat}")?;
         }
         let of_what = match self.fell_short() {
-            true => " of what was due in this time",
+            true => " of the records scheduled in this period",
             false => "",
         };
         writeln!(

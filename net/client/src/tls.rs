@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use millrace_model::text::hex;
 use millrace_wire::PeerName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -21,7 +22,7 @@ use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::error::{CertificateChange, Hex};
+use crate::error::CertificateChange;
 use crate::known_brokers::{self, Pin};
 use crate::{ClientError, Trust, own_broker};
 
@@ -33,7 +34,7 @@ const NOT_TLS12: &str = "QUIC has no TLS 1.2";
 pub fn certificate_fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256
         .tls13()
-        .expect("a suite of TLS 1.3 by its name");
+        .expect("the named suite is a TLS 1.3 suite");
     let digest = suite.common.hash_provider.hash(certificate);
     digest.as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
@@ -99,14 +100,14 @@ fn certificates_in(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, Strin
         return Ok(vec![certificate.into_owned()]);
     }
     if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
-        return Err("it is UTF-16; save it as UTF-8".to_owned());
+        return Err("the file is UTF-16; save it as UTF-8".to_owned());
     }
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(content)
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
     match certificates.is_empty() {
-        true if has_key(content) => Err("there is a key in it, and no certificate".to_owned()),
-        true => Err("no certificate in it".to_owned()),
+        true if has_key(content) => Err("the file contains a key but no certificate".to_owned()),
+        true => Err("the file contains no certificate".to_owned()),
         false => Ok(certificates),
     }
 }
@@ -139,7 +140,7 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
 
 /// The certificate that a broker presented.
 #[derive(Clone, Debug)]
-struct Seen {
+struct PresentedCertificate {
     fingerprint: [u8; 32],
     /// The verification result, with the reason for a rejection.
     verdict: Result<(), String>,
@@ -152,7 +153,7 @@ pub(crate) struct CertificateCheck {
     /// The broker's host names, from the bootstrap list and the metadata.
     hosts: Vec<String>,
     expected: Expected,
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<PresentedCertificate>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -180,7 +181,7 @@ impl CertificateCheck {
         let verifier: Arc<dyn ServerCertVerifier> = Arc::<Self>::clone(self);
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("the ring provider serves TLS 1.3")
+            .expect("the ring provider supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
@@ -190,14 +191,14 @@ impl CertificateCheck {
 
     /// Pins a first-use or replaced certificate. Call this after the handshake.
     pub(crate) fn accepted(&self) -> Result<(), ClientError> {
-        let Some(Seen { fingerprint, .. }) = self.seen() else {
+        let Some(PresentedCertificate { fingerprint, .. }) = self.seen() else {
             return Ok(());
         };
         let broker = self.broker.to_string();
         match &self.expected {
             Expected::First(file) => known_brokers::add(file, &broker, &fingerprint),
             Expected::Pinned(file, pin) if pin.fingerprint != fingerprint => {
-                tracing::warn!(%broker, "a broker of this user on this machine has a new certificate, which is trusted");
+                tracing::warn!(%broker, "trusting the new certificate of a local broker that runs as the same user");
                 known_brokers::replace(file, &broker, &fingerprint)
             }
             _ => Ok(()),
@@ -227,14 +228,14 @@ impl CertificateCheck {
                 };
                 ClientError::CertificateChanged(Box::new(change))
             }
-            Expected::Fingerprint(known) => untrusted(format!("sha256:{}", Hex(known))),
+            Expected::Fingerprint(known) => untrusted(format!("sha256:{}", hex(known))),
             Expected::File(file, _, _) => {
-                untrusted(format!("those in {}; {reason}", file.display()))
+                untrusted(format!("a certificate in {}; {reason}", file.display()))
             }
         })
     }
 
-    fn seen(&self) -> Option<Seen> {
+    fn seen(&self) -> Option<PresentedCertificate> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.clone()
     }
@@ -262,17 +263,19 @@ impl CertificateCheck {
                     now,
                     self.algorithms.all,
                 )
-                .map_err(|error| format!("by its authority: {error}"))?;
+                .map_err(|error| format!("CA verification failed: {error}"))?;
                 match self.is_of_host(&parsed) || is_of_broker(certificate) {
                     true => Ok(()),
                     false => Err(format!(
-                        "an authority in it has signed the certificate, but for another host than {}",
+                        "the certificate is signed by a CA in the file, but is not valid for {}",
                         self.names().join(", ")
                     )),
                 }
             }
-            Expected::File(..) => Err("there is no authority in it that is in date".to_owned()),
-            _ => Err("it is another".to_owned()),
+            Expected::File(..) => {
+                Err("the file contains no currently valid CA certificate".to_owned())
+            }
+            _ => Err("the certificate does not match".to_owned()),
         }
     }
 
@@ -322,7 +325,7 @@ impl ServerCertVerifier for CertificateCheck {
         let fingerprint = certificate_fingerprint(end_entity);
         let verdict = self.judge(end_entity, &fingerprint, intermediates, now);
         let is_trusted = verdict.is_ok();
-        let seen = Seen {
+        let seen = PresentedCertificate {
             fingerprint,
             verdict,
         };

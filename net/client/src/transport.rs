@@ -15,7 +15,7 @@ use rustls::crypto::ring;
 
 use crate::ConnectOptions;
 use crate::runtime::Runtime;
-use crate::socket::{Refusals, Socket};
+use crate::socket::{Socket, UnreachableSender};
 
 /// Maximum unacknowledged bytes across all streams of a connection.
 const SEND_WINDOW_BYTES: u64 = 16 << 20;
@@ -80,13 +80,13 @@ pub(crate) fn config(
 pub(crate) fn endpoint(
     broker: SocketAddr,
     runtime: &Runtime,
-) -> std::io::Result<(quinn::Endpoint, Refusals)> {
-    let refusals = Refusals::default();
+) -> std::io::Result<(quinn::Endpoint, UnreachableSender)> {
+    let refusals = UnreachableSender::default();
     let socket = socket(broker, runtime, &refusals)?;
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(MAX_DATAGRAM_LEN)
-        .expect("a payload above QUIC's least of 1,200 bytes is a legal size");
+        .expect("the payload size is above QUIC's minimum of 1,200 bytes");
     let endpoint =
         quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime.quinn())?;
     Ok((endpoint, refusals))
@@ -96,7 +96,7 @@ pub(crate) fn endpoint(
 fn socket(
     broker: SocketAddr,
     runtime: &Runtime,
-    refusals: &Refusals,
+    refusals: &UnreachableSender,
 ) -> std::io::Result<Arc<Socket>> {
     let any: SocketAddr = match broker {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),

@@ -44,25 +44,25 @@ const SILENCE: Duration = SIGN_OF_LIFE.saturating_mul(2);
 pub(crate) enum Item {
     /// The stream was opened for the first time.
     Opened(ConsumeOpened),
-    Frame(Fetched),
+    Frame(BufferedFrame),
     /// The partition failed; no more items follow.
     Failed(ClientError),
 }
 
 /// A frame that the consumer has not decoded yet.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct BufferedFrame {
     pub(crate) bytes: Bytes,
     /// Whether the stream ended with `CORRUPT_MESSAGE` just before this frame. If so, an empty
     /// frame marks lost records.
     pub(crate) is_behind_damage: bool,
     /// The frame's buffer permits, released on drop.
-    pub(crate) room: Room,
+    pub(crate) room: BufferPermits,
 }
 
 /// The permits that a frame holds until its records have been returned to the application.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct BufferPermits {
     _bytes: OwnedSemaphorePermit,
     _turn: OwnedSemaphorePermit,
 }
@@ -140,7 +140,9 @@ impl Fetcher {
                     }
                 }
                 Either::Left(Err(error)) => error,
-                Either::Right(()) => link.remote().disconnected("another broker leads by now"),
+                Either::Right(()) => link
+                    .remote()
+                    .disconnected("the partition leader has changed"),
             };
             let is_damage = error.code() == ErrorCode::CorruptMessage;
             is_behind_damage |= is_damage;
@@ -156,7 +158,7 @@ impl Fetcher {
                 After::Elsewhere(spec) => from = spec,
                 After::Fail => return self.fail(error),
             }
-            tracing::debug!(log = %self.log, %error, "the consume stream is opened again");
+            tracing::debug!(log = %self.log, %error, "reopening the consume stream");
             let moved = self.client.find_leader(self.log).await;
             if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
                 self.client.shared().runtime.sleep(RETRY_BACKOFF).await;
@@ -209,12 +211,14 @@ impl Fetcher {
                 continue;
             }
             if source == Source::Nearby {
-                return Err(link.remote().disconnected("the replica has fallen silent"));
+                return Err(link.remote().disconnected("the replica stopped responding"));
             }
             // Treat a failed lookup as an unchanged leader.
             let _ = self.client.find_leader(self.log).await;
             if !Arc::ptr_eq(&self.client.link(self.log), link) {
-                return Err(link.remote().disconnected("another broker leads by now"));
+                return Err(link
+                    .remote()
+                    .disconnected("the partition leader has changed"));
             }
         }
     }
@@ -244,11 +248,11 @@ impl Fetcher {
         let next = header.next_offset();
         if next > *position {
             *position = next;
-            let room = Room {
+            let room = BufferPermits {
                 _bytes: bytes,
                 _turn: turn,
             };
-            self.tell(Item::Frame(Fetched {
+            self.tell(Item::Frame(BufferedFrame {
                 bytes: frame.into_bytes(),
                 is_behind_damage: std::mem::take(is_behind_damage),
                 room,
@@ -260,11 +264,11 @@ impl Fetcher {
     fn after(&self, error: &ClientError, position: Option<Offset>, attempt: u32) -> After {
         match (error.code(), self.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
-                tracing::warn!(log = %self.log, ?position, "out of range, going to the earliest");
+                tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
                 After::Elsewhere(OffsetSpec::Earliest)
             }
             (ErrorCode::OffsetOutOfRange, OffsetReset::Latest) => {
-                tracing::warn!(log = %self.log, ?position, "out of range, going to the latest");
+                tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the latest offset");
                 After::Elsewhere(OffsetSpec::Latest)
             }
             // An error during the initial open is reported; an established consumer retries.
@@ -286,7 +290,7 @@ impl Fetcher {
         match self.client.reason(self.log).await {
             Some(why) => ClientError::Broker {
                 code,
-                message: format!("{} cannot be read on: {why}", self.log),
+                message: format!("cannot continue reading {}: {why}", self.log),
             },
             None => error,
         }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use millrace_model::text::hex;
 use millrace_model::{ErrorCode, Offset};
 use millrace_wire::{CommitOffset, TopicPartitions};
 use rustls::crypto::ring;
@@ -16,7 +17,7 @@ use super::driver::{Activity, Command, Driver, Event};
 use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
 use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceListener};
-use crate::producer::Writer;
+use crate::producer::TransactionState;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, OffsetReset};
 
@@ -223,14 +224,13 @@ impl GroupConsumer {
     /// Commits the position of every partition as part of a transaction.
     pub(crate) async fn commit_in_transaction(
         &mut self,
-        writer: &Writer,
+        writer: &TransactionState,
     ) -> Result<(), ClientError> {
         if self.options.commit != CommitMode::Manual {
             return Err(ClientError::Options {
                 name: "commit",
-                reason:
-                    "CommitMode::Manual for a member whose offsets are committed in transactions"
-                        .to_owned(),
+                reason: "must be CommitMode::Manual when offsets are committed in transactions"
+                    .to_owned(),
             });
         }
         let _call = self.begin_call();
@@ -416,7 +416,7 @@ impl GroupConsumer {
         let offsets = match fetched.await {
             Ok(offsets) => offsets,
             Err(error) if error.is_retriable() => {
-                tracing::debug!(group = %self.options.group, %error, "committed offsets are asked for again");
+                tracing::debug!(group = %self.options.group, %error, "retrying the fetch of committed offsets");
                 // This delays an event, such as the loss of these partitions, by one backoff at
                 // most.
                 runtime.sleep(RETRY_BACKOFF).await;
@@ -448,7 +448,7 @@ impl GroupConsumer {
             Some(partition) => Err(ClientError::refused(
                 ErrorCode::OffsetOutOfRange,
                 format!(
-                    "group {} has committed nothing for partition {} of {}",
+                    "group {} has no committed offset for partition {} of {}",
                     self.options.group, partition.log.partition, partition.topic
                 ),
             )),
@@ -480,7 +480,7 @@ impl GroupConsumer {
             && let Err(error) = self.committer.commit(&offsets, CommitRetries::Long).await
         {
             // The next owner will reread some records, as after a crash.
-            tracing::warn!(group = %self.options.group, %error, "partitions are given up without a commit");
+            tracing::warn!(group = %self.options.group, %error, "partitions were revoked without a commit");
         }
         self.steps.pop_front();
         self.reader.remove(&partitions);
@@ -552,9 +552,12 @@ impl Drop for Call {
 /// Generates a unique member id from 128 random bits.
 fn member_id() -> String {
     let mut id = [0; 16];
-    // The system's random source fails only before it has been seeded.
-    let _ = ring::default_provider().secure_random.fill(&mut id);
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    let source = ring::default_provider().secure_random;
+    if source.fill(&mut id).is_err() {
+        // The id must be unique, but it need not be unpredictable.
+        id = fastrand::u128(..).to_le_bytes();
+    }
+    hex(&id)
 }
 
 fn commit_interval(options: &GroupOptions) -> Duration {

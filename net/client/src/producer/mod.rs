@@ -20,7 +20,7 @@ use millrace_model::{Compression, ErrorCode, LogId, PartitionId, Timestamp};
 use millrace_wire::{Acks, Topic};
 use tokio::sync::Semaphore;
 
-use self::inbox::{Closing, Inbox, Reservation};
+use self::inbox::{BatchLimits, Inbox, Reservation};
 pub(crate) use self::outstanding::Outstanding;
 pub use self::partitioner::Partitioner;
 use self::partitioner::Sticky;
@@ -29,7 +29,7 @@ use self::queue::QueueOptions;
 pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
 use self::trouble::Reports;
 pub use self::trouble::Troubles;
-pub(crate) use self::writer::Writer;
+pub(crate) use self::writer::TransactionState;
 use crate::runtime::{race, wait_at_end};
 use crate::{Client, ClientError};
 pub use millrace_model::murmur2;
@@ -109,10 +109,10 @@ impl ProducerOptions {
             })
         };
         if self.max_in_flight == 0 {
-            return wrong("max_in_flight", "at least 1");
+            return wrong("max_in_flight", "must be at least 1");
         }
         if self.buffer_bytes == 0 || self.buffer_bytes > Semaphore::MAX_PERMITS {
-            return wrong("buffer_bytes", "at least 1, and less than memory has");
+            return wrong("buffer_bytes", "must be at least 1 and fit in memory");
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ pub struct Producer {
     mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
     reports: Reports,
     /// The transaction state, for a transactional producer.
-    writer: Option<Arc<Writer>>,
+    writer: Option<Arc<TransactionState>>,
 }
 
 impl Producer {
@@ -150,7 +150,7 @@ impl Producer {
         let topic = client.topic(&options.topic).await?;
         if topic.leaders.is_empty() {
             return Err(ClientError::Protocol(
-                "a topic without partitions".to_owned(),
+                "the topic has no partitions".to_owned(),
             ));
         }
         Ok(Self {
@@ -169,7 +169,7 @@ impl Producer {
     pub(crate) async fn open_in_transactions(
         client: Client,
         options: ProducerOptions,
-        writer: Arc<Writer>,
+        writer: Arc<TransactionState>,
     ) -> Result<Self, ClientError> {
         let mut producer = Self::open(client, options).await?;
         producer.writer = Some(writer);
@@ -280,7 +280,7 @@ impl Producer {
     async fn reserve(&self, bytes: usize) -> Result<Reservation, ClientError> {
         let too_large = |_| {
             let message = format!(
-                "{bytes} bytes, the producer's buffer has {}",
+                "the record needs {bytes} bytes, but the producer's buffer has {}",
                 self.options.buffer_bytes
             );
             ClientError::refused(ErrorCode::MessageTooLarge, message)
@@ -330,9 +330,9 @@ impl Producer {
         })
     }
 
-    fn closing(&self) -> Closing {
+    fn closing(&self) -> BatchLimits {
         let max_message_bytes = self.topic.max_message_bytes as usize;
-        Closing {
+        BatchLimits {
             batch_bytes: self.options.batch_bytes.min(max_message_bytes),
             max_message_bytes,
             linger: self.options.linger,

@@ -2,7 +2,6 @@
 //! signal.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -11,7 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::interrupt;
 use crate::measure::{Tally, Track};
 use crate::options::Load;
-use crate::progress::{Goal, Progress};
+use crate::progress::{Goal, Live, Progress};
 use crate::report::Measured;
 use crate::stages::{Observation, Probe};
 use crate::target::{BenchTopics, Target};
@@ -27,32 +26,9 @@ const FAREWELL: Duration = Duration::from_secs(2);
 /// Interval at which the watchdog checks for progress.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Records measured so far, across all clients.
-#[derive(Debug, Default)]
-pub(crate) struct Live {
-    acked: AtomicU64,
-    delivered: AtomicU64,
-}
-
-impl Live {
-    pub(crate) fn acked(&self, records: u64) {
-        self.acked.fetch_add(records, Ordering::Relaxed);
-    }
-
-    pub(crate) fn delivered(&self, records: u64) {
-        self.delivered.fetch_add(records, Ordering::Relaxed);
-    }
-
-    /// Returns the larger of the two counts, so that no record counts twice.
-    pub(crate) fn records(&self) -> u64 {
-        let both = [&self.acked, &self.delivered].map(|of| of.load(Ordering::Relaxed));
-        both[0].max(both[1])
-    }
-}
-
 /// A client's view of the run.
 #[derive(Clone, Debug)]
-pub(crate) struct Stage {
+pub(crate) struct RunContext {
     pub(crate) load: Arc<Load>,
     pub(crate) clock: Clock,
     pub(crate) window: Window,
@@ -62,7 +38,7 @@ pub(crate) struct Stage {
     pub(crate) given_up: watch::Receiver<bool>,
 }
 
-impl Stage {
+impl RunContext {
     /// Completes when the run stops waiting.
     pub(crate) async fn end(&self) {
         let mut given_up = self.given_up.clone();
@@ -73,7 +49,7 @@ impl Stage {
 
 /// A run in progress.
 pub(crate) struct Run {
-    pub(crate) stage: Stage,
+    pub(crate) context: RunContext,
     metering: Metering,
     observation: Observation,
     watchdog: AbortHandle,
@@ -86,7 +62,8 @@ impl Run {
         load: &Load,
         window: Window,
         goal: Goal,
-        (meter, probe): (Meter, Probe),
+        meter: Meter,
+        probe: Probe,
     ) -> Self {
         let clock = Clock::start();
         let live = Arc::new(Live::default());
@@ -105,14 +82,14 @@ impl Run {
                 () = interrupt::asked() => {}
             }
             let _ = tell.send(true);
-            std::future::pending::<()>().await; // the word must stay
+            std::future::pending::<()>().await; // Keeps the sender alive.
         });
         Self {
             metering: meter.start(clock.at(window.from)),
             observation: probe.start(clock.at(window.from)),
             watchdog: watchdog.abort_handle(),
             _progress: Progress::start(clock, window, goal, Arc::clone(&live)),
-            stage: Stage {
+            context: RunContext {
                 load: Arc::new(load.clone()),
                 clock,
                 window,
@@ -126,9 +103,9 @@ impl Run {
     /// result.
     pub(crate) async fn end(self, mut tally: Tally, counted: fn(&Tally) -> &Track) -> Measured {
         self.watchdog.abort();
-        let ended = self.stage.clock.now();
+        let ended = self.context.clock.now();
         let usage = self.metering.end().await.unwrap_or_else(|error| {
-            tally.error(format!("what the broker took is not known: {error}"));
+            tally.error(format!("cannot read the broker's resource usage: {error}"));
             Usage::default()
         });
         // Querying a lost broker would only wait for the timeout.
@@ -138,14 +115,14 @@ impl Run {
         };
         interrupt::measures(false);
         let is_broken = tally.lost.broken_at.is_some();
-        let mut wall = self.stage.window.wall(counted(&tally).until);
-        if interrupt::is_asked() || is_broken && self.stage.load.rate.is_none() {
+        let mut wall = self.context.window.wall(counted(&tally).until);
+        if interrupt::is_asked() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
-            let ran = ended.saturating_sub(self.stage.window.from);
+            let ran = ended.saturating_sub(self.context.window.from);
             wall = wall.min(ran).max(counted(&tally).until);
         }
         if interrupt::is_asked() {
-            tally.error("interrupted before its time");
+            tally.error("interrupted before the end of the run");
         }
         if is_broken {
             let last = tally.acked.until.max(tally.delivered.until);

@@ -1,0 +1,64 @@
+//! Runs `scripts/*.txt`: lines that start with `>` are commands, those after them the full
+//! trace of what the machine answered. `UPDATE_SCRIPTS=1` writes the trace anew, to be read
+//! before it is committed.
+//!
+//! Scripts named `consumer_*` drive one group of the broker-driven protocol, the others a whole coordinator.
+
+mod command;
+mod consumer;
+mod coordinator;
+mod show;
+
+use crate::log;
+use millrace_testkit::script::{self, Scripted};
+
+fn play(name: &str, machine: impl Scripted) {
+    script::play(env!("CARGO_MANIFEST_DIR"), name, machine);
+}
+
+macro_rules! scripts {
+    ($machine:ty: $($name:ident)*) => {
+        $(
+            #[test]
+            fn $name() {
+                play(concat!(stringify!($name), ".txt"), <$machine>::default());
+            }
+        )*
+    };
+}
+
+scripts! {
+    consumer::Machine:
+    consumer_join_and_leave
+    consumer_three_members
+    consumer_crash
+    consumer_slow_revocation
+    consumer_static_members
+    consumer_regex
+    consumer_topics
+    consumer_fencing
+    consumer_requests
+    consumer_upgrade
+    consumer_downgrade
+}
+
+scripts! {
+    coordinator::Machine:
+    classic_join_and_leave
+    classic_eager_and_cooperative
+    classic_slow_member
+    classic_static
+    classic_held_heartbeats
+    classic_heartbeats_not_held
+    classic_refusals
+    offsets
+    offsets_expiry
+    migration
+    durability
+    too_large
+    transactions
+    transactions_checks
+    transactions_deletion
+    transactions_durability
+    transactions_expiry
+}
