@@ -6,7 +6,7 @@
 //! lost and the outcome is unknown, the change is resent and marked as a retry, so that the new
 //! leader can treat "already done" as success.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,11 +20,13 @@ use millrace_replication::quorum::{
     Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
 };
 
-use super::client::{Outcome, PeerReply, Reply};
 use super::core::Core;
 use super::inquiries::reported;
-use super::lifecycle::OwnProposal;
 use super::projection::Projection;
+use super::state::asks::{Asker, Asks, NOW, Pending, Told};
+use super::state::later;
+use super::state::lifecycle::OwnProposal;
+use super::state::replies::{Outcome, PeerReply};
 
 /// Total timeout for a change, including retries. An election takes at most one second.
 const ASK_TIMEOUT_MS: u64 = 10_000;
@@ -40,76 +42,6 @@ const MAX_ASKS: usize = 8_192;
 
 /// Maximum size in bytes of a forwarded change. The command for a larger one would be rejected.
 const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
-
-/// The origin of a change.
-#[derive(Debug)]
-pub(super) enum Asker {
-    /// A shard of this broker.
-    Client(Reply),
-    /// Another broker, which forwards to this one as the leader.
-    Peer(PeerReply),
-    /// The controller itself.
-    Own(OwnProposal),
-}
-
-#[derive(Debug)]
-pub(super) struct Pending {
-    ask: Ask,
-    from: Asker,
-    deadline: Timestamp,
-    not_before: Timestamp,
-    /// The change is not validated while this proposal or an earlier one is pending.
-    after: ProposalId,
-    again: bool,
-}
-
-/// An outcome that is withheld until the shards have applied the change.
-#[derive(Debug)]
-struct Told {
-    at: Index,
-    reply: Reply,
-    outcome: Outcome,
-    deadline: Timestamp,
-}
-
-/// Pending changes, grouped by stage.
-#[derive(Debug, Default)]
-pub(super) struct Asks {
-    waiting: VecDeque<Pending>,
-    proposed: BTreeMap<ProposalId, Pending>,
-    called: BTreeMap<u64, (BrokerId, Pending)>,
-    told: Vec<Told>,
-    last_proposal: ProposalId,
-    /// Commands that go to the quorum together, at the end of [`Core::tend_asks`].
-    batch: Vec<(ProposalId, Bytes)>,
-    projection: Projection,
-    /// The last proposal that raises the feature level for the higher limits.
-    raise: ProposalId,
-}
-
-impl Asks {
-    /// Returns the earliest retry time or timeout of any pending change.
-    pub(super) fn deadline(&self) -> Option<Timestamp> {
-        let waiting = self.waiting.iter().map(|it| match it.not_before {
-            NOW => it.deadline,
-            later => later.min(it.deadline),
-        });
-        let others = self.proposed.values();
-        let others = others.chain(self.called.values().map(|(_, it)| it));
-        let told = self.told.iter().map(|it| it.deadline);
-        waiting
-            .chain(others.map(|it| it.deadline))
-            .chain(told)
-            .min()
-    }
-
-    fn len(&self) -> usize {
-        self.waiting.len() + self.proposed.len() + self.called.len() + self.told.len()
-    }
-}
-
-/// The `not_before` value of a change that has no backoff.
-const NOW: Timestamp = Timestamp(i64::MIN);
 
 impl Core {
     /// Queues a change for [`Self::tend_asks`].
@@ -680,11 +612,6 @@ fn extract(from: &mut VecDeque<Pending>, is_due: impl Fn(&Pending) -> bool) -> V
         .partition::<Vec<_>, _>(is_due);
     *from = rest.into();
     due
-}
-
-/// Returns `now` plus `ms` milliseconds, saturating.
-pub(super) fn later(now: Timestamp, ms: u64) -> Timestamp {
-    Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }
 
 #[cfg(test)]

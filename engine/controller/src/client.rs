@@ -9,9 +9,8 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
 
-use super::condition::{Condition, DiskProbe, FullFiles};
-use super::foundings::CopiesReply;
-use super::inquiries::ReportReply;
+use super::state::condition::{Condition, DiskProbe, FullFiles};
+use super::state::replies::{CopiesReply, PeerReply, Reply, ReportReply};
 use super::{ControllerSettings, ControllerStatus};
 
 /// Capacity of the controller's request queue. Many changes share one durable write; further
@@ -56,10 +55,6 @@ pub(super) struct Arrived {
     pub(super) claim: Option<FoundingClaim>,
     pub(super) message: Bytes,
 }
-
-pub(super) type Outcome = Result<Answer, Refusal>;
-pub(super) type Reply = flume::Sender<Outcome>;
-pub(super) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
 
 /// The controller's ends of the channels.
 pub(super) struct Inbox {

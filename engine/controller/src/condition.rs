@@ -8,21 +8,19 @@
 //! It is therefore marked [`Outdated`], and the shards disconnect its clients.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, BrokerState, Command, DiskFault, DiskHealth, PeerAnswer, PeerCondition, PeerRequest,
+    Ask, BrokerState, Command, DiskFault, PeerAnswer, PeerCondition, PeerRequest,
 };
-use millrace_replication::quorum::Index;
 
-use super::asks::{Asker, later};
 use super::core::Core;
-use super::lifecycle::OwnProposal;
+use super::state::asks::Asker;
+use super::state::condition::{Condition, Lapse, Outdated};
+use super::state::later;
+use super::state::lifecycle::OwnProposal;
 
 /// Interval between evaluations of the condition.
 const EVALUATION_INTERVAL_MS: u64 = 100;
@@ -41,176 +39,6 @@ const STORE_TIMEOUT_MS: u64 = 500;
 
 /// A probe that is pending for this long is reported as a hung disk, whatever the other brokers report.
 const UNRESPONSIVE_MS: u64 = 5_000;
-
-/// This broker's health, as reported to the shards and to operators.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Condition {
-    /// The disk fault, if any.
-    pub disk: Option<DiskFault>,
-    /// The reason why the broker must not serve clients, if any.
-    pub outdated: Option<Outdated>,
-}
-
-/// Why a broker's copy of the metadata is outdated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outdated {
-    /// The disk does not store metadata changes.
-    Unstored,
-    /// The broker cannot reach the controller, and a peer reports that it is fenced.
-    Fenced,
-    /// The broker cannot reach a majority of the voters, which may have elected other leaders.
-    Isolated,
-}
-
-impl Outdated {
-    /// Returns the reason as a message for operators and clients.
-    #[must_use]
-    pub const fn reason(self) -> &'static str {
-        match self {
-            Self::Unstored => "the broker cannot store metadata changes on its disk",
-            Self::Fenced => "the broker cannot reach the controller, which has fenced it",
-            Self::Isolated => {
-                "the broker cannot reach a majority of the voters (broker.isolation.timeout.ms)"
-            }
-        }
-    }
-}
-
-impl fmt::Display for Outdated {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.reason())
-    }
-}
-
-/// Progress of a probe write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskProbe {
-    /// The write has started.
-    Began,
-    /// The write has finished after this duration.
-    Ended(Duration),
-}
-
-/// Counts the broker's files that are out of disk space. Clones share the count.
-#[derive(Clone, Debug, Default)]
-pub struct FullFiles(Arc<FullCount>);
-
-#[derive(Debug, Default)]
-struct FullCount {
-    now: AtomicUsize,
-    has_risen: AtomicBool,
-}
-
-/// A guard that counts one file in [`FullFiles`] until it is dropped.
-#[derive(Debug)]
-pub struct FullFile(FullFiles);
-
-impl FullFiles {
-    /// Counts one more file until the returned guard is dropped.
-    #[must_use]
-    pub fn add(&self) -> FullFile {
-        self.0.now.fetch_add(1, Ordering::Relaxed);
-        self.0.has_risen.store(true, Ordering::Relaxed);
-        FullFile(self.clone())
-    }
-
-    /// Returns whether any file is out of space, or has been since the last call. The latter
-    /// matters if the free space is unknown or limited by a quota: a log then reports space as
-    /// available right after each failed write.
-    fn any(&self) -> bool {
-        self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.now.load(Ordering::Relaxed) > 0
-    }
-}
-
-impl Drop for FullFile {
-    fn drop(&mut self) {
-        self.0.0.now.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// Tracks this broker's disk and its contact with the other brokers.
-#[derive(Debug)]
-pub(super) struct Monitor {
-    disk: DiskHealth,
-    full_files: FullFiles,
-    condition: Condition,
-    evaluate_at: Timestamp,
-    ask_at: Timestamp,
-    calls: BTreeMap<u64, BrokerId>,
-    /// The last fault that the controller acknowledged, and its log index. A hung broker does not
-    /// apply that entry.
-    reported: (Option<DiskFault>, Index),
-    report_at: Timestamp,
-    /// A commit index that is not applied yet, and the time at which it was first seen.
-    unapplied: Option<(Index, Timestamp)>,
-    renewed_at: Timestamp,
-    lapse: Option<Lapse>,
-}
-
-/// State collected while heartbeats fail to renew the lease.
-#[derive(Debug)]
-struct Lapse {
-    since: Timestamp,
-    answered_at: BTreeMap<BrokerId, Timestamp>,
-    is_fenced: bool,
-}
-
-impl Monitor {
-    pub(super) fn new(now: Timestamp) -> Self {
-        Self {
-            disk: DiskHealth::new(now),
-            full_files: FullFiles::default(),
-            condition: Condition::default(),
-            evaluate_at: now,
-            ask_at: now,
-            calls: BTreeMap::new(),
-            reported: (None, Index::ZERO),
-            report_at: now,
-            unapplied: None,
-            renewed_at: now,
-            lapse: None,
-        }
-    }
-
-    pub(super) fn condition(&self) -> Condition {
-        self.condition
-    }
-
-    /// Returns whether heartbeats have failed to renew the lease in time.
-    pub(super) fn has_lapsed(&self) -> bool {
-        self.lapse.is_some()
-    }
-
-    pub(super) fn full_files(&self) -> FullFiles {
-        self.full_files.clone()
-    }
-
-    pub(super) fn deadline(&self) -> Timestamp {
-        self.evaluate_at
-    }
-
-    pub(super) fn probed(&mut self, probe: DiskProbe) {
-        match probe {
-            DiskProbe::Began => self.disk.probe_began(),
-            DiskProbe::Ended(time) => {
-                let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-                self.disk.probe_ended(ms);
-            }
-        }
-    }
-
-    /// Records that the controller has accepted a heartbeat.
-    pub(super) fn lease_renewed(&mut self, now: Timestamp) {
-        (self.renewed_at, self.lapse) = (now, None);
-    }
-
-    /// Records that the controller has committed `fault` at index `at`.
-    pub(super) fn disk_reported(&mut self, fault: Option<DiskFault>, at: Index) {
-        if at >= self.reported.1 {
-            self.reported = (fault, at);
-        }
-    }
-}
 
 impl Core {
     pub(super) fn tend_condition(&mut self, now: Timestamp) {

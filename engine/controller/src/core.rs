@@ -18,15 +18,15 @@ use millrace_replication::quorum::{
     WriteId,
 };
 
-use super::asks::Asks;
-use super::condition::Monitor;
-use super::foundings::Foundings;
-use super::inquiries::Inquiries;
-use super::leader::Leading;
-use super::leader_discovery::LeaderDiscovery;
-use super::lifecycle::Lifecycle;
-use super::port_probes::PortProbes;
 use super::snapshots::{self, Backlog};
+use super::state::asks::Asks;
+use super::state::condition::Monitor;
+use super::state::foundings::Foundings;
+use super::state::leader::Leading;
+use super::state::leader_discovery::LeaderDiscovery;
+use super::state::lifecycle::Lifecycle;
+use super::state::port_probes::PortProbes;
+use super::state::replies::Inquiries;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// A request to another controller. The response is matched by `id`.
@@ -55,7 +55,7 @@ pub(super) struct NetworkEffects {
 /// The controller's state machines and their associated state.
 ///
 /// Only this file modifies the quorum and the cluster; other modules read them. Each `pub(super)`
-/// field belongs to the module that defines its type, which keeps the contents private.
+/// field belongs to the module of the same duty, which extends this type with its logic.
 pub(super) struct Core {
     identity: ControllerIdentity,
     quorum: Quorum,

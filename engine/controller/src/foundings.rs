@@ -15,25 +15,24 @@
 //! messages are accepted as before. A cluster that they founded gets a founding ID once all its
 //! active brokers support it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Broker, BrokerState, Cluster, Command, Founding, FoundingClaim, MetadataSummary,
-    PeerAnswer, PeerRequest,
+    Ask, Broker, BrokerState, Command, Founding, FoundingClaim, MetadataSummary, PeerAnswer,
+    PeerRequest,
 };
-use millrace_replication::quorum::{Body, Entry, Index, LogTail, Message, Payload, Write};
+use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
-use super::asks::later;
 use super::core::Core;
+use super::state::foundings::{Known, Other, Survey};
+use super::state::later;
+use super::state::replies::CopiesReply;
 
 /// Timeout for a comparison, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum time for which initial voters look for an existing cluster.
-const FOUNDERS_WAIT_MS: u64 = 1_000;
 
 /// Interval between comparisons with a broker that did not respond.
 const ABSENT_MS: u64 = 3_000;
@@ -49,117 +48,6 @@ const LOOK_MS: u64 = 1_000;
 
 /// Maximum number of pending client requests for a comparison.
 const MAX_SURVEYS: usize = 64;
-
-/// The metadata summaries returned to a client, starting with this broker's.
-pub(super) type Copies = Vec<(BrokerId, Option<MetadataSummary>)>;
-pub(super) type CopiesReply = flume::Sender<Result<Copies, Refusal>>;
-
-/// This broker's knowledge of another broker's metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
-    /// The broker has not responded.
-    Absent,
-    /// The broker's version does not support comparisons.
-    Earlier,
-    /// The summary that the broker reported.
-    Copy(MetadataSummary),
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Other {
-    known: Known,
-    ask_at: Timestamp,
-    /// Whether it has been logged that the broker belongs to another cluster.
-    said: bool,
-}
-
-/// A client's pending request to compare the metadata of all brokers.
-#[derive(Debug)]
-struct Survey {
-    /// IDs of the outstanding calls.
-    open: BTreeSet<u64>,
-    copies: Copies,
-    reply: CopiesReply,
-}
-
-/// Tracks the founding ID of this broker and those of its peers.
-#[derive(Debug)]
-pub(super) struct Foundings {
-    /// The founding ID in this node's log and its index, whether committed or not.
-    logged: Option<(Index, Founding)>,
-    /// The applied founding ID.
-    committed: Option<Founding>,
-    /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
-    /// log is not known to be committed, and until it is, this node would accept messages from a
-    /// foreign quorum.
-    is_kept: bool,
-    others: BTreeMap<BrokerId, Other>,
-    calls: BTreeMap<u64, BrokerId>,
-    surveys: Vec<Survey>,
-    /// Time of the next check for due comparisons.
-    look_at: Timestamp,
-    /// Time at which initial voters stop looking for an existing cluster.
-    found_at: Timestamp,
-}
-
-impl Foundings {
-    /// Creates the state from the recovered snapshot `cluster` and the log entries after it.
-    pub(super) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
-        let committed = cluster.founding();
-        let mut new = Self {
-            logged: committed.map(|founding| (cluster.applied(), founding)),
-            committed,
-            is_kept: committed.is_some(),
-            others: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            surveys: Vec::new(),
-            look_at: now,
-            found_at: later(now, FOUNDERS_WAIT_MS),
-        };
-        new.log(entries);
-        new
-    }
-
-    /// Records that `entries` replace the log from the index of the first one.
-    fn log(&mut self, entries: &[Entry]) {
-        let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
-            return;
-        };
-        self.logged = self.logged.filter(|(at, _)| *at < first.index);
-        for entry in entries {
-            let Payload::Command(bytes) = &entry.payload else {
-                continue;
-            };
-            let named = Command::from_bytes(bytes).ok();
-            if let Some(Some(founding)) = named.and_then(|it| it.named_founding()) {
-                self.logged = Some((entry.index, founding));
-            }
-        }
-    }
-
-    /// Returns the founding ID that this broker claims.
-    pub(super) fn claim(&self) -> FoundingClaim {
-        FoundingClaim {
-            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
-            is_committed: self.committed.is_some(),
-        }
-    }
-
-    fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut Other {
-        self.others.entry(broker).or_insert(Other {
-            known: Known::Absent,
-            ask_at: now,
-            said: false,
-        })
-    }
-
-    fn copy_of(&self, broker: BrokerId) -> Option<MetadataSummary> {
-        match self.others.get(&broker)?.known {
-            Known::Copy(copy) => Some(copy),
-            Known::Absent | Known::Earlier => None,
-        }
-    }
-}
 
 impl Core {
     /// Tracks the founding ID through a write to the log.

@@ -1,7 +1,6 @@
 //! Quorum status requests. Only the leader can serve them, because it tracks each member's
 //! progress.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, Timestamp};
@@ -10,17 +9,13 @@ use millrace_replication::cluster::{PeerAnswer, PeerRequest};
 use millrace_replication::quorum::QuorumReport;
 
 use super::core::Core;
+use super::state::replies::ReportReply;
 
 /// Timeout for the leader's response, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of requests waiting for the leader. Each comes from a client session.
 const MAX_INQUIRIES: usize = 256;
-
-pub(super) type ReportReply = flume::Sender<Result<QuorumReport, Refusal>>;
-
-/// Reply channels by call ID.
-pub(super) type Inquiries = BTreeMap<u64, ReportReply>;
 
 impl Core {
     /// Replies with the quorum status, forwarding the request if this node is not the leader.

@@ -6,11 +6,11 @@ use millrace_replication::cluster::{
     Ask, Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING,
     Heartbeat, LeaseEffect, LeaseInput, PeerAnswer,
 };
-use millrace_replication::quorum::{Index, MembershipChange, Term};
+use millrace_replication::quorum::{MembershipChange, Term};
 
 use super::ControllerSettings;
-use super::asks::later;
 use super::core::Core;
+use super::state::later;
 use super::voters::VOTERS_INTERVAL_MS;
 
 /// Interval between leader balance checks. The first check runs one interval after an election, so
@@ -37,45 +37,6 @@ const LOOK_MS: u64 = 50;
 /// A longer gap between lease checks means that this broker stalled, so missing heartbeats are not
 /// held against the others.
 const STALL_MS: u64 = 300;
-
-/// The leader's state for one term.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Leading {
-    term: Term,
-    /// Whether all entries of earlier terms are applied.
-    ready: bool,
-    balance_at: Timestamp,
-    /// Time of the next replica balance check.
-    move_at: Timestamp,
-    /// Time of the next check of the voters.
-    voters_at: Timestamp,
-    /// Time of the last lease check.
-    looked_at: Timestamp,
-    /// Earliest time of the next search for handovers. `handed_over` is the applied index at which
-    /// the last search found none.
-    handover_at: Timestamp,
-    handed_over: Index,
-    founding: bool,
-    /// Whether this broker's topic defaults have been proposed as the cluster's defaults.
-    defaults_told: bool,
-}
-
-impl Leading {
-    pub(super) fn new(term: Term) -> Self {
-        Self {
-            term,
-            ready: false,
-            balance_at: Timestamp(i64::MAX),
-            move_at: Timestamp(i64::MAX),
-            voters_at: Timestamp(i64::MAX),
-            looked_at: Timestamp(i64::MAX),
-            handover_at: Timestamp(i64::MIN),
-            handed_over: Index::ZERO,
-            founding: false,
-            defaults_told: false,
-        }
-    }
-}
 
 impl Core {
     /// Returns whether this node is the leader and has applied everything that was ever

@@ -25,9 +25,10 @@ use millrace_replication::cluster::{
     Acquaintance, Broker, Introduction, MAX_ACQUAINTANCES, PeerAnswer, PeerRequest,
 };
 
-use super::asks::later;
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
+use super::state::later;
+use super::state::leader_discovery::Question;
 
 /// Time for which a quorum member waits for a leader before it queries. Covers several elections.
 const LOST_MS: u64 = 2_000;
@@ -41,49 +42,6 @@ const MISTAKEN_MS: u64 = 1_000;
 
 /// Timeout for a query. An unreachable broker must not delay the next query for long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// An outstanding query and its call ID.
-#[derive(Clone, Copy, Debug)]
-enum Question {
-    /// A query for the broker's founding ID.
-    Founding { id: u64, of: BrokerId },
-    /// A query for the leader and the broker addresses.
-    Brokers { id: u64 },
-}
-
-/// State of the search for the quorum leader.
-#[derive(Debug)]
-pub(super) struct LeaderDiscovery {
-    /// The time since which no leader has been known.
-    leaderless: Option<Timestamp>,
-    /// A known leader that does not respond to calls, and the time of the first failure.
-    unreached: Option<(BrokerId, Timestamp)>,
-    /// The leader according to another broker.
-    told: Option<BrokerId>,
-    /// Brokers that other brokers have reported.
-    acquaintances: BTreeSet<BrokerId>,
-    /// The outstanding query.
-    asking: Option<Question>,
-    not_before: Timestamp,
-    turn: usize,
-    /// The time since which peers have named this broker as the leader.
-    mistaken: Option<Timestamp>,
-}
-
-impl LeaderDiscovery {
-    pub(super) fn new(now: Timestamp) -> Self {
-        Self {
-            leaderless: None,
-            unreached: None,
-            told: None,
-            acquaintances: BTreeSet::new(),
-            asking: None,
-            not_before: now,
-            turn: 0,
-            mistaken: None,
-        }
-    }
-}
 
 impl Core {
     /// Returns the leader known to the quorum, or else the one that another broker reported.

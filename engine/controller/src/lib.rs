@@ -9,6 +9,7 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | `core` | drives the state machines and sorts their effects; never awaits |
+//! | `state` | the state of the duties below; does not depend on `core` |
 //! | `asks` | pending changes: proposed here, forwarded, or waiting for a leader |
 //! | `projection` | the state on which the leader plans requests, including uncommitted changes |
 //! | `snapshots` | decides when a snapshot is due |
@@ -52,6 +53,7 @@ mod projection;
 mod run;
 mod snapshots;
 mod start;
+mod state;
 mod voters;
 
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, IncarnationId};
@@ -62,14 +64,12 @@ use millrace_replication::quorum::{QuorumSettings, QuorumStatus, RecoveryError};
 use millrace_replication::{Override, Refusal};
 
 pub use client::ControllerClient;
-pub use condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
 pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
 pub use journal::{JournalError, LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
 pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER};
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
-
-use client::Inbox;
-use core::Core;
+pub use run::Controller;
+pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
 
 /// Default of `broker.heartbeat.interval.ms`. Three heartbeats fit in one session.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 250;
@@ -268,33 +268,6 @@ pub enum ControllerError {
     /// The cluster state rejects this broker's registration.
     #[error("this broker cannot start on its metadata: {0}")]
     Refused(Refusal),
-}
-
-/// The controller, on shard 0.
-pub struct Controller<J, T> {
-    core: Core,
-    journal: J,
-    time: T,
-    client: ControllerClient,
-    inbox: Inbox,
-}
-
-impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Returns a client handle, which any shard can use.
-    #[must_use]
-    pub fn client(&self) -> ControllerClient {
-        self.client.clone()
-    }
-
-    /// Returns the current state, from which the shards start.
-    #[must_use]
-    pub fn published(&self) -> Published {
-        Published {
-            cluster: self.core.cluster().clone(),
-            changes: Vec::new(),
-            broker_epoch: self.core.broker_epoch(),
-        }
-    }
 }
 
 #[cfg(test)]

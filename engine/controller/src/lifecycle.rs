@@ -5,14 +5,16 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Answer, Ask, Command, DiskFault, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer,
-    PeerRequest, Registration,
+    Answer, Ask, Command, FEATURE_LEVELS, Heartbeat, LeaseInput, PeerAnswer, PeerRequest,
+    Registration,
 };
 use millrace_replication::quorum::{Index, Input, PeerStatus};
 
-use super::asks::{Asker, later};
-use super::client::Outcome;
 use super::core::Core;
+use super::state::asks::Asker;
+use super::state::later;
+use super::state::lifecycle::{OwnProposal, Stop};
+use super::state::replies::Outcome;
 
 /// Interval between registration attempts. Several are needed while the previous incarnation still
 /// holds a lease.
@@ -34,76 +36,6 @@ const STOPPING_INTERVAL_MS: u64 = 20;
 
 /// Timeout for handing over leaderships at shutdown.
 const STOP_TIMEOUT_MS: u64 = 10_000;
-
-/// Shutdown timeout while the quorum has no leader. An election takes a fraction of this; when the
-/// whole cluster stops, the last brokers have no successor.
-const STOP_WITHOUT_LEADER_MS: u64 = 2_000;
-
-/// A change that the controller requests on its own behalf.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OwnProposal {
-    /// This broker's registration.
-    Register,
-    /// A decision of the quorum leader, which proposes it again if it is still needed.
-    Lead,
-    /// A report of this broker's disk state.
-    ReportDisk(Option<DiskFault>),
-}
-
-/// State of this broker's registration, heartbeats and shutdown.
-#[derive(Debug)]
-pub(super) struct Lifecycle {
-    register_at: Timestamp,
-    registering: bool,
-    beat_at: Timestamp,
-    /// Call ID of the outstanding heartbeat.
-    beating: Option<u64>,
-    stop: Option<Stop>,
-    /// A broker epoch that the leader reported as unregistered. An unregistered broker is no longer
-    /// a quorum member, so its own metadata may never show this.
-    struck_off: Option<BrokerEpoch>,
-    /// Number of successful registrations that have not appeared in this broker's metadata.
-    unheard: u32,
-    /// The last registration error that was logged, to avoid repeating it.
-    complaint: Option<ErrorCode>,
-    /// Number of consecutive rejected registrations.
-    refusals: u32,
-}
-
-#[derive(Debug)]
-struct Stop {
-    until: Timestamp,
-    waiting: Vec<flume::Sender<()>>,
-    may: bool,
-    /// The time since which the quorum has had no leader.
-    leaderless: Option<Timestamp>,
-}
-
-impl Stop {
-    /// Returns the time at which the shutdown proceeds unconditionally.
-    fn deadline(&self) -> Timestamp {
-        match self.leaderless {
-            Some(since) => self.until.min(later(since, STOP_WITHOUT_LEADER_MS)),
-            None => self.until,
-        }
-    }
-}
-
-impl Lifecycle {
-    pub(super) fn new(now: Timestamp) -> Self {
-        Self {
-            register_at: now,
-            registering: false,
-            beat_at: now,
-            beating: None,
-            stop: None,
-            struck_off: None,
-            unheard: 0,
-            complaint: None,
-            refusals: 0,
-        }
-    }
-}
 
 impl Core {
     /// Returns this broker's registration.

@@ -11,37 +11,12 @@ use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::cluster::{BrokerState, LeaseInput};
 use millrace_replication::quorum::Input;
 
-use super::asks::later;
 use super::core::Core;
+use super::state::later;
 
 /// Interval between probes of one broker. A probe itself is brief, or lasts a second if the
 /// transport would notice the exit on its own.
 const PROBE_INTERVAL_MS: u64 = 100;
-
-/// The probes in progress and their last results.
-#[derive(Debug)]
-pub(super) struct PortProbes {
-    at: Timestamp,
-    /// The brokers being probed, with at most one probe each.
-    under_way: BTreeSet<BrokerId>,
-    /// The brokers whose last probe found them gone, so that each exit is logged once.
-    gone: BTreeSet<BrokerId>,
-}
-
-impl PortProbes {
-    pub(super) fn new(now: Timestamp) -> Self {
-        Self {
-            at: now,
-            under_way: BTreeSet::new(),
-            gone: BTreeSet::new(),
-        }
-    }
-
-    /// Returns whether the last probe found that the broker's process had exited.
-    pub(super) fn is_gone(&self, broker: BrokerId) -> bool {
-        self.gone.contains(&broker)
-    }
-}
 
 impl Core {
     pub(super) fn tend_port_probes(&mut self, now: Timestamp) {

@@ -17,12 +17,13 @@ use millrace_replication::Refusal;
 use millrace_replication::quorum::{Index, Input, Write, WriteId};
 use millrace_runtime::across;
 
-use super::asks::Asker;
-use super::client::{Arrived, Inbox, Submission};
+use super::Published;
+use super::client::{Arrived, ControllerClient, Inbox, Submission};
 use super::core::{Call, Core};
 use super::journal::{JournalError, QuorumJournal};
 use super::outside::{PeerTransport, Time};
-use super::{Condition, Controller, Published};
+use super::state::asks::Asker;
+use super::state::condition::Condition;
 
 /// Retry interval while the disk is full.
 const FULL_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,8 +49,33 @@ enum Event {
     Gone,
 }
 
+/// The controller, on shard 0.
+pub struct Controller<J, T> {
+    pub(super) core: Core,
+    pub(super) journal: J,
+    pub(super) time: T,
+    pub(super) client: ControllerClient,
+    pub(super) inbox: Inbox,
+}
+
 impl<J: QuorumJournal, T: Time> Controller<J, T> {
-    /// Runs until every [`super::ControllerClient`] is dropped. `publish` must return only after
+    /// Returns a client handle, which any shard can use.
+    #[must_use]
+    pub fn client(&self) -> ControllerClient {
+        self.client.clone()
+    }
+
+    /// Returns the current state, from which the shards start.
+    #[must_use]
+    pub fn published(&self) -> Published {
+        Published {
+            cluster: self.core.cluster().clone(),
+            changes: Vec::new(),
+            broker_epoch: self.core.broker_epoch(),
+        }
+    }
+
+    /// Runs until every [`ControllerClient`] is dropped. `publish` must return only after
     /// every shard has installed the image.
     pub async fn run(self, out: impl PeerTransport, publish: impl AsyncFn(Published)) {
         let Self {

@@ -15,12 +15,13 @@ use millrace_storage::disk::Disk;
 
 use super::client::ControllerClient;
 use super::core::Core;
-use super::foundings::Foundings;
-use super::journal::{LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
+use super::journal::{JournalError, LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
 use super::leader_discovery::acquaintance;
 use super::listeners::QUIC_LISTENER;
 use super::outside::Time;
-use super::{Controller, ControllerError, ControllerIdentity, JournalError};
+use super::run::Controller;
+use super::state::foundings::Foundings;
+use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
 /// process has used its broker ID.

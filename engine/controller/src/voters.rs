@@ -5,8 +5,8 @@ use millrace_model::Timestamp;
 use millrace_replication::cluster::{VoterChange, VoterStep};
 use millrace_replication::quorum::{Input, MembershipChange};
 
-use super::asks::Pending;
 use super::core::Core;
+use super::state::asks::Pending;
 
 /// Interval between checks of the voters. A replacement takes a few steps, and none is urgent.
 pub(super) const VOTERS_INTERVAL_MS: u64 = 500;

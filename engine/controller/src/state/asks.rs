@@ -1,0 +1,82 @@
+//! The stages of pending metadata changes.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use millrace_model::{BrokerId, Timestamp};
+use millrace_replication::cluster::Ask;
+use millrace_replication::quorum::{Index, ProposalId};
+
+use super::lifecycle::OwnProposal;
+use super::replies::{Outcome, PeerReply, Reply};
+use crate::projection::Projection;
+
+/// The origin of a change.
+#[derive(Debug)]
+pub(crate) enum Asker {
+    /// A shard of this broker.
+    Client(Reply),
+    /// Another broker, which forwards to this one as the leader.
+    Peer(PeerReply),
+    /// The controller itself.
+    Own(OwnProposal),
+}
+
+#[derive(Debug)]
+pub(crate) struct Pending {
+    pub(crate) ask: Ask,
+    pub(crate) from: Asker,
+    pub(crate) deadline: Timestamp,
+    pub(crate) not_before: Timestamp,
+    /// The change is not validated while this proposal or an earlier one is pending.
+    pub(crate) after: ProposalId,
+    pub(crate) again: bool,
+}
+
+/// An outcome that is withheld until the shards have applied the change.
+#[derive(Debug)]
+pub(crate) struct Told {
+    pub(crate) at: Index,
+    pub(crate) reply: Reply,
+    pub(crate) outcome: Outcome,
+    pub(crate) deadline: Timestamp,
+}
+
+/// Pending changes, grouped by stage.
+#[derive(Debug, Default)]
+pub(crate) struct Asks {
+    pub(crate) waiting: VecDeque<Pending>,
+    pub(crate) proposed: BTreeMap<ProposalId, Pending>,
+    pub(crate) called: BTreeMap<u64, (BrokerId, Pending)>,
+    pub(crate) told: Vec<Told>,
+    pub(crate) last_proposal: ProposalId,
+    /// Commands that go to the quorum together, at the end of `tend_asks`.
+    pub(crate) batch: Vec<(ProposalId, Bytes)>,
+    pub(crate) projection: Projection,
+    /// The last proposal that raises the feature level for the higher limits.
+    pub(crate) raise: ProposalId,
+}
+
+impl Asks {
+    /// Returns the earliest retry time or timeout of any pending change.
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        let waiting = self.waiting.iter().map(|it| match it.not_before {
+            NOW => it.deadline,
+            later => later.min(it.deadline),
+        });
+        let others = self.proposed.values();
+        let others = others.chain(self.called.values().map(|(_, it)| it));
+        let told = self.told.iter().map(|it| it.deadline);
+        waiting
+            .chain(others.map(|it| it.deadline))
+            .chain(told)
+            .min()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len() + self.proposed.len() + self.called.len() + self.told.len()
+    }
+}
+
+/// The `not_before` value of a change that has no backoff.
+pub(crate) const NOW: Timestamp = Timestamp(i64::MIN);

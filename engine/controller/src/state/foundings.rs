@@ -1,0 +1,120 @@
+//! The founding IDs of this broker and its peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_model::{BrokerId, Timestamp};
+use millrace_replication::cluster::{Cluster, Command, Founding, FoundingClaim, MetadataSummary};
+use millrace_replication::quorum::{Entry, Index, Payload};
+
+use super::later;
+use super::replies::{Copies, CopiesReply};
+
+/// Maximum time for which initial voters look for an existing cluster.
+const FOUNDERS_WAIT_MS: u64 = 1_000;
+
+/// This broker's knowledge of another broker's metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Known {
+    /// The broker has not responded.
+    Absent,
+    /// The broker's version does not support comparisons.
+    Earlier,
+    /// The summary that the broker reported.
+    Copy(MetadataSummary),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Other {
+    pub(crate) known: Known,
+    pub(crate) ask_at: Timestamp,
+    /// Whether it has been logged that the broker belongs to another cluster.
+    pub(crate) said: bool,
+}
+
+/// A client's pending request to compare the metadata of all brokers.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    /// IDs of the outstanding calls.
+    pub(crate) open: BTreeSet<u64>,
+    pub(crate) copies: Copies,
+    pub(crate) reply: CopiesReply,
+}
+
+/// Tracks the founding ID of this broker and those of its peers.
+#[derive(Debug)]
+pub(crate) struct Foundings {
+    /// The founding ID in this node's log and its index, whether committed or not.
+    pub(crate) logged: Option<(Index, Founding)>,
+    /// The applied founding ID.
+    pub(crate) committed: Option<Founding>,
+    /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
+    /// log is not known to be committed, and until it is, this node would accept messages from a
+    /// foreign quorum.
+    pub(crate) is_kept: bool,
+    pub(crate) others: BTreeMap<BrokerId, Other>,
+    pub(crate) calls: BTreeMap<u64, BrokerId>,
+    pub(crate) surveys: Vec<Survey>,
+    /// Time of the next check for due comparisons.
+    pub(crate) look_at: Timestamp,
+    /// Time at which initial voters stop looking for an existing cluster.
+    pub(crate) found_at: Timestamp,
+}
+
+impl Foundings {
+    /// Creates the state from the recovered snapshot `cluster` and the log entries after it.
+    pub(crate) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
+        let committed = cluster.founding();
+        let mut new = Self {
+            logged: committed.map(|founding| (cluster.applied(), founding)),
+            committed,
+            is_kept: committed.is_some(),
+            others: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            surveys: Vec::new(),
+            look_at: now,
+            found_at: later(now, FOUNDERS_WAIT_MS),
+        };
+        new.log(entries);
+        new
+    }
+
+    /// Records that `entries` replace the log from the index of the first one.
+    pub(crate) fn log(&mut self, entries: &[Entry]) {
+        let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
+            return;
+        };
+        self.logged = self.logged.filter(|(at, _)| *at < first.index);
+        for entry in entries {
+            let Payload::Command(bytes) = &entry.payload else {
+                continue;
+            };
+            let named = Command::from_bytes(bytes).ok();
+            if let Some(Some(founding)) = named.and_then(|it| it.named_founding()) {
+                self.logged = Some((entry.index, founding));
+            }
+        }
+    }
+
+    /// Returns the founding ID that this broker claims.
+    pub(crate) fn claim(&self) -> FoundingClaim {
+        FoundingClaim {
+            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
+            is_committed: self.committed.is_some(),
+        }
+    }
+
+    pub(crate) fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut Other {
+        self.others.entry(broker).or_insert(Other {
+            known: Known::Absent,
+            ask_at: now,
+            said: false,
+        })
+    }
+
+    pub(crate) fn copy_of(&self, broker: BrokerId) -> Option<MetadataSummary> {
+        match self.others.get(&broker)?.known {
+            Known::Copy(copy) => Some(copy),
+            Known::Absent | Known::Earlier => None,
+        }
+    }
+}

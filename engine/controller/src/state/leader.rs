@@ -1,0 +1,43 @@
+//! The timers and flags of the quorum leader.
+
+use millrace_model::Timestamp;
+use millrace_replication::quorum::{Index, Term};
+
+/// The leader's state for one term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leading {
+    pub(crate) term: Term,
+    /// Whether all entries of earlier terms are applied.
+    pub(crate) ready: bool,
+    pub(crate) balance_at: Timestamp,
+    /// Time of the next replica balance check.
+    pub(crate) move_at: Timestamp,
+    /// Time of the next check of the voters.
+    pub(crate) voters_at: Timestamp,
+    /// Time of the last lease check.
+    pub(crate) looked_at: Timestamp,
+    /// Earliest time of the next search for handovers. `handed_over` is the applied index at which
+    /// the last search found none.
+    pub(crate) handover_at: Timestamp,
+    pub(crate) handed_over: Index,
+    pub(crate) founding: bool,
+    /// Whether this broker's topic defaults have been proposed as the cluster's defaults.
+    pub(crate) defaults_told: bool,
+}
+
+impl Leading {
+    pub(crate) fn new(term: Term) -> Self {
+        Self {
+            term,
+            ready: false,
+            balance_at: Timestamp(i64::MAX),
+            move_at: Timestamp(i64::MAX),
+            voters_at: Timestamp(i64::MAX),
+            looked_at: Timestamp(i64::MAX),
+            handover_at: Timestamp(i64::MIN),
+            handed_over: Index::ZERO,
+            founding: false,
+            defaults_told: false,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The progress of the search for the quorum leader.
+
+use std::collections::BTreeSet;
+
+use millrace_model::{BrokerId, Timestamp};
+
+/// An outstanding query and its call ID.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Question {
+    /// A query for the broker's founding ID.
+    Founding { id: u64, of: BrokerId },
+    /// A query for the leader and the broker addresses.
+    Brokers { id: u64 },
+}
+
+/// State of the search for the quorum leader.
+#[derive(Debug)]
+pub(crate) struct LeaderDiscovery {
+    /// The time since which no leader has been known.
+    pub(crate) leaderless: Option<Timestamp>,
+    /// A known leader that does not respond to calls, and the time of the first failure.
+    pub(crate) unreached: Option<(BrokerId, Timestamp)>,
+    /// The leader according to another broker.
+    pub(crate) told: Option<BrokerId>,
+    /// Brokers that other brokers have reported.
+    pub(crate) acquaintances: BTreeSet<BrokerId>,
+    /// The outstanding query.
+    pub(crate) asking: Option<Question>,
+    pub(crate) not_before: Timestamp,
+    pub(crate) turn: usize,
+    /// The time since which peers have named this broker as the leader.
+    pub(crate) mistaken: Option<Timestamp>,
+}
+
+impl LeaderDiscovery {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            leaderless: None,
+            unreached: None,
+            told: None,
+            acquaintances: BTreeSet::new(),
+            asking: None,
+            not_before: now,
+            turn: 0,
+            mistaken: None,
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The progress of this broker's registration, heartbeats and shutdown.
+
+use millrace_model::{BrokerEpoch, ErrorCode, Timestamp};
+use millrace_replication::cluster::DiskFault;
+
+use super::later;
+
+/// Shutdown timeout while the quorum has no leader. An election takes a fraction of this; when the
+/// whole cluster stops, the last brokers have no successor.
+const STOP_WITHOUT_LEADER_MS: u64 = 2_000;
+
+/// A change that the controller requests on its own behalf.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OwnProposal {
+    /// This broker's registration.
+    Register,
+    /// A decision of the quorum leader, which proposes it again if it is still needed.
+    Lead,
+    /// A report of this broker's disk state.
+    ReportDisk(Option<DiskFault>),
+}
+
+/// State of this broker's registration, heartbeats and shutdown.
+#[derive(Debug)]
+pub(crate) struct Lifecycle {
+    pub(crate) register_at: Timestamp,
+    pub(crate) registering: bool,
+    pub(crate) beat_at: Timestamp,
+    /// Call ID of the outstanding heartbeat.
+    pub(crate) beating: Option<u64>,
+    pub(crate) stop: Option<Stop>,
+    /// A broker epoch that the leader reported as unregistered. An unregistered broker is no longer
+    /// a quorum member, so its own metadata may never show this.
+    pub(crate) struck_off: Option<BrokerEpoch>,
+    /// Number of successful registrations that have not appeared in this broker's metadata.
+    pub(crate) unheard: u32,
+    /// The last registration error that was logged, to avoid repeating it.
+    pub(crate) complaint: Option<ErrorCode>,
+    /// Number of consecutive rejected registrations.
+    pub(crate) refusals: u32,
+}
+
+#[derive(Debug)]
+pub(crate) struct Stop {
+    pub(crate) until: Timestamp,
+    pub(crate) waiting: Vec<flume::Sender<()>>,
+    pub(crate) may: bool,
+    /// The time since which the quorum has had no leader.
+    pub(crate) leaderless: Option<Timestamp>,
+}
+
+impl Stop {
+    /// Returns the time at which the shutdown proceeds unconditionally.
+    pub(crate) fn deadline(&self) -> Timestamp {
+        match self.leaderless {
+            Some(since) => self.until.min(later(since, STOP_WITHOUT_LEADER_MS)),
+            None => self.until,
+        }
+    }
+}
+
+impl Lifecycle {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            register_at: now,
+            registering: false,
+            beat_at: now,
+            beating: None,
+            stop: None,
+            struck_off: None,
+            unheard: 0,
+            complaint: None,
+            refusals: 0,
+        }
+    }
+}
