@@ -56,7 +56,8 @@ impl Why {
 pub(crate) fn expired(
     segments: impl ExactSizeIterator<Item = SegmentFacts> + Clone,
     settings: &TopicSettings,
-    (log_start, keep_from): (Offset, Offset),
+    log_start: Offset,
+    keep_from: Offset,
     now: Timestamp,
 ) -> Expired {
     let mut bytes_left: u64 = segments.clone().map(|s| s.bytes).sum();
@@ -88,7 +89,8 @@ pub(crate) fn expired(
 /// Returns the number of oldest segments that lie entirely below the log start offset.
 pub(crate) fn below_start(
     segments: impl Iterator<Item = SegmentFacts>,
-    (log_start, keep_from): (Offset, Offset),
+    log_start: Offset,
+    keep_from: Offset,
 ) -> usize {
     let end = log_start.min(keep_from);
     let goes = |segment: &SegmentFacts| segment.sealed && segment.next <= end;
@@ -146,7 +148,8 @@ mod tests {
         let expired = expired(
             log().into_iter(),
             &settings,
-            (Offset(start), NO_BOUND),
+            Offset(start),
+            NO_BOUND,
             Timestamp(now),
         );
         (expired.segments, expired.seal_last)
@@ -178,7 +181,7 @@ mod tests {
 
     #[test]
     fn what_lies_below_the_start_needs_no_other_reason() {
-        let below = |start, keep| below_start(log().into_iter(), (Offset(start), Offset(keep)));
+        let below = |start, keep| below_start(log().into_iter(), Offset(start), Offset(keep));
         assert_eq!([below(9, 99), below(10, 99), below(30, 99)], [0, 1, 2]);
         assert_eq!([below(30, 10), below(30, 9)], [1, 0]);
     }
@@ -191,8 +194,14 @@ mod tests {
             ..TopicSettings::default()
         };
         let why = |now| {
-            let bounds = (Offset(0), NO_BOUND);
-            expired(log().into_iter(), &settings, bounds, Timestamp(now)).why
+            expired(
+                log().into_iter(),
+                &settings,
+                Offset(0),
+                NO_BOUND,
+                Timestamp(now),
+            )
+            .why
         };
         let size = Why {
             age: false,
@@ -211,8 +220,13 @@ mod tests {
                 retention_bytes: Some(0),
                 ..TopicSettings::default()
             };
-            let bounds = (Offset(10), NO_BOUND);
-            let expired = expired(log().into_iter(), &settings, bounds, Timestamp(1000));
+            let expired = expired(
+                log().into_iter(),
+                &settings,
+                Offset(10),
+                NO_BOUND,
+                Timestamp(1000),
+            );
             let due = due(segment(10, 5, true), &settings);
             (expired.segments, expired.seal_last, due.is_some())
         };
@@ -227,8 +241,14 @@ mod tests {
             ..TopicSettings::default()
         };
         let judge = |keep_from| {
-            let bounds = (Offset(0), Offset(keep_from));
-            expired(log().into_iter(), &settings, bounds, Timestamp(0)).segments
+            expired(
+                log().into_iter(),
+                &settings,
+                Offset(0),
+                Offset(keep_from),
+                Timestamp(0),
+            )
+            .segments
         };
         assert_eq!([judge(9), judge(10), judge(19), judge(20)], [0, 1, 1, 2]);
     }
@@ -243,7 +263,8 @@ mod tests {
         let expired = expired(
             log.into_iter(),
             &settings,
-            (Offset(0), NO_BOUND),
+            Offset(0),
+            NO_BOUND,
             Timestamp(100),
         );
         assert_eq!(expired, Expired::default());

@@ -36,6 +36,17 @@ pub enum FollowerInput {
     Tick,
 }
 
+/// The initial state of a follower.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FollowerStart {
+    pub(super) leader: BrokerId,
+    pub(super) epoch: LeaderEpoch,
+    /// The last session that this replica used in the current broker epoch.
+    pub(super) session: SessionId,
+    /// The last known high watermark.
+    pub(super) high_watermark: Offset,
+}
+
 /// The state of a follower replica.
 #[derive(Clone, Debug)]
 pub struct Follower {
@@ -71,22 +82,21 @@ enum State {
 }
 
 impl Follower {
-    /// Creates a follower of `leader` in `epoch`. `session` is the last one that this replica used
-    /// in the current broker epoch, and `high_watermark` is its last known value.
-    pub fn new(
-        (leader, epoch): (BrokerId, LeaderEpoch),
-        (session, high_watermark): (SessionId, Offset),
+    /// Creates a follower, which subscribes as soon as its log is durable.
+    pub(super) fn new(
+        start: FollowerStart,
         log: LogView,
         settings: ReplicaSettings,
-        (now, effects): (Timestamp, &mut Vec<Effect>),
+        now: Timestamp,
+        effects: &mut Vec<Effect>,
     ) -> Self {
         let ends = log.ends();
         let mut follower = Self {
-            leader,
-            epoch,
-            session,
+            leader: start.leader,
+            epoch: start.epoch,
+            session: start.session,
             state: State::Settling,
-            high_watermark: high_watermark.min(ends.durable),
+            high_watermark: start.high_watermark.min(ends.durable),
             mark: None,
             asked_start: ends.start,
             failures: 0,

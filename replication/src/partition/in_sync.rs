@@ -150,7 +150,8 @@ impl InSync {
         &mut self,
         id: ProposalId,
         answer: &AlterAnswer,
-        (now, settings): (Timestamp, &ReplicaSettings),
+        now: Timestamp,
+        settings: &ReplicaSettings,
     ) {
         let Some(pending) = self.pending.as_mut().filter(|pending| pending.id == id) else {
             return;
@@ -269,7 +270,7 @@ mod tests {
         let mut machine = in_sync(&[1]);
         let id = machine.propose(set(&[1, 2]));
         assert_eq!(counted(&machine), set(&[1, 2]));
-        machine.answered(id, &AlterAnswer::NotAttempted, (Timestamp(5), &SETTINGS));
+        machine.answered(id, &AlterAnswer::NotAttempted, Timestamp(5), &SETTINGS);
         assert_eq!(counted(&machine), set(&[1]));
         assert!(!machine.may_propose(Timestamp(14)));
         assert_eq!(machine.next_deadline(), Some(Timestamp(15)));
@@ -282,21 +283,13 @@ mod tests {
     fn a_later_attempt_that_is_refused_is_withdrawn_and_counts_until_a_newer_version() {
         let mut machine = in_sync(&[1]);
         let first = machine.propose(set(&[1, 2]));
-        machine.answered(first, &AlterAnswer::Unknown, (Timestamp(0), &SETTINGS));
+        machine.answered(first, &AlterAnswer::Unknown, Timestamp(0), &SETTINGS);
         assert_eq!(machine.retry(Timestamp(9)), None);
         let second = machine.retry(Timestamp(10)).expect("it is time");
         // A response to a superseded attempt.
-        machine.answered(
-            first,
-            &AlterAnswer::NotAttempted,
-            (Timestamp(11), &SETTINGS),
-        );
+        machine.answered(first, &AlterAnswer::NotAttempted, Timestamp(11), &SETTINGS);
         assert_eq!(machine.wanted(), Some(&set(&[1, 2])));
-        machine.answered(
-            second,
-            &AlterAnswer::NotAttempted,
-            (Timestamp(12), &SETTINGS),
-        );
+        machine.answered(second, &AlterAnswer::NotAttempted, Timestamp(12), &SETTINGS);
         assert_eq!(machine.wanted(), Some(&set(&[1])));
         assert_eq!(counted(&machine), set(&[1, 2]));
         machine.commit(InSyncState {
@@ -311,7 +304,7 @@ mod tests {
     fn an_outdated_proposal_counts_until_the_metadata_tells() {
         let mut machine = in_sync(&[1, 2]);
         let id = machine.propose(set(&[1]));
-        machine.answered(id, &AlterAnswer::Outdated, (Timestamp(0), &SETTINGS));
+        machine.answered(id, &AlterAnswer::Outdated, Timestamp(0), &SETTINGS);
         assert_eq!(machine.next_deadline(), None);
         assert_eq!(counted(&machine), set(&[1, 2]));
         assert!(!machine.may_propose(Timestamp(1_000)));

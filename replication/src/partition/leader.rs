@@ -242,11 +242,11 @@ impl Leader {
             }
             LeaderInput::SendingFailed { to, session, code } => {
                 if self.stop(now, to, session) {
-                    send(effects, (to, session), LeaderMessage::Refused(code));
+                    send(effects, to, session, LeaderMessage::Refused(code));
                 }
             }
             LeaderInput::Answered { id, answer } => {
-                self.in_sync.answered(id, &answer, (now, &self.settings));
+                self.in_sync.answered(id, &answer, now, &self.settings);
                 if let AlterAnswer::Committed(state) = answer {
                     self.commit(state, effects);
                 }
@@ -437,17 +437,17 @@ impl Leader {
                 epoch, position, ..
             } => self
                 .check(from, session, epoch)
-                .and_then(|()| self.subscribe(now, (from, session), position)),
+                .and_then(|()| self.subscribe(now, from, session, position)),
             FollowerMessage::Progress { epoch, end, .. } => self
                 .check(from, session, epoch)
-                .and_then(|()| self.progress(now, (from, session), end)),
+                .and_then(|()| self.progress(now, from, session, end)),
             FollowerMessage::Unsubscribe { .. } => {
                 self.stop(now, from, session);
                 Ok(())
             }
         };
         if let Err(answer) = result {
-            send(effects, (from, session), answer);
+            send(effects, from, session, answer);
         }
     }
 
@@ -478,7 +478,8 @@ impl Leader {
     fn subscribe(
         &mut self,
         now: Timestamp,
-        (from, session): (BrokerId, SessionId),
+        from: BrokerId,
+        session: SessionId,
         position: Position,
     ) -> Result<(), LeaderMessage> {
         let agreement = match self.may_lack_tombstones(from, position) {
@@ -551,7 +552,8 @@ impl Leader {
     fn progress(
         &mut self,
         now: Timestamp,
-        (from, session): (BrokerId, SessionId),
+        from: BrokerId,
+        session: SessionId,
         end: Offset,
     ) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
@@ -719,12 +721,12 @@ impl Leader {
                     },
                 }),
                 Some(Sending::Watermark(session)) => {
-                    send(effects, (to, session), LeaderMessage::Watermark(watermark));
+                    send(effects, to, session, LeaderMessage::Watermark(watermark));
                 }
                 Some(Sending::OutOfRange(session)) => {
                     let log_start = ends.stored;
                     let message = LeaderMessage::OutOfRange { log_start };
-                    send(effects, (to, session), message);
+                    send(effects, to, session, message);
                 }
             }
         }
@@ -748,7 +750,7 @@ impl Leader {
     }
 }
 
-fn send(effects: &mut Vec<Effect>, (to, session): (BrokerId, SessionId), message: LeaderMessage) {
+fn send(effects: &mut Vec<Effect>, to: BrokerId, session: SessionId, message: LeaderMessage) {
     effects.push(Effect::Send {
         to,
         session,

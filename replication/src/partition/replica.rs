@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 
+use super::follower::FollowerStart;
 use super::{
     Effect, Follower, FollowerInput, FollowerMessage, InSyncState, Leader, LeaderInput,
     LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, Standing,
@@ -125,7 +126,8 @@ impl Replica {
     /// that are not higher.
     #[must_use]
     pub fn new(
-        (broker, session): (BrokerId, SessionId),
+        broker: BrokerId,
+        session: SessionId,
         log: LogView,
         settings: ReplicaSettings,
     ) -> Self {
@@ -168,7 +170,7 @@ impl Replica {
             Input::LogFailed => self.fail(effects),
             Input::Repaired(log) => self.repaired(log),
             Input::FromFollower { from, message } => {
-                self.hear_follower(now, (from, message), effects);
+                self.hear_follower(now, from, message, effects);
             }
             Input::Leader(input) => self.lead(now, input, effects),
             Input::Follower(input) => self.follow(now, input, effects),
@@ -311,10 +313,13 @@ impl Replica {
         let known = self.high_watermark.min(log.ends().durable);
         let epoch = assignment.leader_epoch;
         if leader != self.broker {
-            let place = (now, &mut *effects);
-            let settings = self.settings.clone();
-            let follower =
-                Follower::new((leader, epoch), (self.session, known), log, settings, place);
+            let start = FollowerStart {
+                leader,
+                epoch,
+                session: self.session,
+                high_watermark: known,
+            };
+            let follower = Follower::new(start, log, self.settings.clone(), now, effects);
             self.role = Role::Follower(Box::new(follower));
             return;
         }
@@ -412,7 +417,8 @@ impl Replica {
     fn hear_follower(
         &mut self,
         now: Timestamp,
-        (from, message): (BrokerId, FollowerMessage),
+        from: BrokerId,
+        message: FollowerMessage,
         effects: &mut Vec<Effect>,
     ) {
         if let Role::Leader(leader) = &mut self.role {

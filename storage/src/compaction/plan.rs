@@ -49,7 +49,8 @@ pub(crate) struct Scope {
 pub(crate) fn scope(
     segments: impl Iterator<Item = Facts>,
     settings: &TopicSettings,
-    (log_start, compact_below): (Offset, Offset),
+    log_start: Offset,
+    compact_below: Offset,
     now: Timestamp,
 ) -> Option<Scope> {
     let mut scope: Option<Scope> = None;
@@ -147,8 +148,14 @@ mod tests {
 
     fn judge(log: Vec<Facts>, settings: &TopicSettings, bounds: (u64, u64)) -> Option<Scope> {
         let (start, compact_below) = bounds;
-        let bounds = (Offset(start), Offset(compact_below));
-        scope(log.into_iter(), settings, bounds, Timestamp(100))
+        let (start, compact_below) = (Offset(start), Offset(compact_below));
+        scope(
+            log.into_iter(),
+            settings,
+            start,
+            compact_below,
+            Timestamp(100),
+        )
     }
 
     #[test]

@@ -327,8 +327,7 @@ impl<D: Disk> Log<D> {
 fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
     let facts = state.segments.iter().map(Segment::compaction_facts);
-    let bounds = (state.log_start, stable);
-    scope(facts, &state.settings, bounds, now)
+    scope(facts, &state.settings, state.log_start, stable, now)
 }
 
 impl Survey {

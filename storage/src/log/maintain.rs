@@ -274,7 +274,7 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let facts = state.segments.iter().map(Segment::facts);
         Expired {
-            segments: retention::below_start(facts, (state.log_start, state.keep_from)),
+            segments: retention::below_start(facts, state.log_start, state.keep_from),
             ..Expired::default()
         }
     }
@@ -282,8 +282,8 @@ impl<D: Disk> Log<D> {
     pub(super) fn expired(&self) -> Expired {
         let state = self.shared.state.borrow();
         let facts = state.segments.iter().map(Segment::facts);
-        let bounds = (state.log_start, state.keep_from);
-        retention::expired(facts, &state.settings, bounds, state.clock)
+        let (log_start, keep_from) = (state.log_start, state.keep_from);
+        retention::expired(facts, &state.settings, log_start, keep_from, state.clock)
     }
 
     /// Deletes the `count` oldest segments, which must be sealed, and returns how many were

@@ -238,7 +238,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
-        let (recovered, report) = recover::recover(storage, &dir, (seed, now), None).await?;
+        let (recovered, report) = recover::recover(storage, &dir, seed, now, None).await?;
         let written = recovered.appender.written().offset;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {

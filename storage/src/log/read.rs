@@ -44,10 +44,10 @@ impl<D: Disk> Log<D> {
         // Stop at the boundary of a lost range, so that the reader learns of the loss before
         // reading past it.
         let bound = self.shared.state.borrow().next_lost(from).min(below);
-        let mut runs = self.read_up_to(range, (from, max_bytes, bound)).await?;
+        let mut runs = self.read_up_to(range, from, max_bytes, bound).await?;
         if runs.is_empty() && bound < below {
             // Compaction has merged the lost range and the preceding offsets into one frame.
-            runs = self.read_up_to(range, (from, max_bytes, below)).await?;
+            runs = self.read_up_to(range, from, max_bytes, below).await?;
         }
         Ok(self.beginning_at(from, runs))
     }
@@ -56,7 +56,9 @@ impl<D: Disk> Log<D> {
     pub(super) async fn read_up_to(
         &self,
         range: impl Fn(&State<D>) -> Range<Offset>,
-        (from, max_bytes, below): (Offset, usize, Offset),
+        from: Offset,
+        max_bytes: usize,
+        below: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let readable = self.check_range(&range, from)?.min(below);
         if from >= readable {

@@ -68,7 +68,8 @@ struct Recovery<'a, D: Disk> {
 pub(crate) async fn recover<D: Disk>(
     storage: &Rc<Shared<D>>,
     dir: &Path,
-    (seed, now): (u32, Timestamp),
+    seed: u32,
+    now: Timestamp,
     mending: Option<Mending>,
 ) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
     storage.disk.create_dir_all(dir).await?;

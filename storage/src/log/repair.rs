@@ -143,7 +143,8 @@ impl<D: Disk> Shared<D> {
         file: &D::File,
         seed: u32,
         stopped: &Scanner,
-        (least, end): (LeaderEpoch, Option<Offset>),
+        least: LeaderEpoch,
+        end: Option<Offset>,
     ) -> Result<Option<(Position, Offset)>, DiskError> {
         let (len, from) = (file.len().await?, stopped.position());
         let begins_write = !stopped.is_in_write();

@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
         below: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let range = |state: &State<D>| state.stored_start()..state.streamable_range_end();
-        let runs = match self.read_up_to(range, (from, max_bytes, below)).await {
+        let runs = match self.read_up_to(range, from, max_bytes, below).await {
             Err(error @ ReadError::Damaged { .. }) => {
                 let below = below.min(self.shared.state.borrow().streamable_range_end());
                 let runs = self.read_beside_damage(from, max_bytes, below).await;

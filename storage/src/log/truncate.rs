@@ -152,7 +152,7 @@ impl<D: Disk> Log<D> {
     /// the cut. The result may be below `to` if compaction has merged frames.
     async fn frame_at(&self, to: Offset) -> Result<Offset, ChangeError> {
         let range = |state: &State<D>| state.log_start..state.range_end();
-        match self.read_up_to(range, (to, 1, Offset(u64::MAX))).await {
+        match self.read_up_to(range, to, 1, Offset(u64::MAX)).await {
             Ok(runs) => Ok(runs.first().map_or(to, |run| run.base)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. } | ReadError::OutOfRange { .. }) => Ok(to),
@@ -201,7 +201,7 @@ impl<D: Disk> Log<D> {
             (state.seed, state.clock)
         };
         let is_mending = mending.is_some();
-        let (recovered, _) = recover(&shared.storage, &shared.dir, (seed, now), mending).await?;
+        let (recovered, _) = recover(&shared.storage, &shared.dir, seed, now, mending).await?;
         shared
             .storage
             .cache

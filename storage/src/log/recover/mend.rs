@@ -156,7 +156,7 @@ impl<D: Disk> Recovery<'_, D> {
         let epoch = scanner.epoch().max(latest);
         let next = self
             .storage
-            .find_next(&file, self.seed, scanner, (epoch, end));
+            .find_next(&file, self.seed, scanner, epoch, end);
         let from = scanner.position();
         Ok(match (next.await?, end) {
             (Some((to, next)), _) => Some(Damage {
