@@ -76,7 +76,7 @@ impl<D: Disk> Clone for Write<D> {
 
 /// The log state that a [`WriteHeader`] records.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stated {
+pub(crate) struct WriteHeaderState {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
     pub(crate) now: Timestamp,
@@ -84,7 +84,7 @@ pub(crate) struct Stated {
 
 /// The position assigned to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct FramePlacement {
     /// The position of the preceding write header, if the frame is the first of its write.
     pub(crate) write_at: Option<Position>,
     pub(crate) frame_at: Position,
@@ -92,7 +92,7 @@ pub(crate) struct Placed {
 
 /// An offset and its physical location in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) segment: Offset,
     pub(crate) position: Position,
     pub(crate) offset: Offset,
@@ -103,8 +103,8 @@ pub(crate) struct Appender<D: Disk> {
     disk: D,
     seed: u32,
     max_buffer: usize,
-    accepted: Place,
-    written: Place,
+    accepted: LogPosition,
+    written: LogPosition,
     /// Everything below is durable in the log's files.
     in_log: Offset,
     /// Everything below is durable.
@@ -123,13 +123,19 @@ pub(crate) struct Appender<D: Disk> {
     recent_len: usize,
     pending_bytes: usize,
     /// Data up to here is confirmed by a later write header or was verified by recovery.
-    vouched: Place,
+    vouched: LogPosition,
 }
 
 impl<D: Disk> Appender<D> {
     /// Creates an appender that continues at `end`. All earlier data must be durable. `tail` is the
     /// content of the last device block up to `end`.
-    pub(crate) fn new(disk: D, seed: u32, max_buffer: usize, end: Place, tail: Vec<u8>) -> Self {
+    pub(crate) fn new(
+        disk: D,
+        seed: u32,
+        max_buffer: usize,
+        end: LogPosition,
+        tail: Vec<u8>,
+    ) -> Self {
         assert_eq!(
             tail.len(),
             end.position.in_block(),
@@ -175,7 +181,7 @@ impl<D: Disk> Appender<D> {
     }
 
     /// Accepts the staged frame of `len` bytes, whose last record is before `next`.
-    pub(crate) fn commit(&mut self, len: usize, next: Offset) -> Placed {
+    pub(crate) fn commit(&mut self, len: usize, next: Offset) -> FramePlacement {
         let open = self
             .open
             .as_mut()
@@ -191,7 +197,7 @@ impl<D: Disk> Appender<D> {
         self.accepted.position = open.end();
         self.accepted.offset = next;
         self.pending_bytes += len;
-        Placed { write_at, frame_at }
+        FramePlacement { write_at, frame_at }
     }
 
     /// Starts a new segment for the next frame.
@@ -212,7 +218,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the write to execute: the one in flight if it must be retried, otherwise the next
     /// one, whose header records the current `in_log`.
-    pub(crate) fn next_write(&mut self, stated: &Stated) -> Option<Write<D>> {
+    pub(crate) fn next_write(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
         if self.in_flight.is_none() {
             let open = &mut self.open;
             let buffer = self
@@ -228,7 +234,7 @@ impl<D: Disk> Appender<D> {
     /// Returns a write without frames whose header confirms that the previous write is durable.
     /// Returns `None` if that write is already confirmed, the segment has no writes, or other work
     /// is pending.
-    pub(crate) fn vouch(&mut self, stated: &Stated) -> Option<Write<D>> {
+    pub(crate) fn vouch(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
         let is_idle = self.open.is_none() && self.closed.is_empty() && self.in_flight.is_none();
         let is_in_log = self.in_log == self.written.offset;
         let is_needed = self.written != self.vouched && self.written.position > Position::ZERO;
@@ -243,7 +249,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the write in flight just before it is executed. If `in_log` has advanced since
     /// submission, its header is rebuilt so that it confirms the preceding data.
-    pub(crate) fn restated(&mut self, stated: &Stated) -> Write<D> {
+    pub(crate) fn restated(&mut self, stated: &WriteHeaderState) -> Write<D> {
         let write = self
             .in_flight
             .clone()
@@ -275,7 +281,7 @@ impl<D: Disk> Appender<D> {
             .expect("a write completes after it was submitted");
         self.pending_bytes -= write.frames.len();
         self.given_bytes = self.given_bytes.saturating_sub(write.frames.len());
-        self.written = Place {
+        self.written = LogPosition {
             segment: write.segment,
             position: write.end,
             offset: write.next,
@@ -360,11 +366,11 @@ impl<D: Disk> Appender<D> {
         (self.pending_bytes, self.given_bytes) = (0, 0);
     }
 
-    pub(crate) const fn accepted(&self) -> &Place {
+    pub(crate) const fn accepted(&self) -> &LogPosition {
         &self.accepted
     }
 
-    pub(crate) const fn written(&self) -> &Place {
+    pub(crate) const fn written(&self) -> &LogPosition {
         &self.written
     }
 
@@ -440,7 +446,7 @@ impl<D: Disk> Appender<D> {
     /// Allocates a buffer after the accepted data for a frame of `len` bytes. It is just large
     /// enough when the log is idle; otherwise it is sized from the most recent write.
     fn fresh(&self, len: usize) -> Buffer<D::Buf> {
-        let Place {
+        let LogPosition {
             segment,
             position,
             offset,
@@ -465,7 +471,7 @@ impl<D: Disk> Appender<D> {
         }
     }
 
-    fn submit(&mut self, mut buffer: Buffer<D::Buf>, stated: &Stated) -> Write<D> {
+    fn submit(&mut self, mut buffer: Buffer<D::Buf>, stated: &WriteHeaderState) -> Write<D> {
         let padded = buffer.len.next_multiple_of(BLOCK_LEN);
         let frames = buffer.header_at + FRAME_HEADER_LEN..buffer.len;
         let header = self.write_header(buffer.base, frames.len(), stated);
@@ -494,7 +500,7 @@ impl<D: Disk> Appender<D> {
         &self,
         base: Offset,
         frames_len: usize,
-        stated: &Stated,
+        stated: &WriteHeaderState,
     ) -> [u8; FRAME_HEADER_LEN] {
         WriteHeader {
             magic: WriteHeader::MAGIC,

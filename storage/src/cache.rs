@@ -12,7 +12,7 @@
 use crate::disk::Disk;
 use crate::files::SegmentKey;
 use crate::frames::Run;
-use crate::lack::Lack;
+use crate::lack::MemoryPressureSignal;
 use crate::lru::Lru;
 use crate::position::Position;
 use crate::scanned::ScannedPart;
@@ -50,7 +50,7 @@ pub(crate) struct Stretch<D: Disk> {
     /// grows.
     pub(crate) end: Position,
     /// The read-ahead reservation, held until the stretch is first requested.
-    pub(crate) ahead: Cell<Option<Ahead>>,
+    pub(crate) ahead: Cell<Option<ReadAheadReservation>>,
     /// The number of times the stretch was read to its end.
     pub(crate) passes: Cell<u64>,
 }
@@ -70,12 +70,12 @@ impl<D: Disk> Stretch<D> {
 
 /// A reservation for read-ahead bytes that have not been requested yet.
 #[derive(Debug)]
-pub(crate) struct Ahead {
+pub(crate) struct ReadAheadReservation {
     all: Rc<Cell<usize>>,
     bytes: usize,
 }
 
-impl Drop for Ahead {
+impl Drop for ReadAheadReservation {
     fn drop(&mut self) {
         self.all.set(self.all.get() - self.bytes);
     }
@@ -87,7 +87,7 @@ pub(crate) struct Cache<D: Disk> {
     loading: RefCell<BTreeMap<BlockKey, Rc<Watch>>>,
     ahead: Rc<Cell<usize>>,
     scanned: RefCell<Scanned<D>>,
-    lack: Rc<Lack>,
+    lack: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
     /// The initial limit.
     usual: usize,
@@ -110,7 +110,7 @@ pub(crate) enum LoadOrWait<D: Disk> {
 }
 
 impl<D: Disk> Cache<D> {
-    pub(crate) fn new(limit: usize, lack: Rc<Lack>) -> Self {
+    pub(crate) fn new(limit: usize, lack: Rc<MemoryPressureSignal>) -> Self {
         Self {
             stretches: RefCell::new(Lru::new(limit as u64)),
             loading: RefCell::default(),
@@ -198,12 +198,12 @@ impl<D: Disk> Cache<D> {
 
     /// Reserves `bytes` for read-ahead. Returns `None` if too much read-ahead data is still
     /// unrequested, because more would evict that data before it is used.
-    pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<Ahead> {
+    pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<ReadAheadReservation> {
         let all = self.ahead.get() + bytes;
         (all <= self.limit.get() / AHEAD_PART).then(|| {
             self.ahead.set(all);
             let all = Rc::clone(&self.ahead);
-            Ahead { all, bytes }
+            ReadAheadReservation { all, bytes }
         })
     }
 

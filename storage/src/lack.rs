@@ -6,12 +6,12 @@ use std::rc::Rc;
 /// Invokes a callback when readers would benefit from more memory. It fires once, until it is
 /// re-armed.
 #[derive(Default)]
-pub(crate) struct Lack {
+pub(crate) struct MemoryPressureSignal {
     is_told: Cell<bool>,
     teller: RefCell<Option<Rc<dyn Fn()>>>,
 }
 
-impl Lack {
+impl MemoryPressureSignal {
     /// Sets the callback.
     pub(crate) fn tell_to(&self, teller: Rc<dyn Fn()>) {
         self.teller.replace(Some(teller));

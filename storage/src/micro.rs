@@ -1,7 +1,7 @@
 //! Micro-benchmark bodies for private components. They measure a log's per-frame cost apart from
 //! the checksum and the copy.
 
-use crate::appender::{Appender, Place, Stated};
+use crate::appender::{Appender, LogPosition, WriteHeaderState};
 use crate::disk::memory::MemoryDisk;
 use crate::index::{BLOCK_SPACING, Index};
 use crate::limits::StorageLimits;
@@ -16,7 +16,7 @@ pub struct AppendPlan {
 
 impl Default for AppendPlan {
     fn default() -> Self {
-        let end = Place {
+        let end = LogPosition {
             segment: Offset::ZERO,
             position: Position::ZERO,
             offset: Offset::ZERO,
@@ -40,7 +40,7 @@ impl AppendPlan {
             staged.copy_from_slice(frame);
             self.appender.commit(frame.len(), self.next);
         }
-        let stated = Stated {
+        let stated = WriteHeaderState {
             epoch: LeaderEpoch(0),
             log_start: Offset::ZERO,
             now: Timestamp(1_700_000_000_000),

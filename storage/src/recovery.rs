@@ -1,6 +1,6 @@
 //! The decision table of recovery, which maps a scan's result to an action.
 
-use crate::scan::{Beyond, Stop};
+use crate::scan::{Stop, TrailingData};
 use millrace_model::Offset;
 
 /// A scanned segment's position in the log.
@@ -23,7 +23,7 @@ pub(crate) struct Finding {
     /// The offset that would have come next.
     pub(crate) expected: Offset,
     pub(crate) stop: Stop,
-    pub(crate) beyond: Beyond,
+    pub(crate) beyond: TrailingData,
     pub(crate) truncation: Truncation,
 }
 
@@ -90,7 +90,7 @@ mod tests {
             role: Role::Last,
             expected: Offset(10),
             stop,
-            beyond: Beyond { remains, vouches },
+            beyond: TrailingData { remains, vouches },
             truncation: Truncation::None,
         })
     }
@@ -102,7 +102,7 @@ mod tests {
             },
             expected: Offset(expected),
             stop: Stop::Invalid(FrameError::Checksum),
-            beyond: Beyond {
+            beyond: TrailingData {
                 remains: true,
                 vouches: None,
             },
@@ -140,7 +140,7 @@ mod tests {
             role: Role::Last,
             expected: Offset(10),
             stop: Stop::Zeros,
-            beyond: Beyond {
+            beyond: TrailingData {
                 remains: true,
                 vouches: Some((Position(0), Offset(20))),
             },
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(decide(&finding), Decision::Cut);
         let short = Finding {
             truncation: Truncation::Short,
-            beyond: Beyond::default(),
+            beyond: TrailingData::default(),
             ..finding
         };
         assert_eq!(decide(&short), Decision::Refuse);

@@ -257,7 +257,7 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
 
 /// The contents of a file after its valid data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Beyond {
+pub(crate) struct TrailingData {
     /// Whether any byte is not zero.
     pub remains: bool,
     /// A valid write header that confirms more data than the scan found: its position and its
@@ -265,9 +265,9 @@ pub(crate) struct Beyond {
     pub vouches: Option<(Position, Offset)>,
 }
 
-impl Beyond {
+impl TrailingData {
     /// Examines the file's bytes from `at`, a multiple of [`FRAME_ALIGN`]. A caller that supplies
-    /// the file in parts must repeat the last [`Beyond::OVERLAP`] bytes of each part.
+    /// the file in parts must repeat the last [`TrailingData::OVERLAP`] bytes of each part.
     pub(crate) fn look(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
         self.remains = self.remains || bytes.iter().any(|&byte| byte != 0);
         if self.vouches.is_some() {

@@ -173,8 +173,8 @@ impl Segment {
     }
 
     /// Returns the properties that compaction uses.
-    pub(crate) fn compaction_facts(&self) -> compaction::Facts {
-        compaction::Facts {
+    pub(crate) fn compaction_facts(&self) -> compaction::SegmentInfo {
+        compaction::SegmentInfo {
             base: self.base,
             end: self.end,
             bytes: self.bytes(),

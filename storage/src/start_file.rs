@@ -33,7 +33,7 @@ pub(crate) struct StartFile {
     pub(crate) truncate_to: Option<Offset>,
     /// The end of the deleted segments and the state there, for when no sealed segment is left to
     /// provide it.
-    pub(crate) deleted: Option<Deleted>,
+    pub(crate) deleted: Option<DeletedSegmentsState>,
     /// The log's *life*: a journal generation number that starts at random and changes with each
     /// truncation. It is 0 until the log uses a journal. Journal runs from another life are
     /// ignored.
@@ -42,7 +42,7 @@ pub(crate) struct StartFile {
 
 /// State of the log at the end of its deleted segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Deleted {
+pub(crate) struct DeletedSegmentsState {
     /// Offset after the last deleted record.
     pub(crate) end: Offset,
     pub(crate) epochs: LeaderEpochs,
@@ -50,7 +50,7 @@ pub(crate) struct Deleted {
     pub(crate) producers: Vec<u8>,
 }
 
-impl Deleted {
+impl DeletedSegmentsState {
     /// Returns an empty state for a log that starts at `end`.
     pub(crate) fn empty_until(end: Offset) -> Self {
         let mut producers = Vec::new();
@@ -74,7 +74,7 @@ impl StartFile {
 
     fn encode_copy(&self, seed: u32) -> Vec<u8> {
         let optional = |offset: Option<Offset>| offset.map_or(NO_OFFSET, |o| o.0);
-        let none = Deleted::default();
+        let none = DeletedSegmentsState::default();
         let deleted = self.deleted.as_ref().unwrap_or(&none);
         let count = |n: usize| u32::try_from(n).expect("the state of a log is below 4 GiB");
         let mut out = vec![0; 12];
@@ -125,7 +125,7 @@ impl StartFile {
         let epochs = LeaderEpochs::from_starts(starts)
             .ok_or(DecodeError::Content("the epochs are out of order"))?;
         let producers = from.bytes(producers)?.to_vec();
-        let deleted = end.map(|end| Deleted {
+        let deleted = end.map(|end| DeletedSegmentsState {
             end,
             epochs,
             producers,
@@ -149,7 +149,7 @@ mod tests {
     fn file() -> StartFile {
         let mut epochs = LeaderEpochs::default();
         epochs.assign(LeaderEpoch(1), Offset(2));
-        let deleted = Deleted {
+        let deleted = DeletedSegmentsState {
             end: Offset(9),
             epochs,
             producers: vec![0, 0, 0, 0],

@@ -5,7 +5,7 @@ use crate::cache::Cache;
 use crate::disk::{Disk, DiskError, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
-use crate::lack::Lack;
+use crate::lack::MemoryPressureSignal;
 use crate::layout::{LOGS_DIR, log_dir, log_id, segment_base};
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
@@ -57,7 +57,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) cache: Rc<Cache<D>>,
     pub(crate) tails: TailPool<D>,
     pub(crate) producers: Rc<ProducerBudget>,
-    lack: Rc<Lack>,
+    lack: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
@@ -70,7 +70,7 @@ pub(crate) struct Shared<D: Disk> {
 
 impl<D: Disk> Shared<D> {
     pub(crate) fn new(disk: D, root: PathBuf, limits: StorageLimits) -> Self {
-        let lack = Rc::<Lack>::default();
+        let lack = Rc::<MemoryPressureSignal>::default();
         let cache = Cache::new(limits.read_cache_bytes, Rc::clone(&lack));
         let lent = cache.above_usual();
         Self {

@@ -9,7 +9,7 @@
 
 use crate::disk::Disk;
 use crate::frames::Run;
-use crate::lack::Lack;
+use crate::lack::MemoryPressureSignal;
 use millrace_model::Offset;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -138,14 +138,14 @@ pub(crate) struct TailPool<D: Disk> {
     limit: Cell<usize>,
     /// The part of the limit that is lent to the read cache.
     lent: Rc<Cell<usize>>,
-    lack: Rc<Lack>,
+    lack: Rc<MemoryPressureSignal>,
     in_order: RefCell<VecDeque<Entry<D>>>,
     /// The number of consecutive unevictable pages since [`TailPool::trim`] last evicted one.
     stuck: Cell<usize>,
 }
 
 impl<D: Disk> TailPool<D> {
-    pub(crate) fn new(limit: usize, lent: Rc<Cell<usize>>, lack: Rc<Lack>) -> Self {
+    pub(crate) fn new(limit: usize, lent: Rc<Cell<usize>>, lack: Rc<MemoryPressureSignal>) -> Self {
         Self {
             held: Rc::default(),
             usual: limit,
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn a_lack_of_room_is_told_once_until_somebody_asks_again() {
-        let (lack, told) = (Rc::<Lack>::default(), Rc::new(Cell::new(0)));
+        let (lack, told) = (Rc::<MemoryPressureSignal>::default(), Rc::new(Cell::new(0)));
         let heard = Rc::clone(&told);
         lack.tell_to(Rc::new(move || heard.set(heard.get() + 1)));
         let pool = TailPool::new(10 * BLOCK_LEN, Rc::default(), Rc::clone(&lack));

@@ -23,7 +23,7 @@ use millrace_replication::quorum::{
 use super::core::Core;
 use super::inquiries::reported;
 use super::projection::Projection;
-use super::state::asks::{Asker, Asks, NOW, Pending, Told};
+use super::state::asks::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
 use super::state::replies::{Outcome, PeerReply};
@@ -45,7 +45,7 @@ const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
 
 impl Core {
     /// Queues a change for [`Self::tend_asks`].
-    pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: Asker, again: bool) {
+    pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: ChangeOrigin, again: bool) {
         let pending = Pending {
             ask,
             from,
@@ -69,7 +69,7 @@ impl Core {
 
     /// Queues a change of the quorum leader itself. It is dropped if this node loses leadership.
     pub(super) fn ask_myself(&mut self, now: Timestamp, ask: Ask) {
-        self.ask(now, ask, Asker::Own(OwnProposal::Lead), false);
+        self.ask(now, ask, ChangeOrigin::Own(OwnProposal::Lead), false);
     }
 
     /// Handles a request from another controller.
@@ -110,7 +110,7 @@ impl Core {
                 Ok(()) => {
                     self.welcome(from, &ask);
                     // The next tick handles it in one batch with the other new changes.
-                    return self.ask(now, ask, Asker::Peer(reply), again);
+                    return self.ask(now, ask, ChangeOrigin::Peer(reply), again);
                 }
                 Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
             },
@@ -207,7 +207,7 @@ impl Core {
         }
         let command = match &pending.ask {
             Ask::Command(command) => {
-                let is_own = matches!(pending.from, Asker::Own(_));
+                let is_own = matches!(pending.from, ChangeOrigin::Own(_));
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
@@ -236,7 +236,7 @@ impl Core {
     /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
         let committed = self.cluster().clone();
-        let Asks {
+        let PendingChanges {
             projection,
             proposed,
             ..
@@ -305,7 +305,7 @@ impl Core {
     pub(super) fn propose_unseen(&mut self, command: &Command) {
         let pending = Pending {
             ask: Ask::Command(command.clone()),
-            from: Asker::Own(OwnProposal::Lead),
+            from: ChangeOrigin::Own(OwnProposal::Lead),
             deadline: Timestamp(i64::MAX),
             not_before: NOW,
             after: ProposalId::default(),
@@ -323,13 +323,13 @@ impl Core {
     /// Returns whether any proposal that this node initiated as the leader is unresolved.
     pub(super) fn has_own_proposals(&self) -> bool {
         let mut proposed = self.asks.proposed.values();
-        proposed.any(|it| matches!(it.from, Asker::Own(OwnProposal::Lead)))
+        proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
     }
 
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
         match (&pending.from, leader) {
-            (Asker::Own(OwnProposal::Lead), _) => {}
-            (Asker::Peer(_), _) => {
+            (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
+            (ChangeOrigin::Peer(_), _) => {
                 let refusal = self.leads_not();
                 self.answer(now, pending, self.applied(), Err(refusal));
             }
@@ -425,8 +425,9 @@ impl Core {
         expired.extend(proposed.map(|(_, it)| it));
         let called = asks.called.extract_if(.., |_, (_, it)| is_due(it));
         expired.extend(called.map(|(_, (_, it))| it));
-        let told: Vec<Told> = asks.told.extract_if(.., |it| now >= it.deadline).collect();
-        for Told { reply, .. } in told {
+        let told: Vec<WithheldOutcome> =
+            asks.told.extract_if(.., |it| now >= it.deadline).collect();
+        for WithheldOutcome { reply, .. } in told {
             let _ = reply.try_send(Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "the change is made, but this broker has not heard of it from the quorum",
@@ -451,14 +452,14 @@ impl Core {
             false => outcome,
         };
         match from {
-            Asker::Client(reply) => self.asks.told.push(Told {
+            ChangeOrigin::Client(reply) => self.asks.told.push(WithheldOutcome {
                 at,
                 reply,
                 outcome,
                 deadline: later(now, ASK_TIMEOUT_MS),
             }),
-            Asker::Peer(reply) => tell_peer(&reply, at, outcome),
-            Asker::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
+            ChangeOrigin::Peer(reply) => tell_peer(&reply, at, outcome),
+            ChangeOrigin::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
         }
     }
 
@@ -470,7 +471,7 @@ impl Core {
         self.tell(|told| told.at <= at);
     }
 
-    fn tell(&mut self, is_known: impl Fn(&Told) -> bool) {
+    fn tell(&mut self, is_known: impl Fn(&WithheldOutcome) -> bool) {
         for told in self.asks.told.extract_if(.., |told| is_known(told)) {
             // The client may have stopped waiting.
             let _ = told.reply.try_send(told.outcome);
@@ -487,9 +488,11 @@ impl Core {
         let pending = asks.waiting.into_iter().chain(asks.proposed.into_values());
         for Pending { from, .. } in pending.chain(called) {
             match from {
-                Asker::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
-                Asker::Peer(reply) => tell_peer(&reply, self.applied(), Err(refusal.clone())),
-                Asker::Own(_) => {}
+                ChangeOrigin::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
+                ChangeOrigin::Peer(reply) => {
+                    tell_peer(&reply, self.applied(), Err(refusal.clone()))
+                }
+                ChangeOrigin::Own(_) => {}
             }
         }
         for told in asks.told {

@@ -24,7 +24,7 @@ const MAX_WAITING_MESSAGES: usize = 128;
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
     submissions: flume::Sender<Submission>,
-    messages: flume::Sender<Arrived>,
+    messages: flume::Sender<InboundMessage>,
     conditions: flume::Receiver<Condition>,
     full_files: FullFiles,
 }
@@ -50,7 +50,7 @@ pub(super) enum Submission {
 }
 
 /// A quorum message from an authenticated broker.
-pub(super) struct Arrived {
+pub(super) struct InboundMessage {
     pub(super) from: BrokerId,
     pub(super) claim: Option<FoundingClaim>,
     pub(super) message: Bytes,
@@ -59,7 +59,7 @@ pub(super) struct Arrived {
 /// The controller's ends of the channels.
 pub(super) struct Inbox {
     pub(super) submissions: flume::Receiver<Submission>,
-    pub(super) messages: flume::Receiver<Arrived>,
+    pub(super) messages: flume::Receiver<InboundMessage>,
     /// Has capacity one: the next condition is sent after the previous one is received.
     pub(super) conditions: flume::Sender<Condition>,
 }
@@ -107,7 +107,7 @@ impl ControllerClient {
     /// or `None` if its version predates founding IDs. The message is dropped if the queue is full,
     /// because the protocol retransmits.
     pub fn deliver(&self, from: BrokerId, claim: Option<FoundingClaim>, message: Bytes) {
-        let _ = self.messages.try_send(Arrived {
+        let _ = self.messages.try_send(InboundMessage {
             from,
             claim,
             message,

@@ -17,7 +17,7 @@ use millrace_replication::cluster::{
 };
 
 use super::core::Core;
-use super::state::asks::Asker;
+use super::state::asks::ChangeOrigin;
 use super::state::condition::{Condition, Lapse, Outdated};
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
@@ -128,7 +128,12 @@ impl Core {
         if let Some(epoch) = self.broker_epoch().filter(|_| is_due) {
             self.monitor.report_at = later(now, REPORT_TIMEOUT_MS);
             let ask = Ask::Command(Command::report_disk(broker, epoch, fault));
-            self.ask(now, ask, Asker::Own(OwnProposal::ReportDisk(fault)), false);
+            self.ask(
+                now,
+                ask,
+                ChangeOrigin::Own(OwnProposal::ReportDisk(fault)),
+                false,
+            );
         }
     }
 

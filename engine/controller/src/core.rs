@@ -10,8 +10,8 @@ use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Acquaintance, Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput,
-    Leases, PeerRequest, VoterChange, VoterStep, Voters,
+    Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput, Leases, PeerAddress,
+    PeerRequest, VoterChange, VoterStep, Voters,
 };
 use millrace_replication::quorum::{
     Effect, Entry, Index, Input, Message, Payload, ProposalId, Quorum, Snapshot, Term, Write,
@@ -19,7 +19,7 @@ use millrace_replication::quorum::{
 };
 
 use super::snapshots::{self, Backlog};
-use super::state::asks::Asks;
+use super::state::asks::PendingChanges;
 use super::state::condition::Monitor;
 use super::state::foundings::Foundings;
 use super::state::leader::Leading;
@@ -49,7 +49,7 @@ pub(super) struct NetworkEffects {
     /// Brokers whose ports to probe. Results go to [`Core::port_probed`].
     pub(super) port_probes: Vec<BrokerId>,
     /// Broker addresses to pass to the transport.
-    pub(super) acquaintances: Vec<Acquaintance>,
+    pub(super) peers: Vec<PeerAddress>,
 }
 
 /// The controller's state machines and their associated state.
@@ -64,7 +64,7 @@ pub(super) struct Core {
     voters: Voters,
     applied: Index,
     pub(super) leading: Option<Leading>,
-    pub(super) asks: Asks,
+    pub(super) asks: PendingChanges,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
     pub(super) monitor: Monitor,
@@ -105,7 +105,7 @@ impl Core {
             voters,
             applied,
             leading: None,
-            asks: Asks::default(),
+            asks: PendingChanges::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
             monitor: Monitor::new(now),
@@ -161,8 +161,8 @@ impl Core {
     }
 
     /// Schedules passing these broker addresses to the transport.
-    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = Acquaintance>) {
-        self.network.acquaintances.extend(brokers);
+    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = PeerAddress>) {
+        self.network.peers.extend(brokers);
     }
 
     /// Applies the settings that can change at run time.

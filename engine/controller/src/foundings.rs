@@ -27,7 +27,7 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
 use super::core::Core;
-use super::state::foundings::{Known, Other, Survey};
+use super::state::foundings::{PeerMetadata, PeerState, Survey};
 use super::state::later;
 use super::state::replies::CopiesReply;
 
@@ -97,7 +97,7 @@ impl Core {
             // If the sender's claim has changed since the last comparison, compare again now, so
             // that both sides learn the details.
             let other = self.foundings.other(message.from, now);
-            if matches!(other.known, Known::Copy(copy) if copy.claim != claim) {
+            if matches!(other.known, PeerMetadata::Copy(copy) if copy.claim != claim) {
                 other.ask_at = other.ask_at.min(now);
                 self.foundings.look_at = now;
             }
@@ -115,8 +115,8 @@ impl Core {
     /// applied it.
     fn is_host(&self, claim: &FoundingClaim) -> bool {
         let mut others = self.foundings.others.values();
-        let is_named = |other: &Other| {
-            matches!(other.known, Known::Copy(it)
+        let is_named = |other: &PeerState| {
+            matches!(other.known, PeerMetadata::Copy(it)
                 if it.claim.is_committed && it.claim.founding == claim.founding)
         };
         claim.is_committed || others.any(is_named)
@@ -124,8 +124,7 @@ impl Core {
 
     /// Returns whether this broker was about to found a cluster but has discovered an existing one.
     pub(super) fn is_invited(&self) -> bool {
-        let is_there =
-            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_committed);
+        let is_there = |other: &PeerState| matches!(other.known, PeerMetadata::Copy(it) if it.claim.is_committed);
         self.is_unfounded() && self.foundings.others.values().any(is_there)
     }
 
@@ -144,7 +143,8 @@ impl Core {
         let foundings = &self.foundings;
         let has_answered = |voter: &BrokerId| {
             let other = foundings.others.get(voter);
-            *voter == self.identity().broker || other.is_some_and(|it| it.known != Known::Absent)
+            *voter == self.identity().broker
+                || other.is_some_and(|it| it.known != PeerMetadata::Absent)
         };
         let is_late = now >= foundings.found_at || self.identity().voters.iter().all(has_answered);
         (!is_late).then_some(foundings.found_at)
@@ -162,7 +162,7 @@ impl Core {
         self.foundings.look_at = later(now, wait);
         for broker in self.known_brokers() {
             let other = self.foundings.other(broker, now);
-            let is_due = now >= other.ask_at && other.known != Known::Earlier;
+            let is_due = now >= other.ask_at && other.known != PeerMetadata::Earlier;
             if is_due && !self.foundings.calls.values().any(|it| *it == broker) {
                 self.compare_with(broker);
             }
@@ -198,7 +198,7 @@ impl Core {
         from: BrokerId,
         theirs: MetadataSummary,
     ) -> PeerAnswer {
-        self.learn(now, from, Known::Copy(theirs));
+        self.learn(now, from, PeerMetadata::Copy(theirs));
         PeerAnswer::Compared(self.summary())
     }
 
@@ -213,14 +213,14 @@ impl Core {
             return false;
         };
         let known = match result {
-            Ok(PeerAnswer::Compared(theirs)) => Known::Copy(*theirs),
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Known::Earlier,
-            Ok(_) | Err(_) => Known::Absent,
+            Ok(PeerAnswer::Compared(theirs)) => PeerMetadata::Copy(*theirs),
+            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => PeerMetadata::Earlier,
+            Ok(_) | Err(_) => PeerMetadata::Absent,
         };
         self.learn(now, broker, known);
         let copy = match known {
-            Known::Copy(copy) => Some(copy),
-            Known::Absent | Known::Earlier => None,
+            PeerMetadata::Copy(copy) => Some(copy),
+            PeerMetadata::Absent | PeerMetadata::Earlier => None,
         };
         for survey in &mut self.foundings.surveys {
             if survey.open.remove(&id) {
@@ -237,24 +237,24 @@ impl Core {
         true
     }
 
-    fn learn(&mut self, now: Timestamp, broker: BrokerId, known: Known) {
+    fn learn(&mut self, now: Timestamp, broker: BrokerId, known: PeerMetadata) {
         let own = self.foundings.claim();
         let is_unfounded = self.is_unfounded();
         let has_leader = self.quorum().leader().is_some();
         let other = self.foundings.other(broker, now);
         let wait = match known {
-            Known::Absent if is_unfounded => FOUNDER_ABSENT_MS,
-            Known::Absent => ABSENT_MS,
+            PeerMetadata::Absent if is_unfounded => FOUNDER_ABSENT_MS,
+            PeerMetadata::Absent => ABSENT_MS,
             // One of the two brokers has no leader yet, so its summary is not final.
-            Known::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
-            Known::Earlier | Known::Copy(_) => KNOWN_MS,
+            PeerMetadata::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
+            PeerMetadata::Earlier | PeerMetadata::Copy(_) => KNOWN_MS,
         };
         other.ask_at = later(now, wait);
         // Keep the last known state of an unreachable broker.
-        if known == Known::Absent {
+        if known == PeerMetadata::Absent {
             return;
         }
-        let Known::Copy(copy) = known else {
+        let PeerMetadata::Copy(copy) = known else {
             other.known = known;
             return;
         };

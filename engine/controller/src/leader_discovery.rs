@@ -22,13 +22,13 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Acquaintance, Broker, Introduction, MAX_ACQUAINTANCES, PeerAnswer, PeerRequest,
+    Broker, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerAnswer, PeerRequest,
 };
 
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
 use super::state::later;
-use super::state::leader_discovery::Question;
+use super::state::leader_discovery::DiscoveryQuery;
 
 /// Time for which a quorum member waits for a leader before it queries. Covers several elections.
 const LOST_MS: u64 = 2_000;
@@ -92,7 +92,7 @@ impl Core {
             return;
         };
         let id = self.compare_before_joining(to);
-        self.leader_discovery.asking = Some(Question::Founding { id, of: to });
+        self.leader_discovery.asking = Some(DiscoveryQuery::Founding { id, of: to });
     }
 
     /// Returns the time of the next query, if one is needed.
@@ -120,7 +120,7 @@ impl Core {
         result: &Result<PeerAnswer, Refusal>,
     ) -> bool {
         match self.leader_discovery.asking {
-            Some(Question::Founding { id: asked, of }) if asked == id => {
+            Some(DiscoveryQuery::Founding { id: asked, of }) if asked == id => {
                 self.compared(now, id, result);
                 self.leader_discovery.asking = None;
                 self.leader_discovery.not_before = later(now, ASK_AGAIN_MS);
@@ -131,11 +131,11 @@ impl Core {
                 };
                 if has_answered && !self.is_stranger(of) {
                     let id = self.call(of, &PeerRequest::Introduce, ANSWER_TIMEOUT);
-                    self.leader_discovery.asking = Some(Question::Brokers { id });
+                    self.leader_discovery.asking = Some(DiscoveryQuery::Brokers { id });
                 }
                 return true;
             }
-            Some(Question::Brokers { id: asked }) if asked == id => {}
+            Some(DiscoveryQuery::Brokers { id: asked }) if asked == id => {}
             _ => return false,
         }
         self.leader_discovery.asking = None;
@@ -144,9 +144,9 @@ impl Core {
             Ok(PeerAnswer::Introduction(Introduction { leader, brokers })) => {
                 let me = self.identity().broker;
                 self.leader_discovery.told = leader.filter(|leader| *leader != me);
-                let known = &mut self.leader_discovery.acquaintances;
+                let known = &mut self.leader_discovery.peers;
                 known.extend(brokers.iter().map(|broker| broker.broker));
-                while known.len() > MAX_ACQUAINTANCES {
+                while known.len() > MAX_PEER_ADDRESSES {
                     known.pop_last();
                 }
                 self.introduce(brokers.iter().cloned());
@@ -178,7 +178,7 @@ impl Core {
     pub(super) fn introduction(&self) -> Introduction {
         Introduction {
             leader: self.quorum().leader(),
-            brokers: self.cluster().brokers().filter_map(acquaintance).collect(),
+            brokers: self.cluster().brokers().filter_map(peer_address).collect(),
         }
     }
 
@@ -197,15 +197,15 @@ impl Core {
         let mut known: BTreeSet<BrokerId> = self.identity().voters.iter().copied().collect();
         known.extend(membership.members());
         known.extend(self.cluster().brokers().map(|broker| broker.id));
-        known.extend(&self.leader_discovery.acquaintances);
+        known.extend(&self.leader_discovery.peers);
         known.remove(&me);
         known
     }
 }
 
-pub(super) fn acquaintance(broker: &Broker) -> Option<Acquaintance> {
+pub(super) fn peer_address(broker: &Broker) -> Option<PeerAddress> {
     let quic = broker.endpoint(QUIC_LISTENER)?;
-    Some(Acquaintance {
+    Some(PeerAddress {
         broker: broker.id,
         host: quic.host.clone(),
         port: quic.port,

@@ -23,14 +23,14 @@
 //! | `voters` | automatic and requested changes to the voters |
 //! | `start` | startup: a standalone broker serves at once, any other joins its cluster |
 //! | `run` | the task, which handles the disk, peers, shards and timers |
-//! | `journal` | the quorum's log and snapshot on disk |
+//! | `metadata_log` | the quorum's log and snapshot on disk |
 //!
 //! **Invariant:** a change is durable on a majority of the voters before its effect is visible.
 //! **Invariant:** images are published in order and before the change is acknowledged, so a client
 //! that created a topic finds it on every shard of the broker that it used.
 //! **Invariant:** a client that disconnects does not abort a change halfway.
 //!
-//! While the disk is full, changes are rejected and can be retried. After any other journal
+//! While the disk is full, changes are rejected and can be retried. After any other metadata log
 //! failure, the node's durable state is unknown: it stops taking part in the quorum until the
 //! broker restarts and rejects every change with `KAFKA_STORAGE_ERROR`. Existing partitions are
 //! served until the other brokers take them over.
@@ -42,11 +42,11 @@ mod core;
 mod draw;
 mod foundings;
 mod inquiries;
-mod journal;
 mod leader;
 mod leader_discovery;
 mod lifecycle;
 mod listeners;
+mod metadata_log;
 mod outside;
 mod port_probes;
 mod projection;
@@ -65,8 +65,10 @@ use millrace_replication::{Override, Refusal};
 
 pub use client::ControllerClient;
 pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
-pub use journal::{JournalError, LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
 pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER};
+pub use metadata_log::{
+    DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
+};
 pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
@@ -218,11 +220,11 @@ pub struct ControllerStatus {
 /// An error from opening the controller.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    /// The journal cannot be read or written.
+    /// The metadata log cannot be read or written.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    MetadataLog(#[from] MetadataLogError),
     /// The recovered state is inconsistent.
-    #[error("the metadata directory is damaged: {0}; {advice}", advice = journal::REPAIR)]
+    #[error("the metadata directory is damaged: {0}; {advice}", advice = metadata_log::REPAIR)]
     Recovery(#[from] RecoveryError),
     /// The snapshot cannot be decoded.
     #[error(transparent)]

@@ -11,7 +11,7 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::{Index, Input, PeerStatus};
 
 use super::core::Core;
-use super::state::asks::Asker;
+use super::state::asks::ChangeOrigin;
 use super::state::later;
 use super::state::lifecycle::{OwnProposal, Stop};
 use super::state::replies::Outcome;
@@ -103,7 +103,7 @@ impl Core {
         self.ask(
             now,
             Ask::Command(command),
-            Asker::Own(OwnProposal::Register),
+            ChangeOrigin::Own(OwnProposal::Register),
             false,
         );
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Acquaintance, FoundingClaim};
+use millrace_replication::cluster::{FoundingClaim, PeerAddress};
 
 /// A monotonic clock with timers.
 #[allow(
@@ -56,7 +56,7 @@ pub trait PeerTransport: 'static {
 
     /// Supplies broker addresses learned from a peer. A transport that resolves addresses by other
     /// means can ignore them.
-    fn meet(&self, brokers: &[Acquaintance]) {
+    fn meet(&self, brokers: &[PeerAddress]) {
         let _ = brokers;
     }
 }

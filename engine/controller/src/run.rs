@@ -18,11 +18,11 @@ use millrace_replication::quorum::{Index, Input, Write, WriteId};
 use millrace_runtime::across;
 
 use super::Published;
-use super::client::{Arrived, ControllerClient, Inbox, Submission};
+use super::client::{ControllerClient, InboundMessage, Inbox, Submission};
 use super::core::{Call, Core};
-use super::journal::{JournalError, QuorumJournal};
+use super::metadata_log::{MetadataLog, MetadataLogError};
 use super::outside::{PeerTransport, Time};
-use super::state::asks::Asker;
+use super::state::asks::ChangeOrigin;
 use super::state::condition::Condition;
 
 /// Retry interval while the disk is full.
@@ -35,11 +35,11 @@ type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// An event for the controller task.
 enum Event {
-    Arrived(Arrived),
+    Arrived(InboundMessage),
     Submitted(Submission),
     Persisted(WriteId),
     DiskFull,
-    Failed(JournalError),
+    Failed(MetadataLogError),
     Published(Index),
     Encoded(Index, Bytes),
     Called(u64, Result<Bytes, Refusal>),
@@ -52,13 +52,13 @@ enum Event {
 /// The controller, on shard 0.
 pub struct Controller<J, T> {
     pub(super) core: Core,
-    pub(super) journal: J,
+    pub(super) metadata_log: J,
     pub(super) time: T,
     pub(super) client: ControllerClient,
     pub(super) inbox: Inbox,
 }
 
-impl<J: QuorumJournal, T: Time> Controller<J, T> {
+impl<J: MetadataLog, T: Time> Controller<J, T> {
     /// Returns a client handle, which any shard can use.
     #[must_use]
     pub fn client(&self) -> ControllerClient {
@@ -80,7 +80,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
     pub async fn run(self, out: impl PeerTransport, publish: impl AsyncFn(Published)) {
         let Self {
             mut core,
-            journal,
+            metadata_log,
             time,
             client,
             inbox,
@@ -88,7 +88,7 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         drop(client);
         let out = Rc::new(out);
         let mut work = Work {
-            disk: Disk::Idle(journal),
+            disk: Disk::Idle(metadata_log),
             publishing: None,
             encoding: None,
             calls: Vec::new(),
@@ -118,9 +118,9 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
                 let probe = async move { (broker, out.is_gone(broker).await) };
                 work.port_probes.push(Box::pin(probe));
             }
-            let acquaintances = network.acquaintances;
-            if !acquaintances.is_empty() {
-                out.meet(&acquaintances);
+            let peers = network.peers;
+            if !peers.is_empty() {
+                out.meet(&peers);
             }
             work.disk.write(&mut core);
             if work.publishing.is_none() {
@@ -153,7 +153,7 @@ struct Work<'a, J> {
     port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
 
-impl<J: QuorumJournal> Work<'_, J> {
+impl<J: MetadataLog> Work<'_, J> {
     /// Polls for the next completed operation.
     fn poll(&mut self, cx: &mut Context<'_>, time: &impl Time) -> Poll<Event> {
         if let Poll::Ready(event) = self.disk.poll(cx, time) {
@@ -192,25 +192,27 @@ fn first_done<T>(all: &mut Vec<Local<'static, T>>, cx: &mut Context<'_>) -> Opti
     None
 }
 
-/// The result of a write, with the journal and the writes handed back.
-type Written<J> = (J, Vec<Write>, Result<(), JournalError>);
+/// The result of a write, with the metadata log and the writes handed back.
+type Written<J> = (J, Vec<Write>, Result<(), MetadataLogError>);
 
-/// The journal, either idle or writing.
+/// The metadata log, either idle or writing.
 enum Disk<J> {
     Idle(J),
     Busy(Local<'static, Written<J>>),
-    /// A write has failed, and the journal's contents are unknown.
+    /// A write has failed, and the metadata log's contents are unknown.
     Failed,
 }
 
-impl<J: QuorumJournal> Disk<J> {
-    /// Starts the pending writes if the journal is idle.
+impl<J: MetadataLog> Disk<J> {
+    /// Starts the pending writes if the metadata log is idle.
     fn write(&mut self, core: &mut Core) {
         if !core.has_writes() {
             return;
         }
         *self = match std::mem::replace(self, Self::Failed) {
-            Self::Idle(journal) => Self::Busy(Box::pin(persist(journal, core.take_writes()))),
+            Self::Idle(metadata_log) => {
+                Self::Busy(Box::pin(persist(metadata_log, core.take_writes())))
+            }
             busy => busy,
         };
     }
@@ -219,20 +221,20 @@ impl<J: QuorumJournal> Disk<J> {
         let Self::Busy(busy) = self else {
             return Poll::Pending;
         };
-        let Poll::Ready((journal, writes, result)) = busy.as_mut().poll(cx) else {
+        let Poll::Ready((metadata_log, writes, result)) = busy.as_mut().poll(cx) else {
             return Poll::Pending;
         };
         Poll::Ready(match result {
             Ok(()) => {
-                *self = Self::Idle(journal);
+                *self = Self::Idle(metadata_log);
                 let last = writes.last().map(|write| write.id);
                 Event::Persisted(last.unwrap_or_default())
             }
-            Err(JournalError::Full) => {
+            Err(MetadataLogError::Full) => {
                 let time = time.clone();
                 *self = Self::Busy(Box::pin(async move {
                     time.sleep(FULL_INTERVAL).await;
-                    persist(journal, writes).await
+                    persist(metadata_log, writes).await
                 }));
                 Event::DiskFull
             }
@@ -244,9 +246,9 @@ impl<J: QuorumJournal> Disk<J> {
     }
 }
 
-async fn persist<J: QuorumJournal>(mut journal: J, writes: Vec<Write>) -> Written<J> {
-    let result = journal.persist(&writes).await;
-    (journal, writes, result)
+async fn persist<J: MetadataLog>(mut metadata_log: J, writes: Vec<Write>) -> Written<J> {
+    let result = metadata_log.persist(&writes).await;
+    (metadata_log, writes, result)
 }
 
 /// Sends a request to another controller, with a timeout.
@@ -318,7 +320,7 @@ fn take_burst(core: &mut Core, time: &impl Time, inbox: &Inbox) {
 
 fn take(core: &mut Core, now: Timestamp, event: Event) {
     match event {
-        Event::Arrived(Arrived {
+        Event::Arrived(InboundMessage {
             from,
             claim,
             message,
@@ -337,7 +339,7 @@ fn take(core: &mut Core, now: Timestamp, event: Event) {
 
 fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
     match submission {
-        Submission::Ask(ask, reply) => core.ask(now, ask, Asker::Client(reply), false),
+        Submission::Ask(ask, reply) => core.ask(now, ask, ChangeOrigin::Client(reply), false),
         Submission::Peer(from, request, reply) => core.serve(now, from, &request, reply),
         Submission::Status(reply) => drop(reply.try_send(core.status())),
         Submission::Inquire(reply) => core.inquire(now, reply),

@@ -9,15 +9,17 @@ use std::path::Path;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Timestamp};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Acquaintance, Cluster, Command, FOUNDING_LEVEL};
+use millrace_replication::cluster::{Cluster, Command, FOUNDING_LEVEL, PeerAddress};
 use millrace_replication::quorum::{Entry, Index, Payload, Quorum, Recovered, Write, WriteId};
 use millrace_storage::disk::Disk;
 
 use super::client::ControllerClient;
 use super::core::Core;
-use super::journal::{JournalError, LogJournal, QUORUM_DIR, QuorumJournal, RecoveredJournal};
-use super::leader_discovery::acquaintance;
+use super::leader_discovery::peer_address;
 use super::listeners::QUIC_LISTENER;
+use super::metadata_log::{
+    DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
+};
 use super::outside::Time;
 use super::run::Controller;
 use super::state::foundings::Foundings;
@@ -27,8 +29,8 @@ use super::{ControllerError, ControllerIdentity};
 /// process has used its broker ID.
 const ROUNDS: usize = 3;
 
-impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
-    /// Opens the quorum journal in `metadata`, a subdirectory of the data directory. `epoch`
+impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
+    /// Opens the metadata log in `metadata`, a subdirectory of the data directory. `epoch`
     /// identifies this run of the broker on the data directory.
     ///
     /// # Errors
@@ -42,30 +44,31 @@ impl<D: Disk, T: Time> Controller<LogJournal<D>, T> {
         time: T,
     ) -> Result<Self, ControllerError> {
         let directory = metadata.join(QUORUM_DIR);
-        let (journal, recovered) = LogJournal::open(disk.clone(), directory, epoch, clock).await?;
-        if recovered == RecoveredJournal::default() {
+        let (metadata_log, recovered) =
+            DiskMetadataLog::open(disk.clone(), directory, epoch, clock).await?;
+        if recovered == RecoveredMetadata::default() {
             refuse_unreleased(&disk, metadata).await?;
         }
-        Self::open(journal, recovered, identity, time).await
+        Self::open(metadata_log, recovered, identity, time).await
     }
 }
 
-impl<J: QuorumJournal, T: Time> Controller<J, T> {
+impl<J: MetadataLog, T: Time> Controller<J, T> {
     /// Opens the controller. A standalone broker also founds the cluster if necessary, becomes the
     /// leader, registers and unfences itself, so that the image is ready to serve on return.
     ///
     /// # Errors
-    /// The journal fails, is damaged, or belongs to another quorum or cluster.
+    /// The metadata log fails, is damaged, or belongs to another quorum or cluster.
     pub async fn open(
-        mut journal: J,
-        recovered: RecoveredJournal,
+        mut metadata_log: J,
+        recovered: RecoveredMetadata,
         identity: ControllerIdentity,
         time: T,
     ) -> Result<Self, ControllerError> {
         let now = time.now();
-        let is_new = recovered == RecoveredJournal::default();
+        let is_new = recovered == RecoveredMetadata::default();
         let recovered = match is_new {
-            true => found(&mut journal, &identity).await?,
+            true => found(&mut metadata_log, &identity).await?,
             false => recovered,
         };
         let cluster = match recovered.snapshot.meta.index {
@@ -89,13 +92,13 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
         let mut core = Core::new(identity, quorum, cluster, foundings, now);
         core.introduce(places);
         if votes_alone && others.is_empty() {
-            begin_alone(&mut core, &mut journal, former, &time).await?;
+            begin_alone(&mut core, &mut metadata_log, former, &time).await?;
         }
         check_cluster(&core)?;
         let (client, inbox) = ControllerClient::new(core.monitor.full_files());
         Ok(Self {
             core,
-            journal,
+            metadata_log,
             time,
             client,
             inbox,
@@ -103,9 +106,9 @@ impl<J: QuorumJournal, T: Time> Controller<J, T> {
     }
 }
 
-/// Returns the initial state of a node whose journal is empty, persisting it for an initial voter.
-async fn found<J: QuorumJournal>(
-    journal: &mut J,
+/// Returns the initial state of a node whose metadata log is empty, persisting it for an initial voter.
+async fn found<J: MetadataLog>(
+    metadata_log: &mut J,
     identity: &ControllerIdentity,
 ) -> Result<Recovered, ControllerError> {
     let recovered = if identity.founds_alone() {
@@ -122,7 +125,7 @@ async fn found<J: QuorumJournal>(
         snapshot: None,
         entries: recovered.entries.clone(),
     };
-    journal.persist(&[first]).await?;
+    metadata_log.persist(&[first]).await?;
     Ok(recovered)
 }
 
@@ -132,7 +135,7 @@ async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), Con
     match disk.list(&metadata.join("logs")).await {
         Ok(_) => Err(ControllerError::Unreleased),
         Err(error) if error.is_not_found() => Ok(()),
-        Err(error) => Err(JournalError::from(error).into()),
+        Err(error) => Err(MetadataLogError::from(error).into()),
     }
 }
 
@@ -161,13 +164,9 @@ fn former_epoch(
 /// Returns the last registered addresses of the other brokers, including uncommitted ones. The
 /// commit index is unknown until a leader is elected, and brokers that start together with only one
 /// configured address need these to elect one.
-fn places(
-    identity: &ControllerIdentity,
-    cluster: &Cluster,
-    entries: &[Entry],
-) -> Vec<Acquaintance> {
-    let known = cluster.brokers().filter_map(acquaintance);
-    let mut known: BTreeMap<BrokerId, Acquaintance> = known.map(|it| (it.broker, it)).collect();
+fn places(identity: &ControllerIdentity, cluster: &Cluster, entries: &[Entry]) -> Vec<PeerAddress> {
+    let known = cluster.brokers().filter_map(peer_address);
+    let mut known: BTreeMap<BrokerId, PeerAddress> = known.map(|it| (it.broker, it)).collect();
     for entry in entries.iter().filter(|it| it.index > cluster.applied()) {
         let Payload::Command(bytes) = &entry.payload else {
             continue;
@@ -177,7 +176,7 @@ fn places(
         };
         let mut endpoints = registration.endpoints.into_iter();
         if let Some(quic) = endpoints.find(|it| it.listener == QUIC_LISTENER) {
-            let place = Acquaintance {
+            let place = PeerAddress {
                 broker: registration.id,
                 host: quic.host,
                 port: quic.port,
@@ -219,9 +218,9 @@ fn other_brokers(
 }
 
 /// Elects this node as the only voter and registers this broker.
-async fn begin_alone<J: QuorumJournal, T: Time>(
+async fn begin_alone<J: MetadataLog, T: Time>(
     core: &mut Core,
-    journal: &mut J,
+    metadata_log: &mut J,
     mut former: Option<BrokerEpoch>,
     time: &T,
 ) -> Result<(), ControllerError> {
@@ -238,7 +237,7 @@ async fn begin_alone<J: QuorumJournal, T: Time>(
         let Some(last) = writes.last().map(|write| write.id) else {
             break;
         };
-        journal.persist(&writes).await?;
+        metadata_log.persist(&writes).await?;
         core.persisted(time.now(), last);
         if let Some(known) = core.cluster().broker(broker) {
             former = Some(known.epoch);

@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** a partition's committed offset is its last effective record in the log. A pending
 //! offset therefore replaces a committed one only if it was staged later, regardless of where the
-//! markers are. To track this, each partition has a [`Line`]: its pending offsets in log order, and
+//! markers are. To track this, each partition has a [`PartitionPending`]: its pending offsets in log order, and
 //! how many of them are superseded.
 //!
 //! **Invariant:** a record that repeats the known value of its key changes nothing, not even the
@@ -60,7 +60,7 @@ pub(crate) struct PendingOffset<'a> {
 
 /// The pending offsets of one partition.
 #[derive(Debug, Default)]
-struct Line {
+struct PartitionPending {
     /// The latest offset of each producer, in log order.
     staged: Vec<(Producer, OffsetValue)>,
     /// The number of leading entries that are [`Standing::Overtaken`].
@@ -70,7 +70,7 @@ struct Line {
 /// A group's pending offsets, indexed by partition and by producer.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    by_topic: BTreeMap<String, BTreeMap<u32, Line>>,
+    by_topic: BTreeMap<String, BTreeMap<u32, PartitionPending>>,
     by_producer: BTreeMap<ProducerId, BTreeSet<(String, u32)>>,
     /// Producers added or removed since the last call of [`OpenTransactions::note`].
     changed: Vec<ProducerId>,
@@ -217,11 +217,11 @@ impl Pending {
         self.by_topic.is_empty()
     }
 
-    fn line(&self, topic: &str, partition: u32) -> Option<&Line> {
+    fn line(&self, topic: &str, partition: u32) -> Option<&PartitionPending> {
         self.by_topic.get(topic)?.get(&partition)
     }
 
-    fn line_mut(&mut self, topic: &str, partition: u32) -> &mut Line {
+    fn line_mut(&mut self, topic: &str, partition: u32) -> &mut PartitionPending {
         let partitions = self.by_topic.get_mut(topic);
         let line = partitions.and_then(|partitions| partitions.get_mut(&partition));
         line.expect("what a producer has staged stands in a line")
@@ -234,7 +234,7 @@ impl Pending {
     }
 }
 
-impl Line {
+impl PartitionPending {
     /// Removes a producer's staged offset and returns it with its index and standing.
     fn take(&mut self, producer: ProducerId) -> Option<(usize, Standing, OffsetValue)> {
         let at = self.staged.iter().position(|(by, _)| by.id == producer)?;

@@ -18,9 +18,9 @@ struct HeldRequest {
 
 /// The held requests, oldest first.
 #[derive(Default)]
-pub(crate) struct Held(VecDeque<HeldRequest>);
+pub(crate) struct HeldRequests(VecDeque<HeldRequest>);
 
-impl Held {
+impl HeldRequests {
     /// Holds a request until at most `until`.
     pub(crate) fn hold(&mut self, ticket: Ticket, until: Timestamp, request: Request) {
         self.0.push_back(HeldRequest {

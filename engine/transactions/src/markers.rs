@@ -26,23 +26,23 @@ use crate::{Effect, Leader, Leaders, Marker, MarkerId, Partitions};
 const RETRY_PAUSE_MS: i64 = 100;
 
 /// A transactional id and some partitions of its transaction.
-type Share = (String, Partitions);
+type PendingPartitions = (String, Partitions);
 
 /// The markers that are queued, in flight or waiting for a retry.
 #[derive(Default)]
 pub(crate) struct Markers {
     next: u64,
-    in_flight: BTreeMap<MarkerId, Share>,
+    in_flight: BTreeMap<MarkerId, PendingPartitions>,
     /// Partitions for the next [`Markers::send`].
-    ready: Vec<Share>,
-    refused: Vec<Share>,
+    ready: Vec<PendingPartitions>,
+    refused: Vec<PendingPartitions>,
     /// When the rejected markers are resent.
     retry_at: Option<Timestamp>,
-    leaderless: Vec<Share>,
+    leaderless: Vec<PendingPartitions>,
 }
 
 /// The result of a marker.
-pub(crate) struct Answered {
+pub(crate) struct MarkerResult {
     /// The transactional id.
     pub(crate) transactional_id: String,
     /// Partitions that are done.
@@ -61,9 +61,13 @@ impl Markers {
     }
 
     /// Classifies the response to a marker. Returns `None` if the marker is not in flight.
-    pub(crate) fn answered(&mut self, marker: MarkerId, codes: &[ErrorCode]) -> Option<Answered> {
+    pub(crate) fn answered(
+        &mut self,
+        marker: MarkerId,
+        codes: &[ErrorCode],
+    ) -> Option<MarkerResult> {
         let (transactional_id, partitions) = self.in_flight.remove(&marker)?;
-        let mut answered = Answered {
+        let mut answered = MarkerResult {
             transactional_id,
             done: Partitions::EMPTY,
             refused: Partitions::EMPTY,
@@ -88,7 +92,7 @@ impl Markers {
     }
 
     /// Schedules these partitions for a retry after the backoff.
-    pub(crate) fn retry(&mut self, now: Timestamp, share: Share) {
+    pub(crate) fn retry(&mut self, now: Timestamp, share: PendingPartitions) {
         if !share.1.is_empty() {
             self.refused.push(share);
             self.retry_at.get_or_insert(after(now, RETRY_PAUSE_MS));
@@ -127,7 +131,7 @@ impl Markers {
         leaders: &dyn Leaders,
         transactions: &BTreeMap<String, Transaction>,
         effects: &mut Vec<Effect>,
-    ) -> Vec<Share> {
+    ) -> Vec<PendingPartitions> {
         let mut by_broker: BTreeMap<BrokerId, Vec<Marker>> = BTreeMap::new();
         let mut gone = Vec::new();
         for (transactional_id, partitions) in std::mem::take(&mut self.ready) {

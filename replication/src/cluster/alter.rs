@@ -10,7 +10,7 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 
-use super::elect::Wish;
+use super::elect::ElectionPolicy;
 use super::partition::{once, without};
 use super::{
     AlterPartition, Answer, Applied, Changed, Cluster, LeaderRecovery, Partition, PartitionOutcome,
@@ -36,7 +36,7 @@ impl Cluster {
                     partition: None,
                 },
                 Ok(next) => {
-                    let changed = self.complete_change(alter.log, next, Wish::Stay);
+                    let changed = self.complete_change(alter.log, next, ElectionPolicy::Stay);
                     changes.extend(changed.or_else(|| self.renew(alter.log)));
                     self.outcome_for(broker, alter.log)
                 }
@@ -72,7 +72,11 @@ impl Cluster {
             let code = match self.check_resignation(broker, resignation) {
                 Err(code) => code,
                 Ok(next) => {
-                    changes.extend(self.complete_change(resignation.log, next, Wish::Stay));
+                    changes.extend(self.complete_change(
+                        resignation.log,
+                        next,
+                        ElectionPolicy::Stay,
+                    ));
                     ErrorCode::None
                 }
             };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicId, TopicSettings};
 
-use super::elect::Wish;
+use super::elect::ElectionPolicy;
 use super::topics::unknown;
 use super::{
     Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange, ConfigOwner, MAX_NAME_LEN,
@@ -94,7 +94,7 @@ impl Cluster {
         let leaderless: Vec<LogId> = self.tally.leaderless().collect();
         changes.extend(leaderless.into_iter().filter_map(|log| {
             let partition = self.partition(log)?.clone();
-            self.complete_change(log, partition, Wish::Stay)
+            self.complete_change(log, partition, ElectionPolicy::Stay)
         }));
         Applied::done(changes)
     }
@@ -115,7 +115,7 @@ impl Cluster {
                 eligible: Vec::new(),
                 ..partition
             };
-            self.complete_change(log, next, Wish::Stay)
+            self.complete_change(log, next, ElectionPolicy::Stay)
         };
         logs.into_iter().filter_map(complete_change).collect()
     }

@@ -16,7 +16,7 @@ use crate::planted::{Planted, is_planted};
 
 /// The election policy for a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum ElectionPolicy {
     /// Keep the current leader if possible.
     Stay,
     /// Elect the first replica if possible.
@@ -38,20 +38,20 @@ impl Cluster {
         &mut self,
         log: LogId,
         mut next: Partition,
-        wish: Wish,
+        policy: ElectionPolicy,
     ) -> Option<Changed> {
         let topic = self.topic(log.topic)?;
         let before = self.partition(log)?;
         let rules = Rules {
             min_in_sync: self.min_in_sync(topic),
             unclean: self.allows_unclean_leader(topic)
-                || wish == Wish::Unclean
+                || policy == ElectionPolicy::Unclean
                 || is_planted(Planted::UncleanElection),
         };
         let completed = complete_reassignment(&mut next, rules.min_in_sync);
         next.in_sync = among(&next.replicas, &next.in_sync);
         populate_eligible(before, &mut next, rules);
-        self.elect(&mut next, rules, wish);
+        self.elect(&mut next, rules, policy);
         drop_eligible(&mut next, rules);
         if next == *before {
             return None;
@@ -74,7 +74,7 @@ impl Cluster {
     /// Completes the change of every partition for which `change` returns a new state.
     pub(super) fn complete_changes(
         &mut self,
-        wish: Wish,
+        policy: ElectionPolicy,
         change: impl Fn(LogId, &Partition) -> Option<Partition>,
     ) -> Vec<Changed> {
         let mut wanted = Vec::new();
@@ -84,14 +84,14 @@ impl Cluster {
         }
         wanted
             .into_iter()
-            .filter_map(|(log, next)| self.complete_change(log, next, wish))
+            .filter_map(|(log, next)| self.complete_change(log, next, policy))
             .collect()
     }
 
     /// Keeps the leader or elects a new one (R9).
-    fn elect(&self, next: &mut Partition, rules: Rules, wish: Wish) {
+    fn elect(&self, next: &mut Partition, rules: Rules, policy: ElectionPolicy) {
         let before = next.leader;
-        let elected = self.choose(next, rules, wish);
+        let elected = self.choose(next, rules, policy);
         next.leader = elected.map(|(leader, _)| leader);
         match elected {
             Some((leader, clean)) => {
@@ -109,7 +109,12 @@ impl Cluster {
     }
 
     /// Returns the leader, and whether it is known to have all acknowledged records.
-    fn choose(&self, next: &Partition, rules: Rules, wish: Wish) -> Option<(BrokerId, bool)> {
+    fn choose(
+        &self,
+        next: &Partition,
+        rules: Rules,
+        policy: ElectionPolicy,
+    ) -> Option<(BrokerId, bool)> {
         let target = next.target();
         let can_lead = |broker: &BrokerId| self.is_active(*broker);
         // A replica that is being removed is the last candidate.
@@ -118,7 +123,7 @@ impl Cluster {
             next.in_sync.contains(leader) && self.serves(*leader) && next.replicas.contains(leader)
         });
         let in_sync = |broker: &BrokerId| next.in_sync.contains(broker);
-        if wish == Wish::Preferred
+        if policy == ElectionPolicy::Preferred
             && let Some(first) = target
                 .first()
                 .filter(|first| in_sync(first) && can_lead(first))
@@ -189,9 +194,9 @@ impl Cluster {
             return (ErrorCode::UnknownTopicOrPartition, None);
         };
         let preferred = partition.target().first().copied();
-        let (is_needed, wish) = match kind {
-            ElectionKind::Preferred => (partition.leader != preferred, Wish::Preferred),
-            ElectionKind::Unclean => (partition.leader.is_none(), Wish::Unclean),
+        let (is_needed, policy) = match kind {
+            ElectionKind::Preferred => (partition.leader != preferred, ElectionPolicy::Preferred),
+            ElectionKind::Unclean => (partition.leader.is_none(), ElectionPolicy::Unclean),
         };
         if !is_needed {
             return (ErrorCode::ElectionNotNeeded, None);
@@ -202,7 +207,7 @@ impl Cluster {
                 return (ErrorCode::PreferredLeaderNotAvailable, None);
             }
         }
-        match self.complete_change(log, partition, wish) {
+        match self.complete_change(log, partition, policy) {
             Some(changed) => (ErrorCode::None, Some(changed)),
             None => (ErrorCode::EligibleLeadersNotAvailable, None),
         }

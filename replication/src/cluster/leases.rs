@@ -96,21 +96,21 @@ struct Lease {
     epoch: BrokerEpoch,
     until: Timestamp,
     /// The last proposal. It is not repeated before `patient_until`, because it may be in flight.
-    asked: Option<Ask>,
+    asked: Option<LeaseProposal>,
     patient_until: Timestamp,
     /// The time at which the broker's shutdown was announced.
     leaving_since: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ask {
+enum LeaseProposal {
     Unfence,
     Fence,
     AnnounceShutdown,
     Shutdown,
 }
 
-impl Ask {
+impl LeaseProposal {
     fn command(self, broker: BrokerId, epoch: BrokerEpoch) -> Command {
         match self {
             Self::Unfence => Command::Unfence { broker, epoch },
@@ -220,14 +220,16 @@ impl Leases {
         let lease = self.lease(now, broker, epoch);
         lease.until = until;
         let ask = match (state, heartbeat.wants_to_stop) {
-            (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => Ask::Unfence,
-            (BrokerState::Active, true) => Ask::AnnounceShutdown,
+            (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => {
+                LeaseProposal::Unfence
+            }
+            (BrokerState::Active, true) => LeaseProposal::AnnounceShutdown,
             (BrokerState::ShuttingDown, true) if !cluster.may_stop(broker) => {
                 let since = *lease.leaving_since.get_or_insert(now);
                 if now < later(since, ANNOUNCEMENT_MS) {
                     return;
                 }
-                Ask::Shutdown
+                LeaseProposal::Shutdown
             }
             _ => return,
         };
@@ -256,7 +258,7 @@ impl Leases {
         };
         self.reports.insert(broker, report);
         self.lease(now, broker, epoch).until = now;
-        self.propose(now, broker, Ask::Fence, effects);
+        self.propose(now, broker, LeaseProposal::Fence, effects);
     }
 
     fn is_believed_gone(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
@@ -277,7 +279,7 @@ impl Leases {
             .map(|(&broker, _)| broker)
             .collect();
         for broker in due {
-            self.propose(now, broker, Ask::Fence, effects);
+            self.propose(now, broker, LeaseProposal::Fence, effects);
         }
     }
 
@@ -319,7 +321,7 @@ impl Leases {
         &mut self,
         now: Timestamp,
         broker: BrokerId,
-        ask: Ask,
+        ask: LeaseProposal,
         effects: &mut Vec<LeaseEffect>,
     ) {
         let Some(lease) = self.leases.get_mut(&broker) else {
@@ -330,7 +332,7 @@ impl Leases {
         }
         lease.asked = Some(ask);
         lease.patient_until = later(now, self.settings.session_timeout_ms / 2);
-        if ask == Ask::AnnounceShutdown {
+        if ask == LeaseProposal::AnnounceShutdown {
             lease.leaving_since = Some(now);
         }
         effects.push(LeaseEffect::Propose(ask.command(broker, lease.epoch)));

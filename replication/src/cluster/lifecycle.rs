@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, ErrorCode, ProducerId, TopicId};
 
-use super::elect::Wish;
+use super::elect::ElectionPolicy;
 use super::partition::without;
 use super::{
     ANNOUNCED_SHUTDOWNS, Answer, Applied, Broker, BrokerState, Changed, Cluster, DURABLE_RESTARTS,
@@ -81,21 +81,23 @@ impl Cluster {
         let has_logs = registration.clean_from != Some(NO_LOGS);
         let caching = self.topics().filter(|topic| self.caches_writes(topic));
         let caching: BTreeSet<TopicId> = caching.map(|topic| topic.id).collect();
-        changes.extend(self.complete_changes(Wish::Stay, |log, partition| {
-            let keeps = knows_logs && has_logs && !caching.contains(&log.topic);
-            let is_struck = partition.eligible.contains(&id) && !keeps;
-            let has_others = partition.replicas.len() > 1;
-            let was_last = partition.last_leader == Some(id) && has_others;
-            let is_forgotten = was_last && knows_logs && !has_logs;
-            (is_struck || is_forgotten).then(|| Partition {
-                eligible: match is_struck {
-                    true => without(&partition.eligible, &[id]),
-                    false => partition.eligible.clone(),
-                },
-                last_leader: partition.last_leader.filter(|_| !is_forgotten),
-                ..partition.clone()
-            })
-        }));
+        changes.extend(
+            self.complete_changes(ElectionPolicy::Stay, |log, partition| {
+                let keeps = knows_logs && has_logs && !caching.contains(&log.topic);
+                let is_struck = partition.eligible.contains(&id) && !keeps;
+                let has_others = partition.replicas.len() > 1;
+                let was_last = partition.last_leader == Some(id) && has_others;
+                let is_forgotten = was_last && knows_logs && !has_logs;
+                (is_struck || is_forgotten).then(|| Partition {
+                    eligible: match is_struck {
+                        true => without(&partition.eligible, &[id]),
+                        false => partition.eligible.clone(),
+                    },
+                    last_leader: partition.last_leader.filter(|_| !is_forgotten),
+                    ..partition.clone()
+                })
+            }),
+        );
         changes
     }
 
@@ -157,7 +159,7 @@ impl Cluster {
         let mut changes = self.enter_state(broker, BrokerState::Active);
         if !changes.is_empty() {
             // Leaderless partitions may now have a candidate.
-            changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
+            changes.extend(self.complete_changes(ElectionPolicy::Stay, |_, partition| {
                 partition.leader.is_none().then(|| partition.clone())
             }));
         }
@@ -196,7 +198,7 @@ impl Cluster {
             .collect();
         // Leave the in-sync sets in which another replica can lead. Elsewhere the broker stays
         // until it is fenced.
-        changes.extend(self.complete_changes(Wish::Stay, |_, partition| {
+        changes.extend(self.complete_changes(ElectionPolicy::Stay, |_, partition| {
             let others = without(&partition.in_sync, &[broker]);
             let is_in = others.len() < partition.in_sync.len();
             let can_leave = others.iter().any(|other| active.contains(other));
@@ -338,7 +340,7 @@ impl Cluster {
 
     /// Removes an inactive broker from all in-sync sets and leaderships.
     fn leave_in_sync_sets(&mut self, broker: BrokerId) -> Vec<Changed> {
-        self.complete_changes(Wish::Stay, |_, partition| {
+        self.complete_changes(ElectionPolicy::Stay, |_, partition| {
             let is_in = partition.in_sync.contains(&broker);
             is_in.then(|| Partition {
                 in_sync: without(&partition.in_sync, &[broker]),

@@ -81,7 +81,7 @@ pub use founding::{CLAIM_LEN, FOUNDING_SETTING, Founding, FoundingClaim, Metadat
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
-    Acquaintance, Ask, Introduction, MAX_ACQUAINTANCES, PeerAnswer, PeerCodecError, PeerCondition,
+    Ask, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerAnswer, PeerCodecError, PeerCondition,
     PeerRequest,
 };
 pub use plan::ClusterRequest;

@@ -20,7 +20,7 @@ const ANSWER_MAGIC: [u8; 4] = *b"MRCB";
 const VERSION: u16 = 1;
 
 /// Maximum number of brokers in an introduction, which equals the broker limit.
-pub const MAX_ACQUAINTANCES: usize = MAX_BROKERS;
+pub const MAX_PEER_ADDRESSES: usize = MAX_BROKERS;
 
 /// A requested metadata change.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -35,7 +35,7 @@ pub enum Ask {
 
 /// A broker and its address.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Acquaintance {
+pub struct PeerAddress {
     /// The broker.
     pub broker: BrokerId,
     /// Host name or address of the QUIC listener.
@@ -51,8 +51,8 @@ pub struct Acquaintance {
 pub struct Introduction {
     /// The quorum leader.
     pub leader: Option<BrokerId>,
-    /// The brokers of the cluster, at most [`MAX_ACQUAINTANCES`].
-    pub brokers: Vec<Acquaintance>,
+    /// The brokers of the cluster, at most [`MAX_PEER_ADDRESSES`].
+    pub brokers: Vec<PeerAddress>,
 }
 
 /// A broker's report to a peer whose own disk or lease is in doubt.
@@ -183,7 +183,7 @@ enum AnswerBody {
     Status(Box<QuorumReport>),
     Introduction {
         leader: Option<BrokerId>,
-        brokers: Vec<Acquaintance>,
+        brokers: Vec<PeerAddress>,
     },
     Compared(Box<MetadataSummary>),
     AclsRemoved {
@@ -313,7 +313,7 @@ impl PeerAnswer {
                 leader,
                 mut brokers,
             } => {
-                brokers.truncate(MAX_ACQUAINTANCES);
+                brokers.truncate(MAX_PEER_ADDRESSES);
                 return Ok(Self::Introduction(Introduction { leader, brokers }));
             }
             AnswerBody::Compared(summary) => return Ok(Self::Compared(*summary)),
@@ -461,7 +461,7 @@ mod tests {
         });
         let introduction = PeerAnswer::Introduction(Introduction {
             leader: Some(BrokerId(2)),
-            brokers: vec![Acquaintance {
+            brokers: vec![PeerAddress {
                 broker: BrokerId(2),
                 host: "b2".to_owned(),
                 port: 9644,

@@ -6,7 +6,7 @@
 
 use millrace_model::{BrokerId, ErrorCode, LogId};
 
-use super::elect::Wish;
+use super::elect::ElectionPolicy;
 use super::partition::{among, without};
 use super::{Applied, Cluster, Partition, refuse};
 use crate::metadata::Refusal;
@@ -52,7 +52,7 @@ impl Cluster {
             in_sync: remaining,
             ..next
         };
-        let changed = self.complete_change(log, next, Wish::Stay);
+        let changed = self.complete_change(log, next, ElectionPolicy::Stay);
         Ok(Applied::done(changed.into_iter().collect()))
     }
 

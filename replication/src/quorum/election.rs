@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, Timestamp};
 
-use super::limits::NOBODY;
+use super::limits::NO_BROKER;
 use super::peer::Peer;
 use super::role::{Candidate, Leader};
 use super::{Body, Effect, HardState, Index, Message, Payload, Quorum, Role, Term};
@@ -267,7 +267,7 @@ impl Quorum {
     fn other_voters(&self) -> Vec<BrokerId> {
         let voters = self.log.membership().voters.iter().copied();
         voters
-            .filter(|&voter| voter != self.id && voter != NOBODY)
+            .filter(|&voter| voter != self.id && voter != NO_BROKER)
             .collect()
     }
 }

@@ -43,7 +43,7 @@ pub(super) const MAX_TERM: u64 = 1 << 62;
 pub(super) const MAX_INDEX: u64 = 1 << 62;
 
 /// Wire value for "has not voted".
-pub(super) const NOBODY: BrokerId = BrokerId(u32::MAX);
+pub(super) const NO_BROKER: BrokerId = BrokerId(u32::MAX);
 
 const _: () = assert!(MAX_PROMOTION_LAG <= MAX_MESSAGE_ENTRIES as u64);
 const _: () = assert!(MESSAGE_PAYLOAD <= MAX_COMMAND_LEN);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use millrace_model::{BrokerId, Timestamp};
 
-use super::limits::{MAX_INDEX, MAX_MEMBERS, MAX_TERM, MAX_TERM_STEP, NOBODY};
+use super::limits::{MAX_INDEX, MAX_MEMBERS, MAX_TERM, MAX_TERM_STEP, NO_BROKER};
 use super::{
     Appended, Body, Effect, Entry, Index, MAX_SNAPSHOT_LEN, Membership, Message, Payload, Quorum,
     Role, Term,
@@ -175,7 +175,7 @@ impl Quorum {
         if message.to != self.id {
             return Err(Violation::Receiver(message.to));
         }
-        if message.from == self.id || message.from == NOBODY {
+        if message.from == self.id || message.from == NO_BROKER {
             return Err(Violation::Sender(message.from));
         }
         let most = self.hard.term.0.saturating_add(MAX_TERM_STEP).min(MAX_TERM);
@@ -265,5 +265,5 @@ fn check_membership(membership: &Membership) -> Result<(), Violation> {
 }
 
 fn has_nobody(members: &BTreeSet<BrokerId>) -> bool {
-    members.contains(&NOBODY)
+    members.contains(&NO_BROKER)
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_model::BrokerId;
 
-use super::limits::{MAX_MESSAGE_ENTRIES, NOBODY};
+use super::limits::{MAX_MESSAGE_ENTRIES, NO_BROKER};
 use super::{
     Appended, Body, Entry, HardState, Index, MAX_COMMAND_LEN, MAX_MEMBERS, MAX_MESSAGE_LEN,
     Membership, Message, Payload, SnapshotMeta, Term,
@@ -161,7 +161,7 @@ impl HardState {
     pub fn to_bytes(&self) -> [u8; 12] {
         let mut bytes = [0; 12];
         bytes[..8].copy_from_slice(&self.term.0.to_le_bytes());
-        bytes[8..].copy_from_slice(&self.vote.unwrap_or(NOBODY).0.to_le_bytes());
+        bytes[8..].copy_from_slice(&self.vote.unwrap_or(NO_BROKER).0.to_le_bytes());
         bytes
     }
 
@@ -174,7 +174,7 @@ impl HardState {
         let term = Term(reader.u64()?);
         let vote = BrokerId(reader.u32()?);
         reader.end()?;
-        let vote = (vote != NOBODY).then_some(vote);
+        let vote = (vote != NO_BROKER).then_some(vote);
         Ok(Self { term, vote })
     }
 }

@@ -6,7 +6,7 @@ use millrace_model::batch::Records;
 use millrace_model::{BatchError, Offset, Timestamp};
 
 /// The state that one compaction pass uses to decide which records to retain.
-pub(crate) struct Judge {
+pub(crate) struct RecordFilter {
     /// The latest offset of each key in the dirty part of the log.
     pub(crate) newest: NewestOffsets,
     /// The key map covers all offsets below this one, so this pass removes every record that they
@@ -20,11 +20,11 @@ pub(crate) struct Judge {
     pub(crate) delete_retention_ms: u64,
 }
 
-impl Judge {
+impl RecordFilter {
     /// Whether to retain a record in a frame with this delete horizon. A record is removed if its
     /// key has a newer record, or if it is a tombstone past its delete horizon with nothing left to
     /// delete. Records without a key are always retained.
-    fn stays(&self, record: &Judged, delete_horizon: Timestamp) -> bool {
+    fn stays(&self, record: &RecordKeyInfo, delete_horizon: Timestamp) -> bool {
         let Some(key) = record.key else {
             return true;
         };
@@ -52,7 +52,7 @@ impl Judge {
             few.clear();
             for record in records.by_ref().take(TOGETHER) {
                 let record = record?;
-                few.push(Judged {
+                few.push(RecordKeyInfo {
                     key: record.key.map(|key| self.newest.hash(key)),
                     offset: record.offset,
                     is_deletion: record.key.is_some() && record.value.is_none(),
@@ -86,7 +86,7 @@ impl Judge {
 }
 
 /// The fields of a record that determine whether it is retained.
-struct Judged {
+struct RecordKeyInfo {
     key: Option<KeyHash>,
     offset: Offset,
     is_deletion: bool,

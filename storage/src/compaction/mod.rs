@@ -17,11 +17,11 @@ mod rewriter;
 mod sieve;
 mod transactions;
 
-pub(crate) use judge::Judge;
+pub(crate) use judge::RecordFilter;
 pub(crate) use keys::{KeyHash, NewestOffsets, TOGETHER};
-pub(crate) use plan::{Facts, Scope, next_look, scope};
-pub(crate) use rewriter::{Circumstances, NewestBatches, Rewriter};
-pub(crate) use sieve::{Left, Sieve};
+pub(crate) use plan::{Scope, SegmentInfo, next_look, scope};
+pub(crate) use rewriter::{NewestBatches, RewriteContext, Rewriter};
+pub(crate) use sieve::{FilteredFrame, FrameCleaner};
 pub(crate) use transactions::{Aborted, Unfinished};
 
 use std::cmp::Ordering;

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 /// The properties of a segment that compaction planning uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct SegmentInfo {
     /// Offset of its first record.
     pub(crate) base: Offset,
     /// Offset after its last record.
@@ -25,7 +25,7 @@ pub(crate) struct Facts {
     pub(crate) compacted_to: Offset,
 }
 
-impl Facts {
+impl SegmentInfo {
     fn is_clean(&self) -> bool {
         self.compacted_to >= self.end
     }
@@ -47,7 +47,7 @@ pub(crate) struct Scope {
 /// but not above `compact_below`. The range stops at the first dirty segment with a record younger
 /// than `min.compaction.lag.ms`.
 pub(crate) fn scope(
-    segments: impl Iterator<Item = Facts>,
+    segments: impl Iterator<Item = SegmentInfo>,
     settings: &TopicSettings,
     log_start: Offset,
     compact_below: Offset,
@@ -90,7 +90,7 @@ pub(crate) fn scope(
 /// Returns the next time after `now` at which a dirty segment reaches the minimum or maximum
 /// compaction lag, which changes the result of [`scope`].
 pub(crate) fn next_look(
-    segments: impl Iterator<Item = Facts>,
+    segments: impl Iterator<Item = SegmentInfo>,
     settings: &TopicSettings,
     now: Timestamp,
 ) -> Option<Timestamp> {
@@ -133,8 +133,8 @@ mod tests {
 
     /// Builds segments of ten records and 100 bytes each, with timestamps 0, 10, 20 and so on,
     /// clean up to `compacted_to`.
-    fn log(count: u64, compacted_to: u64) -> Vec<Facts> {
-        let segment = |n: u64| Facts {
+    fn log(count: u64, compacted_to: u64) -> Vec<SegmentInfo> {
+        let segment = |n: u64| SegmentInfo {
             base: Offset(n * 10),
             end: Offset(n * 10 + 10),
             bytes: 100,
@@ -146,7 +146,7 @@ mod tests {
         (0..count).map(segment).collect()
     }
 
-    fn judge(log: Vec<Facts>, settings: &TopicSettings, bounds: (u64, u64)) -> Option<Scope> {
+    fn judge(log: Vec<SegmentInfo>, settings: &TopicSettings, bounds: (u64, u64)) -> Option<Scope> {
         let (start, compact_below) = bounds;
         let (start, compact_below) = (Offset(start), Offset(compact_below));
         scope(

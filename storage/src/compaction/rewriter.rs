@@ -1,7 +1,7 @@
 //! Builds a compacted segment from the frames of other segments. Does no I/O: the caller supplies
 //! the frames and writes the output.
 
-use super::{Aborted, Left};
+use super::{Aborted, FilteredFrame};
 use crate::disk::BLOCK_LEN;
 use crate::position::Position;
 use crate::scan::FrameSummary;
@@ -20,7 +20,7 @@ pub(crate) type NewestBatches = BTreeMap<ProducerId, Offset>;
 
 /// The values recorded in the new segment's write headers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Circumstances {
+pub(crate) struct RewriteContext {
     pub(crate) seed: u32,
     pub(crate) log_start: Offset,
     pub(crate) now: Timestamp,
@@ -38,7 +38,7 @@ struct OpenWrite {
 /// Accumulates the retained frames into the bytes and index of a new segment.
 #[derive(Clone)]
 pub(crate) struct Rewriter {
-    stated: Circumstances,
+    stated: RewriteContext,
     segment: Segment,
     /// A pending empty frame, into which following empty frames may be merged.
     empty: Option<EmptyFrame>,
@@ -53,7 +53,7 @@ pub(crate) struct Rewriter {
 
 impl Rewriter {
     /// Creates a rewriter for a segment with the base offset and creation time of `first`.
-    pub(crate) fn new(first: &Segment, stated: Circumstances, aborted: Arc<Aborted>) -> Self {
+    pub(crate) fn new(first: &Segment, stated: RewriteContext, aborted: Arc<Aborted>) -> Self {
         Self {
             stated,
             segment: Segment::new(first.base, first.created),
@@ -67,10 +67,10 @@ impl Rewriter {
     }
 
     /// Adds the retained part of the next frame.
-    pub(crate) fn add(&mut self, frame: &Frame<'_>, left: &Left, batches: &NewestBatches) {
+    pub(crate) fn add(&mut self, frame: &Frame<'_>, left: &FilteredFrame, batches: &NewestBatches) {
         match left {
-            Left::Whole { delete_horizon } => self.copy(frame, *delete_horizon),
-            Left::Part {
+            FilteredFrame::Whole { delete_horizon } => self.copy(frame, *delete_horizon),
+            FilteredFrame::Part {
                 frame: left,
                 removed,
             } => {
@@ -79,7 +79,7 @@ impl Rewriter {
                 self.end_frame(start);
                 self.removed += u64::from(*removed);
             }
-            Left::Nothing { removed } => {
+            FilteredFrame::Nothing { removed } => {
                 self.add_empty(EmptyFrame::of(frame), batches);
                 self.removed += u64::from(*removed);
             }

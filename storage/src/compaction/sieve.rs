@@ -1,14 +1,14 @@
 //! Filters one frame at a time. Does no I/O and holds no borrowed state, so that a large compressed
 //! batch can be processed on another thread.
 
-use super::{Aborted, Judge, Unfinished};
+use super::{Aborted, RecordFilter, Unfinished};
 use millrace_model::batch::Filtered;
 use millrace_model::{Frame, FrameFilter, Timestamp};
 use std::sync::Arc;
 
 /// The retained part of a frame.
 #[derive(Debug)]
-pub(crate) enum Left {
+pub(crate) enum FilteredFrame {
     /// The whole frame, possibly with a new delete horizon.
     Whole { delete_horizon: Timestamp },
     /// A rewritten frame without the `removed` records.
@@ -18,17 +18,17 @@ pub(crate) enum Left {
 }
 
 /// Removes obsolete records from frames, reusing its buffers between them.
-pub(crate) struct Sieve {
-    pub(crate) judge: Judge,
+pub(crate) struct FrameCleaner {
+    pub(crate) judge: RecordFilter,
     pub(crate) filter: FrameFilter,
     pub(crate) seed: u32,
     pub(crate) aborted: Arc<Aborted>,
     pub(crate) unfinished: Unfinished,
 }
 
-impl Sieve {
+impl FrameCleaner {
     /// Filters the next frame. Frames must be passed in log order, from the start of the log.
-    pub(crate) fn pass(&mut self, frame: &Frame<'_>) -> Left {
+    pub(crate) fn pass(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let batch = frame.batch();
         let attributes = batch.header().attributes;
         if attributes.is_control() {
@@ -38,30 +38,30 @@ impl Sieve {
             return self.pass_records(frame);
         }
         let left = match self.aborted.has(frame) {
-            true => Left::Nothing {
+            true => FilteredFrame::Nothing {
                 removed: frame.header().record_count,
             },
             false => self.pass_records(frame),
         };
-        if !matches!(left, Left::Nothing { .. }) {
+        if !matches!(left, FilteredFrame::Nothing { .. }) {
             self.unfinished.stays(batch.header().producer_id);
         }
         left
     }
 
     /// Handles a control batch. Its key is a record type, not one of the topic's keys.
-    fn pass_marker(&mut self, frame: &Frame<'_>) -> Left {
+    fn pass_marker(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let (header, batch) = (frame.header(), frame.batch());
         if self.unfinished.ends(batch.header().producer_id) {
             let delete_horizon = Timestamp::default();
-            return Left::Whole { delete_horizon };
+            return FilteredFrame::Whole { delete_horizon };
         }
         let is_copied = header.next_offset() <= self.judge.tombstones_from;
         match is_copied && self.judge.is_over(header.delete_horizon) {
-            true => Left::Nothing {
+            true => FilteredFrame::Nothing {
                 removed: header.record_count,
             },
-            false => Left::Whole {
+            false => FilteredFrame::Whole {
                 delete_horizon: self
                     .judge
                     .delete_horizon(header.delete_horizon, header.next_offset()),
@@ -69,7 +69,7 @@ impl Sieve {
         }
     }
 
-    fn pass_records(&mut self, frame: &Frame<'_>) -> Left {
+    fn pass_records(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let header = frame.header();
         let (known, mut has_deletion) = (header.delete_horizon, false);
         let filtered = self.filter.filter(frame, |records, stays| {
@@ -82,22 +82,22 @@ impl Sieve {
         };
         match filtered {
             // Keep an unreadable batch unchanged and leave it to consumers.
-            Err(_) => Left::Whole {
+            Err(_) => FilteredFrame::Whole {
                 delete_horizon: known,
             },
-            Ok(Filtered { kept: 0, removed }) => Left::Nothing { removed },
-            Ok(Filtered { removed: 0, .. }) => Left::Whole { delete_horizon },
+            Ok(Filtered { kept: 0, removed }) => FilteredFrame::Nothing { removed },
+            Ok(Filtered { removed: 0, .. }) => FilteredFrame::Whole { delete_horizon },
             Ok(Filtered { removed, .. }) => {
                 let mut left = Vec::new();
                 match self
                     .filter
                     .write(frame, delete_horizon, self.seed, &mut left)
                 {
-                    Ok(()) => Left::Part {
+                    Ok(()) => FilteredFrame::Part {
                         frame: left,
                         removed,
                     },
-                    Err(_) => Left::Whole { delete_horizon },
+                    Err(_) => FilteredFrame::Whole { delete_horizon },
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Creates, lists, opens and reads journal files.
 
 use super::codec::{JournalWrite, LABEL_BLOCKS, Label, Shape};
-use super::reader::{self, Blocks, Found};
+use super::reader::{self, Blocks, RecoveredJournal};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
@@ -51,7 +51,7 @@ impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
 pub(super) struct Opened<D: Disk> {
     pub(super) file: D::File,
     pub(super) label: Label,
-    pub(super) found: Found,
+    pub(super) found: RecoveredJournal,
 }
 
 /// Returns the path of the journal `name`.

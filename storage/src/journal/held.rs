@@ -17,18 +17,18 @@ use std::rc::Rc;
 
 /// A log's progress, which determines which of its runs are still needed.
 #[derive(Debug)]
-pub(crate) struct Mark {
+pub(crate) struct LogProgress {
     /// `None` until the log is opened. Until then, all of its runs are needed.
     life: Cell<Option<u32>>,
     in_log: Cell<Offset>,
     is_stuck: Cell<bool>,
     /// The number of tasks that are reading the log's runs in place.
     readers: Cell<u32>,
-    /// See [`Held::is_due`].
+    /// See [`PendingRuns::is_due`].
     is_due: Rc<Cell<bool>>,
 }
 
-impl Mark {
+impl LogProgress {
     /// Records that everything below `end` is durable in the log's own files.
     pub(crate) fn reached(&self, end: Offset) {
         self.in_log.set(end);
@@ -47,7 +47,7 @@ impl Mark {
 }
 
 /// A guard that prevents a log's runs from being moved while they are read.
-pub(crate) struct Reading(Rc<Mark>);
+pub(crate) struct Reading(Rc<LogProgress>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
@@ -57,16 +57,16 @@ impl Drop for Reading {
 }
 
 /// A run and the progress of its log.
-pub(super) type HeldRun = (FoundRun, Rc<Mark>);
+pub(super) type HeldRun = (FoundRun, Rc<LogProgress>);
 
 /// A write that may contain needed runs.
-struct Kept {
+struct PendingWrite {
     serial: u64,
     block: u32,
     runs: Vec<HeldRun>,
 }
 
-impl Kept {
+impl PendingWrite {
     fn needed(&self) -> impl Iterator<Item = &HeldRun> {
         let runs = self.runs.iter();
         runs.filter(|(run, mark)| mark.needs(&run.run))
@@ -84,14 +84,14 @@ impl Kept {
 
 /// The journal's writes that may still be needed, and the progress of their logs.
 #[derive(Default)]
-pub(super) struct Held {
-    writes: VecDeque<Kept>,
-    marks: BTreeMap<LogId, Rc<Mark>>,
+pub(super) struct PendingRuns {
+    writes: VecDeque<PendingWrite>,
+    marks: BTreeMap<LogId, Rc<LogProgress>>,
     /// Whether a chunk that is due for reuse may contain unhandled stuck runs.
     is_due: Rc<Cell<bool>>,
 }
 
-impl Held {
+impl PendingRuns {
     /// Builds the state from recovered writes. All runs are needed until their logs report
     /// progress.
     pub(super) fn new(mut found: Vec<FoundWrite>) -> Self {
@@ -110,9 +110,9 @@ impl Held {
         held
     }
 
-    fn mark(&mut self, id: LogId) -> Rc<Mark> {
+    fn mark(&mut self, id: LogId) -> Rc<LogProgress> {
         let mark = self.marks.entry(id).or_insert_with(|| {
-            Rc::new(Mark {
+            Rc::new(LogProgress {
                 life: Cell::new(None),
                 in_log: Cell::new(Offset::ZERO),
                 is_stuck: Cell::new(true),
@@ -131,7 +131,7 @@ impl Held {
     }
 
     /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
-    pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Rc<Mark> {
+    pub(super) fn opened(&mut self, id: LogId, life: u32, in_log: Offset) -> Rc<LogProgress> {
         let mark = self.mark(id);
         mark.life.set(Some(life));
         mark.in_log.set(in_log);
@@ -154,7 +154,7 @@ impl Held {
 
     /// Records a durable write.
     pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<HeldRun>) {
-        self.writes.push_back(Kept {
+        self.writes.push_back(PendingWrite {
             serial,
             block,
             runs,
@@ -163,7 +163,7 @@ impl Held {
 
     /// Returns the serial and block of the oldest needed write, and discards earlier writes.
     pub(super) fn oldest(&mut self) -> Option<(u64, u32)> {
-        let is_done = |write: &Kept| {
+        let is_done = |write: &PendingWrite| {
             is_planted(Planted::JournalForgetsEarly) || write.needed().next().is_none()
         };
         while self.writes.front().is_some_and(is_done) {
@@ -185,20 +185,20 @@ impl Held {
 
     /// Returns the blocks required to rewrite all needed runs, write by write.
     pub(super) fn blocks(&self) -> u32 {
-        self.writes.iter().map(Kept::blocks).sum()
+        self.writes.iter().map(PendingWrite::blocks).sum()
     }
 
     /// Like `blocks`, but for one chunk. Returns 0 unless it is the oldest held chunk.
     pub(super) fn blocks_in(&self, shape: Shape, chunk: u32) -> u32 {
-        self.in_chunk(shape, chunk).map(Kept::blocks).sum()
+        self.in_chunk(shape, chunk).map(PendingWrite::blocks).sum()
     }
 
-    fn in_chunk(&self, shape: Shape, chunk: u32) -> impl Iterator<Item = &Kept> {
+    fn in_chunk(&self, shape: Shape, chunk: u32) -> impl Iterator<Item = &PendingWrite> {
         let writes = self.writes.iter();
         writes.take_while(move |write| shape.chunk_of(write.block) == chunk)
     }
 
-    /// Whether the result of [`Held::stuck`] may have changed.
+    /// Whether the result of [`PendingRuns::stuck`] may have changed.
     pub(super) fn is_due(&self) -> bool {
         self.is_due.get()
     }
@@ -211,7 +211,7 @@ impl Held {
     /// run. Writes that are being read are skipped.
     pub(super) fn stuck(&self, shape: Shape) -> Option<(u64, Vec<HeldRun>)> {
         let chunk = shape.chunk_of(self.writes.front()?.block);
-        let is_stuck = |write: &&Kept| {
+        let is_stuck = |write: &&PendingWrite| {
             let is_read = write.needed().any(|(_, mark)| mark.readers.get() > 0);
             !is_read && write.needed().any(|(_, mark)| mark.is_stuck.get())
         };
@@ -221,8 +221,12 @@ impl Held {
 
     /// Returns the blocks required to rewrite all writes that have a stuck run.
     pub(super) fn stuck_blocks(&self) -> u32 {
-        let is_stuck = |write: &&Kept| write.needed().any(|(_, mark)| mark.is_stuck.get());
-        self.writes.iter().filter(is_stuck).map(Kept::blocks).sum()
+        let is_stuck = |write: &&PendingWrite| write.needed().any(|(_, mark)| mark.is_stuck.get());
+        self.writes
+            .iter()
+            .filter(is_stuck)
+            .map(PendingWrite::blocks)
+            .sum()
     }
 
     /// Records that the needed runs of the write `serial` were moved to another write.

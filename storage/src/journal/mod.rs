@@ -31,8 +31,8 @@ use crate::disk::BLOCK_LEN;
 pub(crate) use codec::JournalRun;
 use codec::{HEADER_LEN, JournalWrite, LABEL_BLOCKS, Label, Shape};
 pub use file::JournalPlan;
-pub(crate) use held::Mark;
-use reader::{Blocks, Found};
+pub(crate) use held::LogProgress;
+use reader::{Blocks, RecoveredJournal};
 pub use shared::{JournalDrained, JournalStats};
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -60,12 +60,12 @@ impl Blocks for Image<'_> {
 }
 
 /// Reads an in-memory journal. Returns `None` if its label is invalid.
-fn read_image(file: &[u8]) -> Option<(Label, Found)> {
+fn read_image(file: &[u8]) -> Option<(Label, RecoveredJournal)> {
     read_counting(file).map(|(label, found, _)| (label, found))
 }
 
 /// Like `read_image`, but also returns the number of blocks read.
-fn read_counting(file: &[u8]) -> Option<(Label, Found, usize)> {
+fn read_counting(file: &[u8]) -> Option<(Label, RecoveredJournal, usize)> {
     let label = Label::decode(&file[..file.len().min(LABEL_BLOCKS as usize * BLOCK_LEN)]).ok()?;
     let image = Image {
         file,

@@ -46,7 +46,7 @@ pub(crate) struct FoundWrite {
 
 /// The recovered contents of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct RecoveredJournal {
     /// The writes from the tail on, oldest first.
     pub(crate) writes: Vec<FoundWrite>,
     /// Serial of the next write.
@@ -90,7 +90,7 @@ pub(crate) async fn read<B: Blocks>(
     blocks: &B,
     shape: Shape,
     seed: u32,
-) -> Result<Found, B::Error> {
+) -> Result<RecoveredJournal, B::Error> {
     let mut reader = Reader {
         blocks,
         shape,
@@ -106,7 +106,7 @@ pub(crate) async fn read<B: Blocks>(
         .max_by_key(|head| (head.write.epoch, head.write.serial));
     if let Some(Header { write, block }) = newest.filter(|newest| newest.write.closes) {
         // The journal is empty, because any later write would have overwritten this one.
-        return Ok(Found {
+        return Ok(RecoveredJournal {
             writes: Vec::new(),
             serial: write.serial,
             head: *block,
@@ -115,7 +115,7 @@ pub(crate) async fn read<B: Blocks>(
             is_damaged: false,
         });
     }
-    let mut found = Found {
+    let mut found = RecoveredJournal {
         writes: Vec::new(),
         serial: 1,
         head: shape.first_of(0),
@@ -182,7 +182,7 @@ impl<B: Blocks> Reader<'_, B> {
     /// Returns the next write in the chain and its epoch, if it is complete.
     async fn next_write(
         &mut self,
-        found: &Found,
+        found: &RecoveredJournal,
         heads: &[Header],
     ) -> Result<Option<(u32, FoundWrite)>, B::Error> {
         // The write follows its predecessor or starts the next chunk, whose first header is already
@@ -234,7 +234,11 @@ impl<B: Blocks> Reader<'_, B> {
 
     /// Returns the earliest write beyond the end of the chain. One exists only if the journal is
     /// damaged.
-    async fn later(&mut self, found: &Found, heads: &[Header]) -> Result<Option<Header>, B::Error> {
+    async fn later(
+        &mut self,
+        found: &RecoveredJournal,
+        heads: &[Header],
+    ) -> Result<Option<Header>, B::Error> {
         let last = self.shape.chunk_of(found.head.saturating_sub(1));
         let next = self.shape.after(last);
         let mut later: Vec<Header> = heads.to_vec();

@@ -8,7 +8,7 @@
 //! when the next chunk is free but no header says so yet.
 
 use super::codec::Shape;
-use super::reader::Found;
+use super::reader::RecoveredJournal;
 
 /// The next possible journal write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) struct Ring {
 
 impl Ring {
     /// Resumes from the recovered state.
-    pub(crate) fn new(shape: Shape, found: &Found) -> Self {
+    pub(crate) fn new(shape: Shape, found: &RecoveredJournal) -> Self {
         let mut last = vec![0; shape.chunks as usize];
         for write in &found.writes {
             last[shape.chunk_of(write.blocks.start) as usize] = write.serial;

@@ -158,16 +158,16 @@ impl<D: Disk> Storage<D> {
         };
         for id in journal.logs() {
             match bring_in(&apart, id, now).await? {
-                Brought::All => done.logs += 1,
-                Brought::Hole => {
+                DrainOutcome::All => done.logs += 1,
+                DrainOutcome::Hole => {
                     journal.forget(id);
                     done.logs += 1;
                 }
-                Brought::Gone => {
+                DrainOutcome::Gone => {
                     journal.forget(id);
                     done.gone.push(id);
                 }
-                Brought::Damaged => done.damaged.push(id),
+                DrainOutcome::Damaged => done.damaged.push(id),
             }
         }
         if done.damaged.is_empty() {
@@ -186,7 +186,7 @@ impl<D: Disk> Storage<D> {
 }
 
 /// The outcome of draining one log's runs from a journal.
-enum Brought {
+enum DrainOutcome {
     All,
     /// All runs were written, after a range of missing records.
     Hole,
@@ -199,10 +199,10 @@ async fn bring_in<D: Disk>(
     storage: &Rc<Shared<D>>,
     id: LogId,
     now: Timestamp,
-) -> Result<Brought, ChangeError> {
+) -> Result<DrainOutcome, ChangeError> {
     match storage.disk.list(&log_dir(&storage.root, id)).await {
         Err(error) if error.is_not_found() && !is_planted(Planted::JournalMakesLogs) => {
-            return Ok(Brought::Gone);
+            return Ok(DrainOutcome::Gone);
         }
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
@@ -215,9 +215,9 @@ async fn bring_in<D: Disk>(
     let brought = log.vouch().await;
     match log.latched() {
         Some(Latch::Damaged { .. }) => match log.keep_hole().await? {
-            true => Ok(Brought::Hole),
-            false => Ok(Brought::Damaged),
+            true => Ok(DrainOutcome::Hole),
+            false => Ok(DrainOutcome::Damaged),
         },
-        _ => brought.map(|()| Brought::All),
+        _ => brought.map(|()| DrainOutcome::All),
     }
 }

@@ -1,7 +1,7 @@
 //! Writes to a journal in memory that are torn and damaged, and what is found afterwards.
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
-use super::reader::{Found, FoundWrite};
+use super::reader::{FoundWrite, RecoveredJournal};
 use super::ring::{Next, Ring};
 use super::{fuzz, read_counting, read_image};
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
@@ -158,7 +158,7 @@ impl Model {
     }
 
     /// What is found, which must be all that is needed.
-    fn found(&self) -> Found {
+    fn found(&self) -> RecoveredJournal {
         let (label, found) = read_image(&self.file).expect("the label holds");
         assert_eq!(label, self.label);
         assert!(!found.is_damaged, "nothing was harmed: {found:?}");

@@ -5,7 +5,7 @@
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, Label};
 use super::file::{self, JournalPlan, Opened, position};
-use super::held::{Held, HeldRun, Mark, Reading};
+use super::held::{HeldRun, LogProgress, PendingRuns, Reading};
 use super::reader::FoundRun;
 use super::ring::{Next, Ring};
 use super::shared::JournalStats;
@@ -34,12 +34,12 @@ pub struct JournalReport {
 }
 
 /// A run in a write that is in flight.
-struct Flying<D: Disk> {
+struct InFlightRun<D: Disk> {
     log: Weak<LogShared<D>>,
     run: JournalRun,
     /// The range of its frames in the write.
     frames: Range<usize>,
-    mark: Rc<Mark>,
+    mark: Rc<LogProgress>,
 }
 
 /// An open journal.
@@ -48,7 +48,7 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) label: Label,
     pub(super) epoch: u32,
     pub(super) ring: RefCell<Ring>,
-    pub(super) held: RefCell<Held>,
+    pub(super) held: RefCell<PendingRuns>,
     waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     gate: Rc<Gate>,
     /// The logs that have runs in the write in flight.
@@ -101,7 +101,7 @@ impl<D: Disk> Journal<D> {
             label,
             epoch: epoch.max(found.epoch.saturating_add(1)),
             ring: RefCell::new(Ring::new(label.shape, &found)),
-            held: RefCell::new(Held::new(found.writes)),
+            held: RefCell::new(PendingRuns::new(found.writes)),
             waiting: RefCell::default(),
             gate: Rc::default(),
             flying: RefCell::default(),
@@ -113,7 +113,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Records that the log `id` is open in `life`, with everything below `in_log` in its files.
-    pub(crate) fn opened(&self, id: LogId, life: u32, in_log: Offset) -> Rc<Mark> {
+    pub(crate) fn opened(&self, id: LogId, life: u32, in_log: Offset) -> Rc<LogProgress> {
         self.held.borrow_mut().opened(id, life, in_log)
     }
 
@@ -371,7 +371,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Appends runs from the waiting logs until `bytes` would exceed `room`.
-    fn fill(&self, bytes: &mut Vec<u8>, room: usize) -> Vec<Flying<D>> {
+    fn fill(&self, bytes: &mut Vec<u8>, room: usize) -> Vec<InFlightRun<D>> {
         let (mut runs, mut unfinished) = (Vec::new(), Vec::new());
         while bytes.len() + 2 * HEADER_LEN < room {
             let Some(waiting) = self.waiting.borrow_mut().pop_front() else {
@@ -390,7 +390,7 @@ impl<D: Disk> Journal<D> {
             if let Some((run, mark)) = log.give_to_journal(room - frames, bytes) {
                 let len = bytes.len() - frames;
                 bytes[at..frames].copy_from_slice(&run.encode(len));
-                runs.push(Flying {
+                runs.push(InFlightRun {
                     log: waiting.clone(),
                     run,
                     frames: frames..bytes.len(),
@@ -455,7 +455,7 @@ struct Write<D: Disk> {
     blocks: u32,
     /// Serial of the oldest write that is needed.
     tail: u64,
-    runs: Vec<Flying<D>>,
+    runs: Vec<InFlightRun<D>>,
     page: D::Page,
 }
 
@@ -478,8 +478,8 @@ impl<D: Disk> Write<D> {
         }
     }
 
-    fn logs(&self) -> impl Iterator<Item = (Log<D>, &Flying<D>)> {
-        let open = |flying: &Flying<D>| flying.log.upgrade().map(Log::from_shared);
+    fn logs(&self) -> impl Iterator<Item = (Log<D>, &InFlightRun<D>)> {
+        let open = |flying: &InFlightRun<D>| flying.log.upgrade().map(Log::from_shared);
         let runs = self.runs.iter();
         runs.filter_map(move |flying| Some((open(flying)?, flying)))
     }

@@ -1,8 +1,8 @@
 //! Read-ahead, so that a sequential reader finds its next data in memory or already loading.
 
 use super::Log;
-use super::load::{Place, STRETCH_LEN};
-use crate::cache::{Ahead, LoadOrWait, Loading};
+use super::load::{BlockRange, STRETCH_LEN};
+use crate::cache::{LoadOrWait, Loading, ReadAheadReservation};
 use crate::disk::Disk;
 use crate::storage::Spawner;
 use millrace_model::Offset;
@@ -58,7 +58,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    async fn load_ahead(&self, place: Place, leave: Ahead, loading: Loading<D>) {
+    async fn load_ahead(
+        &self,
+        place: BlockRange,
+        leave: ReadAheadReservation,
+        loading: Loading<D>,
+    ) {
         // Errors are ignored here; the reader encounters and reports them itself.
         if let Ok(Some(stretch)) = self.load(&place).await {
             stretch.ahead.set(Some(leave));

@@ -11,8 +11,8 @@ use super::state::State;
 use super::walk::Walk;
 use crate::ReadError;
 use crate::compaction::{
-    Aborted, Compacted, Due, Judge, KeyHash, NewestBatches, NewestOffsets, Scope, Sieve, TOGETHER,
-    Unfinished, next_look, scope,
+    Aborted, Compacted, Due, FrameCleaner, KeyHash, NewestBatches, NewestOffsets, RecordFilter,
+    Scope, TOGETHER, Unfinished, next_look, scope,
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
@@ -48,22 +48,22 @@ impl From<DiskError> for Halt {
 
 /// The state of a compaction pass.
 pub(super) struct Work {
-    pub(super) sieve: Tool<Sieve>,
+    pub(super) sieve: FrameProcessor<FrameCleaner>,
     pub(super) covered_to: Offset,
-    /// See [`Judge::tombstones_from`].
+    /// See [`RecordFilter::tombstones_from`].
     pub(super) tombstones_from: Offset,
     pub(super) batches: NewestBatches,
     pub(super) aborted: Arc<Aborted>,
 }
 
 /// A frame processor that can be moved to another thread for individual frames.
-pub(super) struct Tool<T> {
+pub(super) struct FrameProcessor<T> {
     tool: Option<T>,
     /// Bytes of frames processed since the last yield.
     worked: usize,
 }
 
-impl<T> Tool<T> {
+impl<T> FrameProcessor<T> {
     const fn new(tool: T) -> Self {
         Self {
             tool: Some(tool),
@@ -78,7 +78,7 @@ impl<T> Tool<T> {
 }
 
 /// Builds the key map from the frames read so far.
-struct Survey {
+struct KeyMapBuilder {
     newest: NewestOffsets,
     scratch: Decompressor,
     /// The first dirty offset.
@@ -181,7 +181,7 @@ impl<D: Disk> Log<D> {
         let closing = self.closing_of(last).await?;
         let producers = producers::decode(&closing.producers).unwrap_or_default();
         let tombstones_from = self.shared.tombstones_from.get();
-        let judge = Judge {
+        let judge = RecordFilter {
             newest,
             covered_to,
             tombstones_from,
@@ -189,7 +189,7 @@ impl<D: Disk> Log<D> {
             delete_retention_ms,
         };
         let mut work = Work {
-            sieve: Tool::new(Sieve {
+            sieve: FrameProcessor::new(FrameCleaner {
                 judge,
                 filter: FrameFilter::default(),
                 seed: self.shared.id.checksum_seed(),
@@ -237,7 +237,7 @@ impl<D: Disk> Log<D> {
         memory: usize,
     ) -> Result<(NewestOffsets, Offset), Halt> {
         let mut end = segments.last().map_or(scope.dirty_from, |last| last.end);
-        let mut survey = Tool::new(Survey {
+        let mut survey = FrameProcessor::new(KeyMapBuilder {
             newest: NewestOffsets::new(end.0 - scope.dirty_from.0, memory),
             scratch: Decompressor::new(),
             from: scope.dirty_from,
@@ -247,7 +247,10 @@ impl<D: Disk> Log<D> {
         'all: for segment in &segments[scope.clean..] {
             let mut walk = self.walk(segment).await?;
             while let Some(frame) = walk.next().await? {
-                if let Some(full_at) = self.work_on(&frame, &mut survey, Survey::note).await? {
+                if let Some(full_at) = self
+                    .work_on(&frame, &mut survey, KeyMapBuilder::note)
+                    .await?
+                {
                     end = full_at;
                     break 'all;
                 }
@@ -262,7 +265,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn work_on<T: Send + 'static, R: Send + 'static>(
         &self,
         frame: &Frame<'_>,
-        with: &mut Tool<T>,
+        with: &mut FrameProcessor<T>,
         work: fn(&mut T, &Frame<'_>) -> R,
     ) -> Result<R, Halt> {
         let mut tool = with.tool.take().expect("it was given back");
@@ -330,7 +333,7 @@ fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     scope(facts, &state.settings, state.log_start, stable, now)
 }
 
-impl Survey {
+impl KeyMapBuilder {
     /// Adds a frame's records to the key map. Returns the offset of the first record that did not
     /// fit. An unreadable batch contributes no keys.
     fn note(&mut self, frame: &Frame<'_>) -> Option<Offset> {

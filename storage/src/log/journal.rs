@@ -13,7 +13,7 @@ use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::filler;
 use crate::frames::{self, Run};
-use crate::journal::{JournalRun, Mark};
+use crate::journal::{JournalRun, LogProgress};
 use crate::layout::segment_name;
 use crate::lost_file::Lost;
 use crate::planted::{Planted, is_planted};
@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
         &self,
         room: usize,
         out: &mut Vec<u8>,
-    ) -> Option<(JournalRun, Rc<Mark>)> {
+    ) -> Option<(JournalRun, Rc<LogProgress>)> {
         let mut state = self.shared.state.borrow_mut();
         let mark = state.mark.clone()?;
         let base = state.appender.durable();

@@ -27,7 +27,7 @@ const STRETCHES_IN_CACHE: usize = 8;
 
 /// The location of consecutive blocks to load.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct BlockRange {
     /// The first block.
     pub(super) key: BlockKey,
     pub(super) blocks: usize,
@@ -35,7 +35,7 @@ pub(super) struct Place {
     pub(super) span: BlockSpan,
 }
 
-impl Place {
+impl BlockRange {
     pub(super) fn len(&self) -> usize {
         self.span.end.since(self.span.start)
     }
@@ -49,7 +49,7 @@ impl Place {
 impl<D: Disk> Log<D> {
     /// Locates the block that contains `offset`, if its segment's index is in memory and the block
     /// has been written.
-    pub(super) fn place(&self, offset: Offset) -> Option<Place> {
+    pub(super) fn place(&self, offset: Offset) -> Option<BlockRange> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
         let data_end = written_part(&state, segment);
@@ -59,7 +59,7 @@ impl<D: Disk> Log<D> {
             number: span.number,
         };
         let is_written = offset < state.appender.written().offset && span.start < span.end;
-        is_written.then_some(Place {
+        is_written.then_some(BlockRange {
             key,
             blocks: 1,
             span,
@@ -68,7 +68,7 @@ impl<D: Disk> Log<D> {
 
     /// Extends `place` with the following blocks, up to `bytes`, stopping at one that is cached or
     /// loading.
-    pub(super) fn extended(&self, mut place: Place, bytes: usize) -> Place {
+    pub(super) fn extended(&self, mut place: BlockRange, bytes: usize) -> BlockRange {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
         let Some(segment) = state.segment(place.key.segment.base) else {
             return place;
@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the first offset after these blocks.
-    pub(super) fn behind(&self, place: &Place) -> Option<Offset> {
+    pub(super) fn behind(&self, place: &BlockRange) -> Option<Offset> {
         let state = self.shared.state.borrow();
         let segment = state.segment(place.key.segment.base)?;
         let next = segment.index.as_ref()?.block(place.end(), segment.data_end);
@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
 
     /// Reads blocks and validates every header and batch in them. Returns `None` if the segment has
     /// changed since they were located.
-    pub(super) async fn load(&self, place: &Place) -> Result<Option<Stretch<D>>, ReadError> {
+    pub(super) async fn load(&self, place: &BlockRange) -> Result<Option<Stretch<D>>, ReadError> {
         let (base, span) = (place.key.segment.base, place.span);
         let at = span.start.block_floor();
         let Some(file) = self.file_as(place.key.segment).await? else {
@@ -180,7 +180,7 @@ impl<D: Disk> Log<D> {
     /// Reads the frame that starts at `from` from a block that is damaged elsewhere. The result is
     /// not cached.
     pub(super) async fn load_beside_damage(&self, from: Offset) -> Option<(D::Page, Run)> {
-        let Place { key, span, .. } = self.place(from)?;
+        let BlockRange { key, span, .. } = self.place(from)?;
         let at = span.start.block_floor();
         let file = self.file_as(key.segment).await.ok()??;
         let len = span.end.block_ceil().since(at);

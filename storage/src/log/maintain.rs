@@ -13,7 +13,7 @@ use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, Expired};
 use crate::segment::{Segment, Stage};
-use crate::start_file::{Deleted, StartFile};
+use crate::start_file::{DeletedSegmentsState, StartFile};
 use millrace_model::{Offset, Timestamp};
 
 /// After this idle time, a log releases its tail pages, indexes and open files. The time is long
@@ -380,7 +380,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the log's state at the end of the sealed segment at index `n` from its footer.
-    async fn state_after(&self, n: usize) -> Result<Deleted, DiskError> {
+    async fn state_after(&self, n: usize) -> Result<DeletedSegmentsState, DiskError> {
         let (base, end, footer_at, footer_len) = {
             let state = self.shared.state.borrow();
             let segment = &state.segments[n];
@@ -400,7 +400,7 @@ impl<D: Disk> Log<D> {
         Ok(match Footer::decode(page.as_ref(), seed, base, end) {
             Ok(Footer {
                 epochs, producers, ..
-            }) => Deleted {
+            }) => DeletedSegmentsState {
                 end,
                 epochs,
                 producers,
@@ -413,7 +413,7 @@ impl<D: Disk> Log<D> {
                 producers::encode(&Producers::default(), &mut producers);
                 let mut epochs = epochs;
                 epochs.truncate_end(end);
-                Deleted {
+                DeletedSegmentsState {
                     end,
                     epochs,
                     producers,

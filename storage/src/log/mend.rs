@@ -6,11 +6,11 @@
 //! knows about the other replicas.
 
 use super::Log;
-use super::recover::Mending;
+use super::recover::RepairPlan;
 use crate::disk::Disk;
 use crate::layout::segment_base;
 use crate::lost_file::Lost;
-use crate::start_file::{Deleted, StartFile};
+use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::{ChangeError, Latch};
 use millrace_model::Offset;
 
@@ -70,9 +70,9 @@ impl<D: Disk> Log<D> {
         };
         self.begin_mending(|end| end).await?;
         let unprepared = self.shared.ahead.enter().await;
-        let mending = Mending {
+        let mending = RepairPlan {
             suspects,
-            ..Mending::default()
+            ..RepairPlan::default()
         };
         let mut mended = self.recover_anew(Some(mending)).await;
         drop(unprepared);
@@ -118,7 +118,7 @@ impl<D: Disk> Log<D> {
                 false => StartFile {
                     log_start: to,
                     truncate_to: Some(Offset::ZERO),
-                    deleted: Some(Deleted::empty_until(to)),
+                    deleted: Some(DeletedSegmentsState::empty_until(to)),
                     life: self.next_life(),
                 },
             }

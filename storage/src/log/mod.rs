@@ -65,7 +65,7 @@ use bytes::Bytes;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
 pub use replica::LogEnds;
-use sent::{Sent, Terms};
+use sent::{ProducerInput, TransactionMode};
 use state::State;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -274,7 +274,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`AppendError`], whose code is returned to the producer.
     pub fn append(&self, now: Timestamp, chunks: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_sent(now, Sent::Frame(chunks), Terms::Plain)
+        self.append_sent(now, ProducerInput::Frame(chunks), TransactionMode::Plain)
     }
 
     /// Like [`Log::append`], for one record batch without a frame, as Kafka clients send it. The
@@ -284,14 +284,14 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`AppendError`], whose code is returned to the producer.
     pub fn append_batch(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_sent(now, Sent::Batch(batch), Terms::Plain)
+        self.append_sent(now, ProducerInput::Batch(batch), TransactionMode::Plain)
     }
 
     fn append_sent(
         &self,
         now: Timestamp,
-        sent: Sent<'_>,
-        terms: Terms,
+        sent: ProducerInput<'_>,
+        terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
         let appended = self.appending(|state| state.append(now, sent, terms));
         if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {

@@ -12,7 +12,7 @@ use super::repair::Scanned;
 use super::seal::SegmentEnd;
 use super::state::Recovered;
 use crate::Latch;
-use crate::appender::{Appender, Place};
+use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Footer;
 use crate::layout::{START_FILE, segment_name};
@@ -26,7 +26,7 @@ use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
-pub(super) use mend::{Mending, write_lost_file};
+pub(super) use mend::{RepairPlan, write_lost_file};
 use millrace_model::LeaderEpochs;
 use millrace_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
@@ -56,7 +56,7 @@ struct Recovery<'a, D: Disk> {
     /// The start of the last write with a valid frame in the most recently scanned segment.
     sound_write: (Offset, Position),
     /// If set, damage is skipped instead of latching the log.
-    mending: Option<Mending>,
+    mending: Option<RepairPlan>,
     /// The skipped ranges.
     lost: Vec<Lost>,
     has_lost_file: bool,
@@ -70,7 +70,7 @@ pub(crate) async fn recover<D: Disk>(
     dir: &Path,
     seed: u32,
     now: Timestamp,
-    mending: Option<Mending>,
+    mending: Option<RepairPlan>,
 ) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
     storage.disk.create_dir_all(dir).await?;
     let mut recovery = Recovery {
@@ -451,12 +451,12 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Returns the append position and the contents of its device block up to that position.
-    async fn end(&self) -> Result<(Place, Vec<u8>), DiskError> {
+    async fn end(&self) -> Result<(LogPosition, Vec<u8>), DiskError> {
         let deleted = self.start.deleted.as_ref().map_or(Offset::ZERO, |d| d.end);
         let Some(last) = self.segments.back() else {
             let offset = self.start.log_start.max(deleted).max(self.log_start_seen);
             return Ok((
-                Place {
+                LogPosition {
                     segment: offset,
                     position: Position::ZERO,
                     offset,
@@ -467,7 +467,7 @@ impl<D: Disk> Recovery<'_, D> {
         if last.is_sealed() {
             let offset = last.end;
             return Ok((
-                Place {
+                LogPosition {
                     segment: offset,
                     position: Position::ZERO,
                     offset,
@@ -477,7 +477,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
         let file = self.open(last.base, OpenMode::Read).await?;
         let tail = self.storage.tail_of(&file, last.data_end).await?;
-        let place = Place {
+        let place = LogPosition {
             segment: last.base,
             position: last.data_end,
             offset: last.end,

@@ -5,7 +5,7 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::Damage;
 use crate::layout::{NEW_START_FILE, START_FILE};
 use crate::position::Position;
-use crate::scan::{Beyond, Item, Scanner, Step, Stop};
+use crate::scan::{Item, Scanner, Step, Stop, TrailingData};
 use crate::start_file::StartFile;
 use crate::storage::Shared;
 use millrace_model::{
@@ -116,9 +116,9 @@ impl<D: Disk> Shared<D> {
         file: &D::File,
         seed: u32,
         from: &Scanner,
-    ) -> Result<Beyond, DiskError> {
-        const { assert!(Beyond::OVERLAP <= BLOCK_LEN) };
-        let (len, mut beyond) = (file.len().await?, Beyond::default());
+    ) -> Result<TrailingData, DiskError> {
+        const { assert!(TrailingData::OVERLAP <= BLOCK_LEN) };
+        let (len, mut beyond) = (file.len().await?, TrailingData::default());
         let mut at = from.position().block_floor();
         while at.0 < len {
             let wanted = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);

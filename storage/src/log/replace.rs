@@ -4,7 +4,7 @@
 use super::Log;
 use super::compact::{Halt, Work};
 use super::seal::SegmentEnd;
-use crate::compaction::{Circumstances, Compacted, Rewriter, Sieve};
+use crate::compaction::{Compacted, FrameCleaner, RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::layout::clean_name;
 use crate::planted::{Planted, is_planted};
@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(usize, Segment, u64), Halt> {
         let (stated, limit) = {
             let state = self.shared.state.borrow();
-            let stated = Circumstances {
+            let stated = RewriteContext {
                 seed: state.seed,
                 log_start: state.log_start,
                 now: state.clock,
@@ -89,7 +89,9 @@ impl<D: Disk> Log<D> {
             let without = (count > 0).then(before);
             let mut walk = self.walk(source).await?;
             while let Some(frame) = walk.next().await? {
-                let left = self.work_on(&frame, &mut work.sieve, Sieve::pass).await?;
+                let left = self
+                    .work_on(&frame, &mut work.sieve, FrameCleaner::pass)
+                    .await?;
                 rewriter.add(&frame, &left, &work.batches);
                 if rewriter.len() > limit
                     && let Some(without) = without

@@ -9,7 +9,7 @@ use millrace_model::{
 
 /// A producer's input, in the chunks received from the network.
 #[derive(Clone, Copy)]
-pub(crate) enum Sent<'a> {
+pub(crate) enum ProducerInput<'a> {
     /// A whole frame: header, batch, padding.
     Frame(&'a [Bytes]),
     /// A bare record batch. Its frame is built around it in the append buffer.
@@ -18,7 +18,7 @@ pub(crate) enum Sent<'a> {
 
 /// Whether the batch may be transactional.
 #[derive(Clone, Copy)]
-pub(crate) enum Terms {
+pub(crate) enum TransactionMode {
     /// Transactional batches are rejected.
     Plain,
     /// Transactional batches are accepted. One that opens a transaction needs the guard used for
@@ -26,7 +26,7 @@ pub(crate) enum Terms {
     InTransaction(Option<Guard>),
 }
 
-impl Terms {
+impl TransactionMode {
     pub(crate) const fn guard(self) -> Option<Guard> {
         match self {
             Self::Plain => None,
@@ -42,7 +42,7 @@ impl Terms {
     }
 }
 
-impl Sent<'_> {
+impl ProducerInput<'_> {
     /// Returns the frame's size. A frame above [`MAX_FRAME_LEN`](millrace_model::MAX_FRAME_LEN) is
     /// never accepted.
     pub(crate) fn frame_len(self) -> usize {
@@ -59,7 +59,7 @@ impl Sent<'_> {
         seed: u32,
         limits: &ProduceLimits,
         now: Timestamp,
-        terms: Terms,
+        terms: TransactionMode,
     ) -> Result<ProducedFrame<'r>, ProduceError> {
         let terms = terms.transactions();
         match self {

@@ -1,10 +1,10 @@
 //! A log's state and its synchronous operations: accepting frames, rolling back failed ones, and
 //! maintaining the cursors. Does no I/O.
 
-use super::sent::{Sent, Terms};
-use crate::appender::{Appender, Stated};
+use super::sent::{ProducerInput, TransactionMode};
+use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
-use crate::journal::Mark;
+use crate::journal::LogProgress;
 use crate::lost_file::Lost;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
@@ -12,7 +12,7 @@ use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Closing, Segment, Stage};
 use crate::space::Space;
-use crate::start_file::Deleted;
+use crate::start_file::DeletedSegmentsState;
 use crate::storage::Shared;
 use crate::{AppendError, Appended, Latch};
 use millrace_model::LeaderEpochs;
@@ -56,11 +56,11 @@ pub(crate) struct State<D: Disk> {
     /// Updated whenever the number of producers may have changed.
     pub(super) producer_share: ProducerShare,
     pub(crate) log_start: Offset,
-    pub(crate) deleted: Option<Deleted>,
+    pub(crate) deleted: Option<DeletedSegmentsState>,
     /// See [`StartFile::life`](crate::start_file::StartFile::life).
     pub(crate) life: u32,
     /// Reports the log's progress to the journal, so that it can release runs.
-    pub(crate) mark: Option<Rc<Mark>>,
+    pub(crate) mark: Option<Rc<LogProgress>>,
     /// Whether the life is unknown because the log-start file is damaged.
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,
@@ -131,7 +131,7 @@ pub(crate) struct Recovered<D: Disk> {
     pub(crate) epochs: LeaderEpochs,
     pub(crate) producers: Producers,
     pub(crate) log_start: Offset,
-    pub(crate) deleted: Option<Deleted>,
+    pub(crate) deleted: Option<DeletedSegmentsState>,
     pub(crate) life: u32,
     pub(crate) has_lost_life: bool,
     pub(crate) latch: Option<Latch>,
@@ -236,8 +236,8 @@ impl<D: Disk> State<D> {
     pub(crate) fn append(
         &mut self,
         now: Timestamp,
-        sent: Sent<'_>,
-        terms: Terms,
+        sent: ProducerInput<'_>,
+        terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
         self.pass_to(now);
         let len = sent.frame_len();
@@ -288,8 +288,8 @@ impl<D: Disk> State<D> {
     fn judge(
         &mut self,
         len: usize,
-        sent: Sent<'_>,
-        terms: Terms,
+        sent: ProducerInput<'_>,
+        terms: TransactionMode,
     ) -> Result<Option<Appended>, AppendError> {
         let room = self.appender.stage(len);
         let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
@@ -345,8 +345,8 @@ impl<D: Disk> State<D> {
     fn accept(
         &mut self,
         len: usize,
-        sent: Sent<'_>,
-        terms: Terms,
+        sent: ProducerInput<'_>,
+        terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
         let place = self.appender.accepted().clone();
         let room = self.appender.stage(len);
@@ -613,8 +613,8 @@ impl<D: Disk> State<D> {
         self.appender.in_log() < self.appender.written().offset
     }
 
-    pub(crate) fn stated(&self) -> Stated {
-        Stated {
+    pub(crate) fn stated(&self) -> WriteHeaderState {
+        WriteHeaderState {
             // A follower's log has frames of later epochs than those of its own appends.
             epoch: self.epoch.max(self.epochs.latest().unwrap_or_default()),
             log_start: self.log_start,
@@ -750,7 +750,7 @@ fn recognise(
     producers: &Producers,
     share: &ProducerShare,
     frame: &ProducedFrame<'_>,
-    terms: Terms,
+    terms: TransactionMode,
 ) -> Result<Option<Appended>, AppendError> {
     let Some(batch) = FrameSummary::producer_of(frame.batch()) else {
         return Ok(None);

@@ -11,7 +11,7 @@
 //! **Invariant:** only a leader validates markers. A marker in a log always ends its transaction.
 
 use super::Log;
-use super::sent::{Sent, Terms};
+use super::sent::{ProducerInput, TransactionMode};
 use super::state::State;
 use crate::aborted::{AbortedTransaction, SegmentTransactions};
 use crate::disk::{Disk, DiskError, File};
@@ -57,7 +57,11 @@ impl<D: Disk> Log<D> {
         chunks: &[Bytes],
         guard: Option<Guard>,
     ) -> Result<Appended, AppendError> {
-        self.append_sent(now, Sent::Frame(chunks), Terms::InTransaction(guard))
+        self.append_sent(
+            now,
+            ProducerInput::Frame(chunks),
+            TransactionMode::InTransaction(guard),
+        )
     }
 
     /// Like [`Log::append_transactional`], for a record batch without a frame; see
@@ -71,7 +75,11 @@ impl<D: Disk> Log<D> {
         batch: &[Bytes],
         guard: Option<Guard>,
     ) -> Result<Appended, AppendError> {
-        self.append_sent(now, Sent::Batch(batch), Terms::InTransaction(guard))
+        self.append_sent(
+            now,
+            ProducerInput::Batch(batch),
+            TransactionMode::InTransaction(guard),
+        )
     }
 
     /// Appends a transaction marker. The producer need not have an open transaction here, because

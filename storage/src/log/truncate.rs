@@ -5,11 +5,11 @@
 //! running recovery.
 
 use super::Log;
-use super::recover::{Mending, recover};
+use super::recover::{RepairPlan, recover};
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
-use crate::start_file::{Deleted, StartFile};
+use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::{ChangeError, Latch, ReadError};
 use millrace_model::Offset;
 
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         let start_file = StartFile {
             log_start: to,
             truncate_to: Some(Offset::ZERO),
-            deleted: Some(Deleted::empty_until(to)),
+            deleted: Some(DeletedSegmentsState::empty_until(to)),
             life: self.next_life(),
         };
         self.intend(&start_file).await.inspect_err(|_| {
@@ -193,7 +193,7 @@ impl<D: Disk> Log<D> {
 
     /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
     /// files open.
-    pub(super) async fn recover_anew(&self, mending: Option<Mending>) -> Result<(), DiskError> {
+    pub(super) async fn recover_anew(&self, mending: Option<RepairPlan>) -> Result<(), DiskError> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
         let (seed, now) = {

@@ -31,7 +31,7 @@ mod unstable;
 
 pub(crate) use budget::{ProducerBudget, ProducerShare};
 pub use guards::{Guard, Verification};
-pub(crate) use producer::Remembered;
+pub(crate) use producer::BatchMetadata;
 pub use refusals::{MarkerError, SequenceError};
 pub(crate) use snapshot::{decode, encode};
 
@@ -93,7 +93,7 @@ pub(crate) enum Verdict {
     /// Append it.
     Append,
     /// The batch is already in the log.
-    Duplicate(Remembered),
+    Duplicate(BatchMetadata),
 }
 
 /// A producer in a log's producer state.
@@ -221,7 +221,7 @@ impl Producers {
             return false;
         };
         let batches = known.batches();
-        let follows = |last: &Remembered| last.last.plus(1) == stamp.base_sequence;
+        let follows = |last: &BatchMetadata| last.last.plus(1) == stamp.base_sequence;
         batches.last().is_some_and(follows)
             || batches
                 .iter()
@@ -268,7 +268,7 @@ impl Producers {
             Some(known) => known.renewed(batch.epoch),
             None => Producer::new(batch.epoch),
         };
-        producer.remember(Remembered {
+        producer.remember(BatchMetadata {
             first: batch.first,
             last: batch.last,
             base,

@@ -8,7 +8,7 @@ use millrace_model::{
 
 /// A batch that a producer has appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Remembered {
+pub(crate) struct BatchMetadata {
     pub(crate) first: Sequence,
     pub(crate) last: Sequence,
     pub(crate) base: Offset,
@@ -41,13 +41,13 @@ impl TransactionState {
 pub(crate) struct Producer {
     pub(super) epoch: ProducerEpoch,
     len: u8,
-    batches: [Remembered; REMEMBERED_BATCHES],
+    batches: [BatchMetadata; REMEMBERED_BATCHES],
     pub(super) transaction: TransactionState,
 }
 
 impl Producer {
     pub(super) const fn new(epoch: ProducerEpoch) -> Self {
-        let none = Remembered {
+        let none = BatchMetadata {
             first: Sequence(0),
             last: Sequence(0),
             base: Offset(0),
@@ -70,7 +70,7 @@ impl Producer {
         }
     }
 
-    pub(super) fn remember(&mut self, batch: Remembered) {
+    pub(super) fn remember(&mut self, batch: BatchMetadata) {
         if usize::from(self.len) == REMEMBERED_BATCHES {
             self.batches.rotate_left(1);
             self.len -= 1;
@@ -91,7 +91,7 @@ impl Producer {
         };
     }
 
-    pub(super) fn batches(&self) -> &[Remembered] {
+    pub(super) fn batches(&self) -> &[BatchMetadata] {
         &self.batches[..usize::from(self.len)]
     }
 
@@ -120,14 +120,14 @@ impl Producer {
     }
 
     /// Returns the remembered batch that `batch` duplicates, if any.
-    pub(super) fn find(&self, batch: &ProducerBatch) -> Option<Remembered> {
-        let same = |known: &&Remembered| known.first == batch.first && known.last == batch.last;
+    pub(super) fn find(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
+        let same = |known: &&BatchMetadata| known.first == batch.first && known.last == batch.last;
         let known = self.batches().iter().find(same);
         known.filter(|_| batch.epoch == self.epoch).copied()
     }
 
     /// Returns the last batch, if it belongs to `epoch`.
-    pub(super) fn newest(&self, epoch: ProducerEpoch) -> Option<&Remembered> {
+    pub(super) fn newest(&self, epoch: ProducerEpoch) -> Option<&BatchMetadata> {
         self.batches().last().filter(|_| epoch == self.epoch)
     }
 

@@ -3,7 +3,7 @@
 //!
 //! There are two formats. The second adds transaction state and is used only if there is any.
 
-use super::producer::{Producer, Remembered, TransactionState};
+use super::producer::{BatchMetadata, Producer, TransactionState};
 use super::{Producers, REMEMBERED_BATCHES};
 use crate::decoder::{DecodeError, Decoder};
 use crate::planted::{Planted, is_planted};
@@ -80,7 +80,7 @@ fn encode_transaction(transaction: &TransactionState, out: &mut Vec<u8>) {
     out.extend(transaction.marked.0.to_le_bytes());
 }
 
-fn encode_batch(batch: &Remembered, out: &mut Vec<u8>) {
+fn encode_batch(batch: &BatchMetadata, out: &mut Vec<u8>) {
     out.extend(batch.first.0.to_le_bytes());
     out.extend(batch.last.0.to_le_bytes());
     out.extend(batch.base.0.to_le_bytes());
@@ -158,8 +158,8 @@ fn decode_producer(
     Ok((id, producer))
 }
 
-fn decode_batch(from: &mut Decoder<'_>) -> Result<Remembered, DecodeError> {
-    Ok(Remembered {
+fn decode_batch(from: &mut Decoder<'_>) -> Result<BatchMetadata, DecodeError> {
+    Ok(BatchMetadata {
         first: Sequence(from.i32()?),
         last: Sequence(from.i32()?),
         base: Offset(from.u64()?),

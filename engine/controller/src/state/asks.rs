@@ -13,7 +13,7 @@ use crate::projection::Projection;
 
 /// The origin of a change.
 #[derive(Debug)]
-pub(crate) enum Asker {
+pub(crate) enum ChangeOrigin {
     /// A shard of this broker.
     Client(Reply),
     /// Another broker, which forwards to this one as the leader.
@@ -25,7 +25,7 @@ pub(crate) enum Asker {
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) ask: Ask,
-    pub(crate) from: Asker,
+    pub(crate) from: ChangeOrigin,
     pub(crate) deadline: Timestamp,
     pub(crate) not_before: Timestamp,
     /// The change is not validated while this proposal or an earlier one is pending.
@@ -35,7 +35,7 @@ pub(crate) struct Pending {
 
 /// An outcome that is withheld until the shards have applied the change.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct WithheldOutcome {
     pub(crate) at: Index,
     pub(crate) reply: Reply,
     pub(crate) outcome: Outcome,
@@ -44,11 +44,11 @@ pub(crate) struct Told {
 
 /// Pending changes, grouped by stage.
 #[derive(Debug, Default)]
-pub(crate) struct Asks {
+pub(crate) struct PendingChanges {
     pub(crate) waiting: VecDeque<Pending>,
     pub(crate) proposed: BTreeMap<ProposalId, Pending>,
     pub(crate) called: BTreeMap<u64, (BrokerId, Pending)>,
-    pub(crate) told: Vec<Told>,
+    pub(crate) told: Vec<WithheldOutcome>,
     pub(crate) last_proposal: ProposalId,
     /// Commands that go to the quorum together, at the end of `tend_asks`.
     pub(crate) batch: Vec<(ProposalId, Bytes)>,
@@ -57,7 +57,7 @@ pub(crate) struct Asks {
     pub(crate) raise: ProposalId,
 }
 
-impl Asks {
+impl PendingChanges {
     /// Returns the earliest retry time or timeout of any pending change.
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let waiting = self.waiting.iter().map(|it| match it.not_before {

@@ -14,7 +14,7 @@ const FOUNDERS_WAIT_MS: u64 = 1_000;
 
 /// This broker's knowledge of another broker's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum PeerMetadata {
     /// The broker has not responded.
     Absent,
     /// The broker's version does not support comparisons.
@@ -24,8 +24,8 @@ pub(crate) enum Known {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Other {
-    pub(crate) known: Known,
+pub(crate) struct PeerState {
+    pub(crate) known: PeerMetadata,
     pub(crate) ask_at: Timestamp,
     /// Whether it has been logged that the broker belongs to another cluster.
     pub(crate) said: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Foundings {
     /// log is not known to be committed, and until it is, this node would accept messages from a
     /// foreign quorum.
     pub(crate) is_kept: bool,
-    pub(crate) others: BTreeMap<BrokerId, Other>,
+    pub(crate) others: BTreeMap<BrokerId, PeerState>,
     pub(crate) calls: BTreeMap<u64, BrokerId>,
     pub(crate) surveys: Vec<Survey>,
     /// Time of the next check for due comparisons.
@@ -103,9 +103,9 @@ impl Foundings {
         }
     }
 
-    pub(crate) fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut Other {
-        self.others.entry(broker).or_insert(Other {
-            known: Known::Absent,
+    pub(crate) fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut PeerState {
+        self.others.entry(broker).or_insert(PeerState {
+            known: PeerMetadata::Absent,
             ask_at: now,
             said: false,
         })
@@ -113,8 +113,8 @@ impl Foundings {
 
     pub(crate) fn copy_of(&self, broker: BrokerId) -> Option<MetadataSummary> {
         match self.others.get(&broker)?.known {
-            Known::Copy(copy) => Some(copy),
-            Known::Absent | Known::Earlier => None,
+            PeerMetadata::Copy(copy) => Some(copy),
+            PeerMetadata::Absent | PeerMetadata::Earlier => None,
         }
     }
 }

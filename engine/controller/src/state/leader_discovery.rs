@@ -6,7 +6,7 @@ use millrace_model::{BrokerId, Timestamp};
 
 /// An outstanding query and its call ID.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Question {
+pub(crate) enum DiscoveryQuery {
     /// A query for the broker's founding ID.
     Founding { id: u64, of: BrokerId },
     /// A query for the leader and the broker addresses.
@@ -23,9 +23,9 @@ pub(crate) struct LeaderDiscovery {
     /// The leader according to another broker.
     pub(crate) told: Option<BrokerId>,
     /// Brokers that other brokers have reported.
-    pub(crate) acquaintances: BTreeSet<BrokerId>,
+    pub(crate) peers: BTreeSet<BrokerId>,
     /// The outstanding query.
-    pub(crate) asking: Option<Question>,
+    pub(crate) asking: Option<DiscoveryQuery>,
     pub(crate) not_before: Timestamp,
     pub(crate) turn: usize,
     /// The time since which peers have named this broker as the leader.
@@ -38,7 +38,7 @@ impl LeaderDiscovery {
             leaderless: None,
             unreached: None,
             told: None,
-            acquaintances: BTreeSet::new(),
+            peers: BTreeSet::new(),
             asking: None,
             not_before: now,
             turn: 0,

@@ -13,8 +13,7 @@ use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LeaderEpoch, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acquaintance, ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerRequest,
-    VoterSettings,
+    ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerAddress, PeerRequest, VoterSettings,
 };
 use millrace_replication::quorum::QuorumSettings;
 use millrace_replication::{Override, Refusal};
@@ -22,10 +21,10 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
 use crate::foundings::{EARLIER, is_earlier};
-use crate::journal::tests::passing;
+use crate::metadata_log::tests::passing;
 use crate::{
-    Controller, ControllerClient, ControllerError, ControllerIdentity, HEARTBEAT_INTERVAL_MS,
-    LogJournal, PeerTransport, Published, Rebalance, Time,
+    Controller, ControllerClient, ControllerError, ControllerIdentity, DiskMetadataLog,
+    HEARTBEAT_INTERVAL_MS, PeerTransport, Published, Rebalance, Time,
 };
 
 /// A message takes this long.
@@ -38,7 +37,7 @@ pub(super) fn metadata() -> PathBuf {
     PathBuf::from("/data/metadata")
 }
 
-pub(super) type Opened = Controller<LogJournal<MemoryDisk>, VirtualTime>;
+pub(super) type Opened = Controller<DiskMetadataLog<MemoryDisk>, VirtualTime>;
 
 /// Time that stands still until [`World`] moves it.
 #[derive(Clone, Default)]
@@ -130,7 +129,7 @@ impl PeerTransport for Line {
         self.claim.set(claim);
     }
 
-    fn meet(&self, brokers: &[Acquaintance]) {
+    fn meet(&self, brokers: &[PeerAddress]) {
         let mut strangers = self.network.strangers.borrow_mut();
         for met in brokers {
             strangers.remove(&(self.from, met.broker));

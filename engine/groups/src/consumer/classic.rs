@@ -10,8 +10,8 @@ use millrace_model::ErrorCode;
 use super::describe::PROTOCOL_TYPE;
 use super::heartbeat::{Admission, Arrival, fenced_instance, unknown, unknown_instance};
 use super::limits::MAX_ID_LEN;
-use super::member::nobody;
-use super::timers::Duty;
+use super::member::empty_metadata;
+use super::timers::TimerKind;
 use super::{
     ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Member, Moment,
     Outcome, Partitions, failure,
@@ -69,9 +69,9 @@ impl ConsumerGroup {
             owned: Some(by_id(&subscription.owned, moment.topics)),
         };
         self.admit_and_reconcile(moment, arrival, &mut records);
-        self.timers.clear(id, Duty::Join);
+        self.timers.clear(id, TimerKind::Join);
         let wait = moment.after(i64::from(request.rebalance_timeout_ms));
-        self.timers.set(id, Duty::Sync, wait);
+        self.timers.set(id, TimerKind::Sync, wait);
         let response = Response::Joined(JoinedGroup {
             generation: self.members[id].current.epoch,
             protocol_type: Some(PROTOCOL_TYPE.to_owned()),
@@ -121,7 +121,7 @@ impl ConsumerGroup {
             ));
         }
         let assignment = assignment_blob(member, moment.topics);
-        self.timers.clear(&id, Duty::Sync);
+        self.timers.clear(&id, TimerKind::Sync);
         self.renew_session(moment, &id);
         Ok(Response::Synced {
             protocol_type: request.protocol_type.clone(),
@@ -270,7 +270,8 @@ impl ConsumerGroup {
     /// Gives a member that must rejoin its rebalance timeout to do so.
     fn await_join(&mut self, moment: &Moment<'_>, id: &str) {
         let ms = i64::from(self.members[id].details.rebalance_timeout_ms);
-        self.timers.set_if_absent(id, Duty::Join, moment.after(ms));
+        self.timers
+            .set_if_absent(id, TimerKind::Join, moment.after(ms));
     }
 
     fn identify_leaving(&self, leaving: &LeavingMember) -> Result<String, Failure> {
@@ -312,7 +313,7 @@ fn described(
             session_timeout_ms: request.session_timeout_ms,
             protocols: request.protocols.clone(),
         }),
-        ..nobody()
+        ..empty_metadata()
     }
 }
 

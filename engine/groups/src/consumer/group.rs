@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_model::{Timestamp, TopicId};
 
-use super::timers::{Duty, Timers};
+use super::timers::{TimerKind, Timers};
 use super::{Current, Member, Moment, Partitions};
 use crate::record::{
     ConsumerGroupValue, ConsumerMemberValue, CurrentMemberValue, MemberState, RegexValue,
@@ -357,7 +357,7 @@ impl ConsumerGroup {
             Some(classic) => i64::from(classic.session_timeout_ms),
             None => i64::from(moment.settings.consumer_session_timeout_ms),
         };
-        self.timers.set(id, Duty::Session, moment.after(ms));
+        self.timers.set(id, TimerKind::Session, moment.after(ms));
     }
 
     /// Sets or clears the member's revocation deadline. It also applies to a classic member,
@@ -369,9 +369,9 @@ impl ConsumerGroup {
         let revokes = member.current.state == MemberState::UnrevokedPartitions;
         if revokes && !member.is_away() {
             let ms = i64::from(member.details.rebalance_timeout_ms);
-            self.timers.set(id, Duty::Revoke, moment.after(ms));
+            self.timers.set(id, TimerKind::Revoke, moment.after(ms));
         } else {
-            self.timers.clear(id, Duty::Revoke);
+            self.timers.clear(id, TimerKind::Revoke);
         }
     }
 

@@ -2,8 +2,8 @@
 
 use millrace_model::{ErrorCode, TopicId};
 
-use super::member::nobody;
-use super::timers::Duty;
+use super::member::empty_metadata;
+use super::timers::TimerKind;
 use super::{
     ConsumerGroup, Current, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, Moment, Outcome,
     Partitions, failure, reconcile, request,
@@ -120,8 +120,8 @@ impl ConsumerGroup {
         };
         self.admit_and_reconcile(moment, arrival, &mut records);
         if before.is_classic() {
-            self.timers.clear(id, Duty::Join);
-            self.timers.clear(id, Duty::Sync);
+            self.timers.clear(id, TimerKind::Join);
+            self.timers.clear(id, TimerKind::Sync);
         }
         let current = &self.members[id].current;
         // A member that sends its previous epoch has missed a response.
@@ -289,7 +289,7 @@ impl ConsumerGroup {
         let record = self.current_record(&id, &away);
         self.write(&mut records, record);
         self.watch_revocation(moment, &id);
-        for duty in [Duty::Join, Duty::Sync] {
+        for duty in [TimerKind::Join, TimerKind::Sync] {
             self.timers.clear(&id, duty);
         }
         Ok(left(request, records))
@@ -374,7 +374,7 @@ fn described(
             ms => ms,
         },
         assignor: request.assignor.clone().or_else(|| before.assignor.clone()),
-        ..nobody()
+        ..empty_metadata()
     }
 }
 

@@ -47,14 +47,14 @@ impl Default for Member {
     /// Returns a member with no metadata or assignment.
     fn default() -> Self {
         Self {
-            details: nobody(),
+            details: empty_metadata(),
             current: Current::default(),
         }
     }
 }
 
 /// Returns empty member metadata.
-pub(super) fn nobody() -> ConsumerMemberValue {
+pub(super) fn empty_metadata() -> ConsumerMemberValue {
     ConsumerMemberValue {
         instance: None,
         rack: None,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_model::ErrorCode;
 
 use super::classic::{assignment_blob, by_id};
-use super::member::nobody;
+use super::member::empty_metadata;
 use super::{
     ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolError, ConsumerProtocolSubscription,
     Current, Moment, failure,
@@ -166,7 +166,7 @@ impl ConsumerGroup {
                 session_timeout_ms: member.session_timeout_ms,
                 protocols: member.protocols.clone(),
             }),
-            ..nobody()
+            ..empty_metadata()
         };
         let current = Current {
             epoch: generation,

@@ -11,7 +11,7 @@ use crate::record::{ConsumerGroupValue, ConsumerMemberValue, RegexValue};
 use crate::{Failure, GroupRecord, TopicsImage};
 
 /// A member's subscription: topic names and an optional regular expression.
-type Spoken<'a> = (&'a [String], Option<&'a str>);
+type Subscription<'a> = (&'a [String], Option<&'a str>);
 
 impl ConsumerGroup {
     /// Handles created, expanded or deleted topics. If the group is affected, its epoch is bumped
@@ -156,7 +156,7 @@ impl ConsumerGroup {
         &self,
         topics: &TopicsImage,
     ) -> BTreeMap<&str, Rc<BTreeSet<TopicId>>> {
-        let mut known: BTreeMap<Spoken<'_>, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
+        let mut known: BTreeMap<Subscription<'_>, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
         for (id, member) in &self.members {
             let shared = known.entry(spoken(member)).or_insert_with(|| {
@@ -176,7 +176,7 @@ impl ConsumerGroup {
     /// Returns the FNV-1a hash of the existing subscribed topics. It is never 0, which means
     /// unknown.
     fn subscription_hash(&self, topics: &TopicsImage) -> i64 {
-        let spoken: BTreeSet<Spoken<'_>> = self.members.values().map(spoken).collect();
+        let spoken: BTreeSet<Subscription<'_>> = self.members.values().map(spoken).collect();
         let names: BTreeSet<&str> = spoken.into_iter().flat_map(|s| self.names_of(s)).collect();
         let mut hash = Fnv::default();
         for name in names {
@@ -190,7 +190,7 @@ impl ConsumerGroup {
         hash.finish()
     }
 
-    fn names_of<'a>(&'a self, (names, regex): Spoken<'a>) -> impl Iterator<Item = &'a str> {
+    fn names_of<'a>(&'a self, (names, regex): Subscription<'a>) -> impl Iterator<Item = &'a str> {
         names
             .iter()
             .map(String::as_str)
@@ -206,7 +206,7 @@ impl ConsumerGroup {
     }
 }
 
-fn spoken(member: &Member) -> Spoken<'_> {
+fn spoken(member: &Member) -> Subscription<'_> {
     let details = &member.details;
     (
         &details.subscribed_topics,

@@ -6,7 +6,7 @@ use millrace_model::Timestamp;
 
 /// An action that a member must complete before a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Duty {
+pub(super) enum TimerKind {
     /// Send any heartbeat.
     Session,
     /// Revoke partitions.
@@ -22,13 +22,13 @@ pub(super) enum Duty {
 /// **Invariant:** `due` has exactly the entries of `by_member`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
-    by_member: BTreeMap<String, BTreeMap<Duty, Timestamp>>,
-    due: BTreeSet<(Timestamp, String, Duty)>,
+    by_member: BTreeMap<String, BTreeMap<TimerKind, Timestamp>>,
+    due: BTreeSet<(Timestamp, String, TimerKind)>,
 }
 
 impl Timers {
     /// Sets a deadline, replacing any previous one.
-    pub(super) fn set(&mut self, member: &str, duty: Duty, at: Timestamp) {
+    pub(super) fn set(&mut self, member: &str, duty: TimerKind, at: Timestamp) {
         let duties = self.by_member.entry(member.to_owned()).or_default();
         if let Some(before) = duties.insert(duty, at) {
             self.due.remove(&(before, member.to_owned(), duty));
@@ -37,7 +37,7 @@ impl Timers {
     }
 
     /// Sets a deadline unless one is already set.
-    pub(super) fn set_if_absent(&mut self, member: &str, duty: Duty, at: Timestamp) {
+    pub(super) fn set_if_absent(&mut self, member: &str, duty: TimerKind, at: Timestamp) {
         let duties = self.by_member.get(member);
         if !duties.is_some_and(|duties| duties.contains_key(&duty)) {
             self.set(member, duty, at);
@@ -45,7 +45,7 @@ impl Timers {
     }
 
     /// Clears a deadline.
-    pub(super) fn clear(&mut self, member: &str, duty: Duty) {
+    pub(super) fn clear(&mut self, member: &str, duty: TimerKind) {
         let duties = self.by_member.get_mut(member);
         if let Some(at) = duties.and_then(|duties| duties.remove(&duty)) {
             self.due.remove(&(at, member.to_owned(), duty));
@@ -81,13 +81,13 @@ mod tests {
     #[test]
     fn a_deadline_is_replaced_cleared_and_forgotten() {
         let mut timers = Timers::default();
-        timers.set("a", Duty::Session, Timestamp(10));
-        timers.set("a", Duty::Session, Timestamp(20));
-        timers.set_if_absent("a", Duty::Session, Timestamp(5));
-        timers.set("a", Duty::Revoke, Timestamp(15));
-        timers.set("b", Duty::Session, Timestamp(17));
+        timers.set("a", TimerKind::Session, Timestamp(10));
+        timers.set("a", TimerKind::Session, Timestamp(20));
+        timers.set_if_absent("a", TimerKind::Session, Timestamp(5));
+        timers.set("a", TimerKind::Revoke, Timestamp(15));
+        timers.set("b", TimerKind::Session, Timestamp(17));
         assert_eq!(timers.next(), Some(Timestamp(15)));
-        timers.clear("a", Duty::Revoke);
+        timers.clear("a", TimerKind::Revoke);
         assert_eq!(timers.next(), Some(Timestamp(17)));
         assert_eq!(timers.expired(Timestamp(19)).len(), 1);
         assert_eq!(timers.expired(Timestamp(20)).len(), 2);

@@ -14,7 +14,7 @@ use millrace_model::coordinator::{Record, RecordError, Ticket, WriteId, code_of_
 use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 
 use crate::answers::TransactionAnswers;
-use crate::held::Held;
+use crate::held::HeldRequests;
 use crate::markers::Markers;
 use crate::planted::{Planted, is_planted};
 use crate::producer::ProducerIds;
@@ -35,7 +35,7 @@ pub struct Coordinator {
     ids: ProducerIds,
     answers: TransactionAnswers,
     markers: Markers,
-    held: Held,
+    held: HeldRequests,
     timers: Timers,
     phase: Phase,
 }
@@ -61,7 +61,7 @@ impl Coordinator {
             ids: ProducerIds::default(),
             answers: TransactionAnswers::default(),
             markers: Markers::default(),
-            held: Held::default(),
+            held: HeldRequests::default(),
             timers: Timers::default(),
             phase: Phase::Replaying,
         }

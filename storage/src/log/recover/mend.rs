@@ -27,7 +27,7 @@ const PIECE_LEN: usize = 1 << 20;
 
 /// The state of a recovery that skips damage.
 #[derive(Debug, Default)]
-pub(crate) struct Mending {
+pub(crate) struct RepairPlan {
     /// Sealed segments in which readers found damage. These are scanned; the trailers of other
     /// segments are trusted.
     pub(crate) suspects: Vec<Offset>,

@@ -1,4 +1,4 @@
-//! The journal on a disk that loses power at any I/O, beside a model of what it must hold.
+//! The metadata log on a disk that loses power at any I/O, beside a model of what it must hold.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -31,8 +31,8 @@ pub(crate) fn passing() -> Timestamp {
     Timestamp(NOW.replace(NOW.get() + 100))
 }
 
-async fn open(disk: MemoryDisk, life: u32) -> (LogJournal<MemoryDisk>, RecoveredJournal) {
-    LogJournal::open(disk, directory(), LeaderEpoch(life), passing)
+async fn open(disk: MemoryDisk, life: u32) -> (DiskMetadataLog<MemoryDisk>, RecoveredMetadata) {
+    DiskMetadataLog::open(disk, directory(), LeaderEpoch(life), passing)
         .await
         .unwrap()
 }
@@ -45,7 +45,7 @@ fn entry(index: u64, term: u64, text: &str) -> Entry {
     }
 }
 
-/// What a journal holds, as a node sees it: entries that the snapshot covers do not count.
+/// What a metadata log holds, as a node sees it: entries that the snapshot covers do not count.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model(Recovered);
 
@@ -135,7 +135,7 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
 type Possible = Rc<RefCell<Vec<Model>>>;
 
 async fn live(disk: MemoryDisk, life: u32, possible: Possible, mut random: fastrand::Rng) {
-    let (mut journal, recovered) = open(disk, life).await;
+    let (mut metadata_log, recovered) = open(disk, life).await;
     let mut found = Model::seen(recovered);
     assert!(
         possible.borrow().contains(&found),
@@ -152,7 +152,7 @@ async fn live(disk: MemoryDisk, life: u32, possible: Possible, mut random: fastr
             possible.borrow_mut().extend(steps);
             writes.push(write);
         }
-        journal.persist(&writes).await.unwrap();
+        metadata_log.persist(&writes).await.unwrap();
         *possible.borrow_mut() = vec![found.clone()];
     }
 }
@@ -196,15 +196,15 @@ fn a_full_disk_takes_the_same_write_later() {
     };
     let again = write.clone();
     let persisted = async move {
-        let (mut journal, _) = open(full.clone(), 1).await;
+        let (mut metadata_log, _) = open(full.clone(), 1).await;
         full.set_capacity(Some(full.allocated()));
         let writes = [write];
         assert!(matches!(
-            journal.persist(&writes).await,
-            Err(JournalError::Full)
+            metadata_log.persist(&writes).await,
+            Err(MetadataLogError::Full)
         ));
         full.set_capacity(None);
-        while let Err(JournalError::Full) = journal.persist(&writes).await {}
+        while let Err(MetadataLogError::Full) = metadata_log.persist(&writes).await {}
     };
     tasks.block_on(persisted).unwrap();
     tasks.kill_all();
@@ -243,7 +243,7 @@ fn a_damaged_or_cut_snapshot_is_refused() {
     disk.flip(&directory().join("snapshot"), 30, 3).unwrap();
     let refused = tasks
         .block_on(async move {
-            let opened = LogJournal::open(disk, directory(), LeaderEpoch(2), passing).await;
+            let opened = DiskMetadataLog::open(disk, directory(), LeaderEpoch(2), passing).await;
             opened.err().unwrap().to_string()
         })
         .unwrap();

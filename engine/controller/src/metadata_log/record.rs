@@ -7,7 +7,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_replication::quorum::{Entry, HardState, Snapshot, SnapshotMeta};
 
-use super::JournalError;
+use super::MetadataLogError;
 
 const HARD_STATE: u8 = 1;
 const ENTRY: u8 = 2;
@@ -40,15 +40,15 @@ impl Record {
         out.freeze()
     }
 
-    pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self, JournalError> {
+    pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self, MetadataLogError> {
         let Some(kind) = bytes.first() else {
-            return Err(JournalError::Damaged("an empty record".to_owned()));
+            return Err(MetadataLogError::Damaged("an empty record".to_owned()));
         };
         let body = bytes.slice(1..);
         match *kind {
             HARD_STATE => Ok(Self::HardState(HardState::from_bytes(&body)?)),
             ENTRY => Ok(Self::Entry(Entry::from_bytes(&body)?)),
-            kind => Err(JournalError::Damaged(format!(
+            kind => Err(MetadataLogError::Damaged(format!(
                 "a record of kind {kind}, which no version up to this one writes"
             ))),
         }
@@ -75,8 +75,8 @@ impl StoredSnapshot {
         out
     }
 
-    pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self, JournalError> {
-        let short = || JournalError::Damaged("the snapshot is too short".to_owned());
+    pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self, MetadataLogError> {
+        let short = || MetadataLogError::Damaged("the snapshot is too short".to_owned());
         let (hard, rest) = bytes.split_at_checked(HARD_STATE_LEN).ok_or_else(short)?;
         let len = rest.first_chunk::<4>().ok_or_else(short)?;
         let len = usize::try_from(u32::from_le_bytes(*len)).map_err(|_| short())?;

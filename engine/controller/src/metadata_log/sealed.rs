@@ -17,7 +17,7 @@ use millrace_model::Offset;
 use millrace_replication::quorum::MAX_SNAPSHOT_LEN;
 use millrace_storage::disk::{BLOCK_LEN, Disk, Durability, File, OpenMode};
 
-use super::JournalError;
+use super::MetadataLogError;
 
 const HEADER_LEN: usize = 24;
 const NAME: &str = "snapshot";
@@ -52,7 +52,7 @@ impl<D: Disk> SealedFile<D> {
     }
 
     /// Replaces the state atomically. The new state is durable on return.
-    pub(crate) async fn save(&self, next: Offset, state: &[u8]) -> Result<(), JournalError> {
+    pub(crate) async fn save(&self, next: Offset, state: &[u8]) -> Result<(), MetadataLogError> {
         let (new, path) = (self.directory.join(NEW_NAME), self.directory.join(NAME));
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error.into()),
@@ -74,7 +74,7 @@ impl<D: Disk> SealedFile<D> {
     }
 
     /// Loads the state, if the file exists.
-    pub(crate) async fn load(&self) -> Result<Option<Sealed>, JournalError> {
+    pub(crate) async fn load(&self) -> Result<Option<Sealed>, MetadataLogError> {
         let path = self.directory.join(NAME);
         let file = match self.disk.open(&path, OpenMode::Read).await {
             Ok(file) => file,
@@ -104,7 +104,7 @@ fn encode(magic: [u8; 4], next: Offset, state: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, JournalError> {
+fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, MetadataLogError> {
     let (header, rest) = bytes
         .split_at_checked(HEADER_LEN)
         .ok_or_else(|| damaged("it is too short"))?;
@@ -123,8 +123,8 @@ fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, JournalError> {
     })
 }
 
-fn damaged(what: &str) -> JournalError {
-    JournalError::Damaged(format!("the file {NAME}: {what}"))
+fn damaged(what: &str) -> MetadataLogError {
+    MetadataLogError::Damaged(format!("the file {NAME}: {what}"))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Durable storage for a quorum node.
 //!
-//! [`LogJournal`] stores the hard state and the entries as records of a dedicated [`Log`], in write
+//! [`DiskMetadataLog`] stores the hard state and the entries as records of a dedicated [`Log`], in write
 //! order, and keeps the latest snapshot beside it. The log is never truncated at its end: an entry
 //! whose index is already in use replaces all entries from that index on. Each write is therefore
 //! one append, and recovery replays the records in order.
@@ -38,7 +38,7 @@ use millrace_storage::{
 use record::{Record, StoredSnapshot};
 use sealed::SealedFile;
 
-/// Name of the journal's directory under `metadata/` in the data directory.
+/// Name of the metadata log's directory under `metadata/` in the data directory.
 pub const QUORUM_DIR: &str = "quorum";
 
 /// The log's ID. No topic has the all-zero topic ID.
@@ -60,31 +60,31 @@ const _: () = assert!(
     FRAME_BYTES + millrace_replication::quorum::MAX_COMMAND_LEN + 4096 < MAX_FRAME_BYTES as usize
 );
 
-/// The state recovered when a journal is opened.
-pub type RecoveredJournal = Recovered;
+/// The state recovered when a metadata log is opened.
+pub type RecoveredMetadata = Recovered;
 
 /// Durable storage for a node's hard state, entries and snapshot.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
-pub trait QuorumJournal: 'static {
+pub trait MetadataLog: 'static {
     /// Performs the writes in order and returns when all are durable. A crash leaves a prefix;
     /// within each write the order is hard state, snapshot, entries.
     ///
     /// # Errors
-    /// After [`JournalError::Full`] the same writes can be retried. After any other error their
+    /// After [`MetadataLogError::Full`] the same writes can be retried. After any other error their
     /// state is unknown.
-    async fn persist(&mut self, writes: &[Write]) -> Result<(), JournalError>;
+    async fn persist(&mut self, writes: &[Write]) -> Result<(), MetadataLogError>;
 }
 
 /// Advice for an operator whose metadata directory is damaged.
 pub(super) const REPAIR: &str = "restore it from a copy or, where other brokers keep the metadata too, have them \
     forget this voter with `millctl cluster remove-voter` and start it on an empty data directory";
 
-/// A journal failure.
+/// A metadata log failure.
 #[derive(Debug, thiserror::Error)]
-pub enum JournalError {
+pub enum MetadataLogError {
     /// The disk is full. The write can be retried once space is available.
     #[error("no space is left in the metadata directory")]
     Full,
@@ -114,7 +114,7 @@ pub enum JournalError {
     Latched(Latch),
 }
 
-impl From<DiskError> for JournalError {
+impl From<DiskError> for MetadataLogError {
     fn from(error: DiskError) -> Self {
         match error.is_full() {
             true => Self::Full,
@@ -123,8 +123,8 @@ impl From<DiskError> for JournalError {
     }
 }
 
-/// A journal in a directory of its own.
-pub struct LogJournal<D: Disk> {
+/// A metadata log in a directory of its own.
+pub struct DiskMetadataLog<D: Disk> {
     log: Log<D>,
     snapshot: SealedFile<D>,
     builder: BatchBuilder,
@@ -138,8 +138,8 @@ pub struct LogJournal<D: Disk> {
     now: fn() -> Timestamp,
 }
 
-impl<D: Disk> LogJournal<D> {
-    /// Opens or creates the journal in `directory` and recovers its contents. `epoch` identifies
+impl<D: Disk> DiskMetadataLog<D> {
+    /// Opens or creates the metadata log in `directory` and recovers its contents. `epoch` identifies
     /// this run of the broker and must exceed that of every earlier run on the data directory.
     ///
     /// # Errors
@@ -149,13 +149,13 @@ impl<D: Disk> LogJournal<D> {
         directory: PathBuf,
         epoch: LeaderEpoch,
         now: fn() -> Timestamp,
-    ) -> Result<(Self, RecoveredJournal), JournalError> {
+    ) -> Result<(Self, RecoveredMetadata), MetadataLogError> {
         disk.create_dir_all(&directory).await?;
         let snapshot = SealedFile::new(disk.clone(), directory.clone(), *b"MRQS");
         let stored = snapshot.load().await?;
         let storage = Storage::new(disk, directory, StorageLimits::default());
         let log = open_log(&storage, epoch, now()).await?;
-        let mut journal = Self {
+        let mut metadata_log = Self {
             log,
             snapshot,
             builder: BatchBuilder::new(),
@@ -172,13 +172,13 @@ impl<D: Disk> LogJournal<D> {
             next = sealed.next;
             (recovered.hard_state, recovered.snapshot) = (snapshot.hard_state, snapshot.snapshot);
         }
-        journal.replay(next, &mut recovered).await?;
-        journal.hard = recovered.hard_state;
-        Ok((journal, recovered))
+        metadata_log.replay(next, &mut recovered).await?;
+        metadata_log.hard = recovered.hard_state;
+        Ok((metadata_log, recovered))
     }
 
     /// Replays the records from offset `next` into `into`.
-    async fn replay(&mut self, next: Offset, into: &mut Recovered) -> Result<(), JournalError> {
+    async fn replay(&mut self, next: Offset, into: &mut Recovered) -> Result<(), MetadataLogError> {
         for (offset, value) in records::read(&self.log, next).await? {
             match Record::from_bytes(&value.into())? {
                 Record::HardState(hard) => into.hard_state = hard,
@@ -200,7 +200,7 @@ impl<D: Disk> LogJournal<D> {
         self.places.push_back((index, offset));
     }
 
-    async fn add(&mut self, record: Record) -> Result<(), JournalError> {
+    async fn add(&mut self, record: Record) -> Result<(), MetadataLogError> {
         let value = record.to_bytes();
         if self.gathered_bytes > 0 && self.gathered_bytes + value.len() > FRAME_BYTES {
             self.flush().await?;
@@ -214,7 +214,7 @@ impl<D: Disk> LogJournal<D> {
     }
 
     /// Appends the buffered records and waits until they are durable.
-    async fn flush(&mut self) -> Result<(), JournalError> {
+    async fn flush(&mut self) -> Result<(), MetadataLogError> {
         let gathered = std::mem::take(&mut self.gathered);
         self.gathered_bytes = 0;
         if gathered.is_empty() {
@@ -226,8 +226,8 @@ impl<D: Disk> LogJournal<D> {
             .expect("what is gathered is bounded, below what a frame holds");
         let appended = match self.log.append((self.now)(), &[frame.freeze()]) {
             Ok(appended) => appended,
-            Err(AppendError::Latched(Latch::Full)) => return Err(JournalError::Full),
-            Err(error) => return Err(JournalError::Append(error)),
+            Err(AppendError::Latched(Latch::Full)) => return Err(MetadataLogError::Full),
+            Err(error) => return Err(MetadataLogError::Append(error)),
         };
         self.write_until(appended.next_offset).await?;
         let mut offset = appended.base_offset;
@@ -242,11 +242,11 @@ impl<D: Disk> LogJournal<D> {
     }
 
     /// Writes until everything below `end` is durable.
-    async fn write_until(&self, end: Offset) -> Result<(), JournalError> {
+    async fn write_until(&self, end: Offset) -> Result<(), MetadataLogError> {
         while self.log.durable_end() < end {
             match self.log.latched() {
-                Some(Latch::Full) => return Err(JournalError::Full),
-                Some(latch) => return Err(JournalError::Latched(latch)),
+                Some(Latch::Full) => return Err(MetadataLogError::Full),
+                Some(latch) => return Err(MetadataLogError::Latched(latch)),
                 None if self.log.wants_writer() => self.log.write_pending().await,
                 None => self.log.changed().await,
             }
@@ -254,7 +254,7 @@ impl<D: Disk> LogJournal<D> {
         Ok(())
     }
 
-    async fn save(&mut self, write: &SnapshotWrite) -> Result<(), JournalError> {
+    async fn save(&mut self, write: &SnapshotWrite) -> Result<(), MetadataLogError> {
         let index = write.snapshot.meta.index;
         let end = self.log.durable_end();
         let behind = self.places.partition_point(|(at, _)| *at <= index);
@@ -272,14 +272,14 @@ impl<D: Disk> LogJournal<D> {
             LogTail::Discard => self.places.clear(),
         }
         match self.log.set_log_start(next).await {
-            Err(ChangeError::Disk(error)) if error.is_full() => Err(JournalError::Full),
+            Err(ChangeError::Disk(error)) if error.is_full() => Err(MetadataLogError::Full),
             result => Ok(result.map(drop)?),
         }
     }
 }
 
-impl<D: Disk> QuorumJournal for LogJournal<D> {
-    async fn persist(&mut self, writes: &[Write]) -> Result<(), JournalError> {
+impl<D: Disk> MetadataLog for DiskMetadataLog<D> {
+    async fn persist(&mut self, writes: &[Write]) -> Result<(), MetadataLogError> {
         for write in writes {
             if let Some(hard) = write.hard_state {
                 self.add(Record::HardState(hard)).await?;
@@ -309,11 +309,13 @@ pub(super) async fn open_log<D: Disk>(
     storage: &Storage<D>,
     epoch: LeaderEpoch,
     now: Timestamp,
-) -> Result<Log<D>, JournalError> {
+) -> Result<Log<D>, MetadataLogError> {
     let settings = Rc::new(log_settings());
     let (log, report) = storage.open_log(LOG, settings, epoch, now).await?;
     match report.damaged_at {
-        Some(offset) => Err(JournalError::Damaged(format!("record {offset} of the log"))),
+        Some(offset) => Err(MetadataLogError::Damaged(format!(
+            "record {offset} of the log"
+        ))),
         None => Ok(log),
     }
 }

@@ -4,7 +4,7 @@ use millrace_model::{Decompressor, Frame, Offset};
 use millrace_storage::Log;
 use millrace_storage::disk::Disk;
 
-use super::{JournalError, LOG};
+use super::{LOG, MetadataLogError};
 
 /// Size of one read in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -16,21 +16,21 @@ const MAX_RECORD_BYTES: usize = 4 << 20;
 pub(crate) async fn read<D: Disk>(
     log: &Log<D>,
     next: Offset,
-) -> Result<Vec<(Offset, Vec<u8>)>, JournalError> {
+) -> Result<Vec<(Offset, Vec<u8>)>, MetadataLogError> {
     let end = log.durable_end();
     if log.log_start() > next || next > end {
         let message = format!(
             "the snapshot ends at {next}, but the log holds {} to {end}",
             log.log_start()
         );
-        return Err(JournalError::Damaged(message));
+        return Err(MetadataLogError::Damaged(message));
     }
     let mut records = Vec::new();
     let mut at = next;
     while at < end {
         let runs = log.read(at, READ_BYTES, end).await?;
         let Some(last) = runs.last() else {
-            return Err(JournalError::Damaged(format!(
+            return Err(MetadataLogError::Damaged(format!(
                 "nothing is readable at {at}"
             )));
         };
@@ -48,8 +48,8 @@ fn frames(
     mut bytes: &[u8],
     next: Offset,
     out: &mut Vec<(Offset, Vec<u8>)>,
-) -> Result<(), JournalError> {
-    let damaged = |error: &dyn std::fmt::Display| JournalError::Damaged(error.to_string());
+) -> Result<(), MetadataLogError> {
+    let damaged = |error: &dyn std::fmt::Display| MetadataLogError::Damaged(error.to_string());
     let mut scratch = Decompressor::new();
     while !bytes.is_empty() {
         let frame = Frame::check_stored(bytes, LOG.checksum_seed()).map_err(|e| damaged(&e))?;
