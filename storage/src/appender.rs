@@ -14,7 +14,7 @@
 
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::frames::Run;
-use crate::planted::{Planted, is_planted};
+use crate::planted::{Planted, checks_invariants, is_planted};
 use crate::position::Position;
 use millrace_model::{FRAME_HEADER_LEN, LeaderEpoch, Offset, Timestamp, WriteHeader};
 use std::collections::VecDeque;
@@ -197,6 +197,9 @@ impl<D: Disk> Appender<D> {
         self.accepted.position = open.end();
         self.accepted.offset = next;
         self.pending_bytes += len;
+        if checks_invariants() {
+            self.check();
+        }
         FramePlacement { write_at, frame_at }
     }
 
@@ -214,6 +217,9 @@ impl<D: Disk> Appender<D> {
         self.written.segment = segment;
         self.written.position = Position::ZERO;
         self.written_tail = Vec::new();
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Returns the write to execute: the one in flight if it must be retried, otherwise the next
@@ -290,6 +296,9 @@ impl<D: Disk> Appender<D> {
             self.vouched = self.written.clone();
         }
         self.written_tail.clone_from(&self.tail);
+        if checks_invariants() {
+            self.check();
+        }
         write
     }
 
@@ -301,6 +310,9 @@ impl<D: Disk> Appender<D> {
         );
         self.in_log = end;
         self.durable = self.durable.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Records that everything below `end` is durable in the journal.
@@ -310,6 +322,9 @@ impl<D: Disk> Appender<D> {
             "what was given to a journal is not taken back"
         );
         self.durable = self.durable.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Whether there are non-durable frames that no log write or journal write is already handling.
@@ -348,6 +363,9 @@ impl<D: Disk> Appender<D> {
     /// Records that everything below `end` was handed to the journal.
     fn was_given(&mut self, end: Offset) {
         self.given = self.given.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Records that all accepted frames were replayed from the journal.
@@ -364,6 +382,9 @@ impl<D: Disk> Appender<D> {
         self.tail.clone_from(&self.written_tail);
         self.accepted = self.written.clone();
         (self.pending_bytes, self.given_bytes) = (0, 0);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     pub(crate) const fn accepted(&self) -> &LogPosition {
@@ -422,6 +443,27 @@ impl<D: Disk> Appender<D> {
         let buffers: usize = self.closed.iter().chain(&self.open).map(len).sum();
         let in_flight = self.in_flight.as_ref().map_or(0, |w| w.page.as_ref().len());
         buffers + in_flight + self.tail.capacity() + self.written_tail.capacity()
+    }
+
+    /// Panics if an invariant is violated.
+    fn check(&self) {
+        let (written, accepted) = (self.written.offset, self.accepted.offset);
+        assert!(
+            self.in_log <= written && (written..=accepted).contains(&self.submitted()),
+            "the write cursors must be in order"
+        );
+        assert!(
+            (self.in_log..=accepted).contains(&self.durable),
+            "the durable end must be between the synced and the accepted end"
+        );
+        assert!(
+            self.given_bytes <= self.pending_bytes,
+            "journaled bytes must be pending"
+        );
+        assert!(
+            self.written_tail.len() == self.written.position.in_block(),
+            "the tail must end at the written position"
+        );
     }
 
     /// Returns an open buffer with room for `len` more bytes.
@@ -523,4 +565,24 @@ impl<D: Disk> Appender<D> {
 /// Returns the contents of the last partial device block of `bytes`.
 fn last_block(bytes: &[u8]) -> Vec<u8> {
     bytes[Position(bytes.len() as u64).block_floor().0 as usize..].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::memory::MemoryDisk;
+
+    #[test]
+    #[should_panic(expected = "durable end")]
+    fn check_detects_a_broken_state() {
+        let end = LogPosition {
+            segment: Offset::ZERO,
+            position: Position::ZERO,
+            offset: Offset::ZERO,
+        };
+        let mut appender = Appender::new(MemoryDisk::new(1), 7, BLOCK_LEN, end, Vec::new());
+        appender.check();
+        appender.durable = Offset(1);
+        appender.check();
+    }
 }

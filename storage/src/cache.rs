@@ -318,7 +318,7 @@ mod tests {
     /// Loads cache blocks that are each one device block long.
     fn load(cache: &Rc<Cache<MemoryDisk>>, numbers: Range<usize>) -> Rc<Stretch<MemoryDisk>> {
         let LoadOrWait::Load(loading) = cache.turn(key(numbers.start), numbers.end) else {
-            panic!("nobody else loads")
+            panic!("no other load is in progress")
         };
         let disk = MemoryDisk::new(1);
         let len = numbers.len() * BLOCK_LEN;

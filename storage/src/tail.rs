@@ -339,7 +339,7 @@ mod tests {
         pool.set_limit(50 * BLOCK_LEN);
         let rounds = (0..100).take_while(|_| pool.trim()).count();
         assert!(rounds > 1, "not all at once");
-        assert_eq!(there(&waiting).len(), 40, "nobody else has these");
+        assert_eq!(there(&waiting).len(), 40, "these are the only copies");
         assert_eq!(there(&written), (90..100).collect::<Vec<_>>());
         pool.set_limit(0);
         while pool.trim() {}

@@ -181,7 +181,7 @@ mod tests {
             tell.set(true);
         });
         tasks.run_until_stalled();
-        assert!(!told.get(), "nobody waits yet");
+        assert!(!told.get(), "no task is waiting yet");
         tasks.spawn(watch.changed());
         tasks.run_until_stalled();
         assert!(told.get());

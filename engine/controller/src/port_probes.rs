@@ -51,7 +51,7 @@ impl Core {
             return;
         }
         if self.port_probes.gone.insert(broker) {
-            tracing::info!(%broker, "nobody is at the broker's port any more");
+            tracing::info!(%broker, "the broker's port is closed");
         }
         if self.is_ready_leader() {
             self.handle_lease(now, LeaseInput::Gone(broker));

@@ -21,7 +21,7 @@ impl Core {
                 self.change_membership(change);
             }
             Some(VoterStep::HandOver(to)) => {
-                tracing::info!(%to, "gives up the lead of the metadata quorum, for it is to vote no more");
+                tracing::info!(%to, "transferring quorum leadership because this broker is being removed as a voter");
                 self.queue(Input::TransferLeadership { to });
             }
         }

@@ -224,7 +224,7 @@ impl Pending {
     fn line_mut(&mut self, topic: &str, partition: u32) -> &mut PartitionPending {
         let partitions = self.by_topic.get_mut(topic);
         let line = partitions.and_then(|partitions| partitions.get_mut(&partition));
-        line.expect("what a producer has staged stands in a line")
+        line.expect("a staged offset has a pending entry")
     }
 
     fn forget_if_empty(&mut self, topic: &str, partition: u32) {

@@ -1,4 +1,4 @@
-//! `AlterPartition`: a leader proposes an in-sync set (R6, R8).
+//! `AlterPartition`: a leader proposes an in-sync set.
 //!
 //! A leader whose log has failed can also resign ([`Cluster::resign_leaders`]). It leaves the
 //! in-sync set, and another member takes over. It can be elected again if no other replica can

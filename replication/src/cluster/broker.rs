@@ -43,7 +43,7 @@ pub struct Registration {
     pub id: BrokerId,
     /// The ID of this run of the process.
     pub incarnation: IncarnationId,
-    /// The previous broker epoch if the last shutdown was clean (R11), so that no log data was
+    /// The previous broker epoch if the last shutdown was clean, so that no log data was
     /// lost. [`NO_LOGS`] if the broker has no logs.
     pub clean_from: Option<BrokerEpoch>,
     /// The broker's rack.

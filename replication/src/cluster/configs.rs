@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// Clears the eligible replicas of topics whose `min.insync.replicas` changed. They may lack
-    /// records that are acknowledged under the new value (R10).
+    /// records that are acknowledged under the new value.
     fn forget_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
         let minimum = |cluster: &Self, id| cluster.topic(id).map(|it| cluster.min_in_sync(it));
         let moved = topics.iter();

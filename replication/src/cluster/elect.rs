@@ -88,7 +88,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Keeps the leader or elects a new one (R9).
+    /// Keeps the leader or elects one: an in-sync replica, else an eligible one, else the last
+    /// leader, else any active replica if unclean elections are enabled.
     fn elect(&self, next: &mut Partition, rules: Rules, policy: ElectionPolicy) {
         let before = next.leader;
         let elected = self.choose(next, rules, policy);
@@ -214,8 +215,7 @@ impl Cluster {
     }
 }
 
-/// Completes a reassignment once all added replicas, and enough replicas in total, are in sync
-/// (R13).
+/// Completes a reassignment once all added replicas, and enough replicas in total, are in sync.
 fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
     if !next.is_reassigning() {
         return false;
@@ -233,7 +233,7 @@ fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
     true
 }
 
-/// Replicas that leave the in-sync set stay eligible while it is too small (R10).
+/// Replicas that leave the in-sync set stay eligible while it is too small.
 fn populate_eligible(before: &Partition, next: &mut Partition, rules: Rules) {
     let mut eligible = next.eligible.clone();
     eligible.extend(without(&before.in_sync, &next.in_sync));

@@ -1,4 +1,4 @@
-//! The broker lifecycle: registration, unfencing, fencing, shutdown and removal (R11).
+//! The broker lifecycle: registration, unfencing, fencing, shutdown and removal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Partition reassignment: add replicas, let them catch up, then remove the old ones (R13).
+//! Partition reassignment: add replicas, let them catch up, then remove the old ones.
 //!
 //! The partition first has both the old and the new replicas. Added replicas fetch and join the
 //! in-sync set like any follower. The change that admits the last of them also removes the old

@@ -23,7 +23,7 @@ pub struct Override {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The magic is wrong.
-    #[error("a metadata command starts with MRMC")]
+    #[error("not a metadata command: the magic number is not MRCC")]
     Magic,
     /// A later version of Millrace wrote the command.
     #[error(

@@ -191,6 +191,24 @@ impl Follower {
         }
     }
 
+    /// Panics if an invariant is violated.
+    pub(super) fn check(&self) {
+        let ends = self.log.ends();
+        let expected = self.mark.map(|mark| mark.high_watermark.min(ends.durable));
+        assert!(
+            expected.is_none_or(|it| it == self.high_watermark),
+            "the high watermark must be the leader's, capped at the durable end"
+        );
+        assert!(
+            !self.is_pulling() || (self.mark.is_some() && self.failures == 0),
+            "fetching requires a watermark from the leader"
+        );
+        assert!(
+            self.state != State::Settling || !ends.all_accepted_counts(),
+            "a follower must subscribe once its log is durable"
+        );
+    }
+
     /// Ends the role. Returns the log, whether a truncation is in progress, and the last session.
     pub(super) fn leave(mut self, effects: &mut Vec<Effect>) -> (LogView, bool, SessionId) {
         self.unsubscribe(effects);
@@ -426,5 +444,26 @@ impl From<BrokerEpoch> for SessionId {
             broker_epoch,
             number: 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "must subscribe")]
+    fn check_detects_a_broken_state() {
+        let start = FollowerStart {
+            leader: BrokerId(1),
+            epoch: LeaderEpoch(1),
+            session: BrokerEpoch(1).into(),
+            high_watermark: Offset::ZERO,
+        };
+        let (log, settings) = (LogView::default(), ReplicaSettings::default());
+        let mut follower = Follower::new(start, log, settings, Timestamp(0), &mut Vec::new());
+        follower.check();
+        follower.state = State::Settling;
+        follower.check();
     }
 }

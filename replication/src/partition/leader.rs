@@ -367,6 +367,37 @@ impl Leader {
         proposals.or(leaving)
     }
 
+    /// Panics if an invariant is violated.
+    pub(super) fn check(&self) {
+        let ends = self.log.ends();
+        assert!(
+            self.in_sync().contains(&self.broker),
+            "the leader must be in the ISR"
+        );
+        assert!(
+            self.in_sync
+                .wanted()
+                .is_none_or(|set| set.contains(&self.broker)),
+            "a proposed ISR must include the leader"
+        );
+        assert!(
+            !self.members.contains_key(&self.broker),
+            "the leader must not be its own follower"
+        );
+        assert!(
+            self.high_watermark <= ends.durable,
+            "the high watermark must not exceed the durable end"
+        );
+        assert!(
+            self.epoch_start <= ends.durable,
+            "the epoch must start within the durable log"
+        );
+        assert!(
+            self.members.values().all(|it| it.end() <= ends.streamable),
+            "a follower must not be ahead of the leader"
+        );
+    }
+
     /// Ends the role and returns the log view, which may lack records that are appended but not
     /// durable yet.
     pub(super) fn into_log(mut self) -> LogView {
@@ -436,10 +467,10 @@ impl Leader {
             FollowerMessage::Subscribe {
                 epoch, position, ..
             } => self
-                .check(from, session, epoch)
+                .check_sender(from, session, epoch)
                 .and_then(|()| self.subscribe(now, from, session, position)),
             FollowerMessage::Progress { epoch, end, .. } => self
-                .check(from, session, epoch)
+                .check_sender(from, session, epoch)
                 .and_then(|()| self.progress(now, from, session, end)),
             FollowerMessage::Unsubscribe { .. } => {
                 self.stop(now, from, session);
@@ -452,7 +483,7 @@ impl Leader {
     }
 
     /// Checks a message's leader epoch, sender and broker epoch.
-    fn check(
+    fn check_sender(
         &self,
         from: BrokerId,
         session: SessionId,
@@ -756,4 +787,18 @@ fn send(effects: &mut Vec<Effect>, to: BrokerId, session: SessionId, message: Le
         session,
         message,
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "high watermark")]
+    fn check_detects_a_broken_state() {
+        let mut leader = Leader::alone(BrokerId(1), LeaderEpoch(1), Offset(5), 1);
+        leader.check();
+        leader.high_watermark = Offset(6);
+        leader.check();
+    }
 }

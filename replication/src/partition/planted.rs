@@ -37,3 +37,13 @@ millrace_model::planted_faults! {
     /// A follower continues its log although compaction has removed tombstones that it lacks.
     MissedTombstones,
 }
+
+/// Whether to check invariants: only in debug builds, and not while one of these faults is planted,
+/// because the simulators' own checkers must detect it.
+pub(crate) fn checks_invariants() -> bool {
+    #[cfg(debug_assertions)]
+    let checks = PLANTED.get().is_none();
+    #[cfg(not(debug_assertions))]
+    let checks = false;
+    checks
+}

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 
 use super::follower::FollowerStart;
+use super::planted::checks_invariants;
 use super::{
     Effect, Follower, FollowerInput, FollowerMessage, InSyncState, Leader, LeaderInput,
     LeaderMessage, Leadership, LogEnds, LogView, ReplicaSettings, SessionId, Standing,
@@ -184,6 +185,13 @@ impl Replica {
             }
         }
         self.take_role(now, effects);
+        if checks_invariants() {
+            match &self.role {
+                Role::Leader(leader) => leader.check(),
+                Role::Follower(follower) => follower.check(),
+                Role::Idle(_) => {}
+            }
+        }
         debug_assert!(
             !is_tick || self.next_deadline().is_none_or(|next| next > now),
             "{:?} is over at {now:?}: {:?}",

@@ -74,7 +74,7 @@ fn read_counting(file: &[u8]) -> Option<(Label, RecoveredJournal, usize)> {
     let reading = pin!(reader::read(&image, label.shape, label.seed()));
     match reading.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok(found)) => Some((label, found, image.read.get())),
-        Poll::Pending => unreachable!("memory lets nobody wait"),
+        Poll::Pending => unreachable!("in-memory reads never wait"),
     }
 }
 

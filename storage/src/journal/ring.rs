@@ -9,6 +9,7 @@
 
 use super::codec::Shape;
 use super::reader::RecoveredJournal;
+use crate::planted::checks_invariants;
 
 /// The next possible journal write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +115,9 @@ impl Ring {
     pub(crate) fn closed(&mut self, block: u32) {
         self.head = block;
         self.stated = self.serial;
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Returns the number of writable blocks, given the serial of the oldest needed write.
@@ -133,6 +137,45 @@ impl Ring {
         self.head = block + blocks;
         self.serial += 1;
         self.stated = tail;
+        if checks_invariants() {
+            self.check();
+        }
         block == self.shape.first_of(chunk)
+    }
+
+    /// Panics if an invariant is violated.
+    fn check(&self) {
+        assert!(
+            (self.shape.first_of(0)..=self.shape.blocks()).contains(&self.head),
+            "the head must be within the file"
+        );
+        assert!(
+            self.stated <= self.serial,
+            "the tail must not be ahead of the next write"
+        );
+        assert!(
+            self.last[self.shape.chunk_of(self.head - 1) as usize] < self.serial,
+            "the next serial must be unused"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "the tail")]
+    fn check_detects_a_broken_state() {
+        let mut ring = Ring {
+            shape: Shape::new(4, 3).unwrap(),
+            serial: 1,
+            head: 2,
+            last: vec![0; 3],
+            stated: 1,
+        };
+        ring.check();
+        ring.stated = 2;
+        ring.check();
     }
 }

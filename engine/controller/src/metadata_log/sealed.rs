@@ -135,12 +135,8 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let bytes = encode(*b"MRSN", Offset(7), b"state");
-        let hex: String = bytes[..32]
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
         assert_eq!(
-            hex,
+            millrace_model::text::hex(&bytes[..32]),
             "4d52534e195dee46050000000000000007000000000000007374617465000000"
         );
         assert_eq!(bytes.len(), BLOCK_LEN);

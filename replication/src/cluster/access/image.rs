@@ -81,7 +81,7 @@ impl Access {
             entity.check()?;
             quota::check_values(&values)?;
             if values.is_empty() {
-                return impossible("somebody with quotas, and none of them");
+                return impossible("a quota entity has no quotas");
             }
             quotas.insert(entity, values);
         }

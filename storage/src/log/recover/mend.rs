@@ -48,7 +48,7 @@ impl<D: Disk> Recovery<'_, D> {
         match lost_file::decode(page.as_ref(), self.seed) {
             Ok(lost) => self.lost = lost,
             Err(error) => self.note(format!(
-                "{} is damaged ({error}): nobody is told any more which records were lost",
+                "{} is damaged ({error}): lost records can no longer be reported",
                 path.display()
             )),
         }
