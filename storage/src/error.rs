@@ -67,7 +67,7 @@ pub enum AppendError {
     #[error("the log is being truncated")]
     Truncating,
     /// The bytes waiting to be written exceed [`crate::StorageLimits::pending_bytes`].
-    #[error("{0} bytes wait to be written, which is as many as may")]
+    #[error("{0} bytes are waiting to be written, which is the limit")]
     Overloaded(usize),
 }
 

@@ -251,7 +251,9 @@ impl Trailer {
             return Err(DecodeError::Content("the segment ends before it begins"));
         }
         if self.compacted_to > self.next {
-            return Err(DecodeError::Content("more is compacted than there is"));
+            return Err(DecodeError::Content(
+                "the compacted offset is beyond the segment end",
+            ));
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ impl Core {
         } else if self.asks.len() >= MAX_ASKS {
             let refusal = Refusal::new(
                 ErrorCode::RequestTimedOut,
-                "too many changes of the metadata wait; try again",
+                "too many pending metadata changes; try again",
             );
             self.answer(now, pending, self.applied(), Err(refusal));
         } else {
@@ -82,7 +82,7 @@ impl Core {
     ) {
         match PeerRequest::from_bytes(request) {
             Err(error) => {
-                tracing::warn!(%from, %error, "a request of another broker's controller");
+                tracing::warn!(%from, %error, "invalid request from another controller");
                 let refusal = Refusal::new(ErrorCode::InvalidRequest, error.to_string());
                 let _ = reply.try_send(Err(refusal));
             }
@@ -139,7 +139,7 @@ impl Core {
                 }
                 Ok(PeerAnswer::Outcome { at, outcome }) => self.answer(now, pending, at, outcome),
                 Ok(_) | Err(_) => {
-                    tracing::debug!(%to, "a change that was asked for has an unknown fate");
+                    tracing::debug!(%to, "the outcome of a forwarded change is unknown");
                     self.misdirected(now, Some(to));
                     self.try_again(
                         now,
@@ -430,7 +430,7 @@ impl Core {
         for WithheldOutcome { reply, .. } in told {
             let _ = reply.try_send(Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
-                "the change is made, but this broker has not heard of it from the quorum",
+                "the change was committed, but this broker has not applied it yet",
             )));
         }
         for pending in expired {
@@ -605,7 +605,7 @@ fn is_not_controller(outcome: &Outcome) -> bool {
 fn timed_out() -> Refusal {
     Refusal::new(
         ErrorCode::RequestTimedOut,
-        "the metadata quorum did not make the change in time; whether it will is unknown",
+        "the metadata quorum did not make the change in time; the outcome is unknown",
     )
 }
 

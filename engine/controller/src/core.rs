@@ -275,7 +275,7 @@ impl Core {
                 }
             }
             Ok(message) => {
-                tracing::warn!(%from, claimed = %message.from, "a broker speaks for another in the metadata quorum");
+                tracing::warn!(%from, claimed = %message.from, "a quorum message names another broker as its sender");
             }
             Err(error) => tracing::warn!(%from, %error, "a message of the metadata quorum"),
         }
@@ -305,7 +305,7 @@ impl Core {
     /// Marks this node as failed: its durable state is unknown, or it cannot apply committed state.
     pub(super) fn fail(&mut self, cause: String) {
         if self.failure.is_none() {
-            tracing::error!(%cause, "the metadata quorum goes on without this broker until it is restarted");
+            tracing::error!(%cause, "this broker has left the metadata quorum until it is restarted");
             self.failure = Some(cause);
             self.refuse_all();
         }
@@ -476,7 +476,9 @@ impl Core {
 
     fn follow(&mut self, now: Timestamp, term: Term, leader: Option<BrokerId>) {
         match leader {
-            Some(leader) => tracing::info!(%term, %leader, "follows in the metadata quorum"),
+            Some(leader) => {
+                tracing::info!(%term, %leader, "became a follower in the metadata quorum")
+            }
             None if self.votes_alone() => {
                 tracing::debug!(%term, "is about to lead the metadata quorum, of which it is the only voter");
             }

@@ -320,7 +320,7 @@ impl Core {
     /// Compares the metadata of all brokers, for a client.
     pub(super) fn survey(&mut self, now: Timestamp, reply: CopiesReply) {
         if self.foundings.surveys.len() >= MAX_SURVEYS {
-            let message = "too many ask how the brokers' metadata is; try again";
+            let message = "too many pending metadata comparisons; try again";
             let refusal = Refusal::new(ErrorCode::RequestTimedOut, message);
             let _ = reply.try_send(Err(refusal));
             return;

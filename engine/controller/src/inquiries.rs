@@ -30,7 +30,7 @@ impl Core {
                 self.inquiries.insert(id, reply);
             }
             Some(_) => {
-                let message = "too many ask how the metadata quorum stands; try again";
+                let message = "too many pending quorum status requests; try again";
                 let refusal = Refusal::new(ErrorCode::RequestTimedOut, message);
                 let _ = reply.try_send(Err(refusal));
             }
@@ -67,7 +67,7 @@ pub(super) fn reported(result: Result<PeerAnswer, Refusal>) -> Result<QuorumRepo
         | PeerAnswer::Introduction(_)
         | PeerAnswer::Condition(_)
         | PeerAnswer::Compared(_) => {
-            let message = "the leader of the metadata quorum answers something else";
+            let message = "the leader of the metadata quorum sent an unexpected response";
             Err(Refusal::new(ErrorCode::UnknownServerError, message))
         }
     }

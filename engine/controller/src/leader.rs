@@ -134,7 +134,7 @@ impl Core {
             if present.iter().any(|it| it.name != FOUNDING_SETTING) {
                 tracing::warn!(
                     ?changes,
-                    "this broker leads the metadata, so its defaults of topics are in force on all brokers, \
+                    "this broker leads the metadata, so its topic defaults apply to all brokers, \
                     whatever these are configured with"
                 );
             }
@@ -165,7 +165,7 @@ impl Core {
     fn look_at_leases(&mut self, now: Timestamp, last: Timestamp) {
         if now >= later(last, STALL_MS) {
             // Heartbeats may still be queued after a local stall, so restart all leases.
-            tracing::debug!("looks at leases late, and waits for every broker anew");
+            tracing::debug!("the lease check was delayed; restarting all leases");
             self.handle_lease(now, LeaseInput::Lead);
         }
         if let Some(leading) = self.leading.as_mut() {
@@ -206,7 +206,7 @@ impl Core {
         for effect in effects {
             match effect {
                 LeaseEffect::Propose(command) => {
-                    tracing::info!(?command, "proposes for a broker's lease");
+                    tracing::info!(?command, "proposing a broker state change");
                     self.ask_myself(now, Ask::Command(command));
                 }
                 LeaseEffect::Answer {
@@ -264,7 +264,7 @@ impl Core {
         if !moves.is_empty() {
             tracing::info!(
                 count = moves.len(),
-                "moves leaders back to their preferred replicas"
+                "moving leaders back to their preferred replicas"
             );
             let partitions = moves.iter().map(|it| it.log).collect();
             let kind = ElectionKind::Preferred;
@@ -294,7 +294,7 @@ impl Core {
             leading.move_at = later(now, interval);
         }
         for (partition, target) in moves {
-            tracing::info!(%partition, ?target, "gives a partition other replicas, to balance the cluster");
+            tracing::info!(%partition, ?target, "reassigning a partition to balance the cluster");
             let target = Some(target);
             self.ask_myself(now, Ask::Command(Command::Reassign { partition, target }));
         }

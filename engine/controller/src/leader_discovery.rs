@@ -152,8 +152,8 @@ impl Core {
                 self.introduce(brokers.iter().cloned());
                 self.said_to_lead(now, *leader == Some(me));
             }
-            Ok(_) => tracing::debug!("a broker answered another question than who there is"),
-            Err(refusal) => tracing::debug!(%refusal, "a broker does not say who there is"),
+            Ok(_) => tracing::debug!("unexpected response to a discovery request"),
+            Err(refusal) => tracing::debug!(%refusal, "a discovery request failed"),
         }
         true
     }

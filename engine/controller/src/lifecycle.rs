@@ -238,7 +238,7 @@ impl Core {
                         {
                             self.lifecycle.struck_off = self.broker_epoch();
                         }
-                        self.complain(&Refusal::new(code, "a heartbeat does not count"));
+                        self.complain(&Refusal::new(code, "the heartbeat was rejected"));
                     }
                 }
                 self.may_stop(may_stop);

@@ -247,7 +247,7 @@ async fn begin_alone<J: MetadataLog, T: Time>(
         return Err(ControllerError::Command(failure.to_owned()));
     }
     if !core.serves() {
-        let refusal = Refusal::new(ErrorCode::InvalidRequest, "it refuses to be registered");
+        let refusal = Refusal::new(ErrorCode::InvalidRequest, "its registration was rejected");
         return Err(ControllerError::Refused(refusal));
     }
     // Discard the change list, because the shards start from the current state.
@@ -314,7 +314,7 @@ fn check_voters(
     }
     let configured: BTreeSet<BrokerId> = identity.voters.iter().copied().collect();
     if !stored.is_empty() && *stored != configured {
-        tracing::info!(voters = ?stored, "the metadata quorum has other voters by now than it is configured to begin with");
+        tracing::info!(voters = ?stored, "the metadata quorum has voters that differ from the configured initial voters");
     }
     Ok(())
 }

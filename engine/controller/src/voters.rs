@@ -17,7 +17,7 @@ impl Core {
         match self.next_voter_step(now) {
             None => {}
             Some(VoterStep::Change(change)) => {
-                tracing::info!(?change, "changes the members of the metadata quorum");
+                tracing::info!(?change, "changing the metadata quorum membership");
                 self.change_membership(change);
             }
             Some(VoterStep::HandOver(to)) => {
@@ -38,14 +38,11 @@ impl Core {
         match self.voter_step_for(now, change) {
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
             Ok(VoterStep::Change(change)) => {
-                tracing::info!(
-                    ?change,
-                    "changes the members of the metadata quorum, as asked"
-                );
+                tracing::info!(?change, "changing the metadata quorum membership, as asked");
                 self.propose_change(pending, change);
             }
             Ok(VoterStep::HandOver(to)) => {
-                tracing::info!(%to, "gives up the lead of the metadata quorum, as asked");
+                tracing::info!(%to, "transferring quorum leadership on request");
                 self.queue(Input::TransferLeadership { to });
                 // The retry goes to the new leader.
                 self.try_again(now, pending);

@@ -126,7 +126,7 @@ impl Cluster {
         if is_too_long || registration.endpoints.len() > MAX_ENDPOINTS || id.0 > i32::MAX as u32 {
             return refuse(
                 ErrorCode::InvalidRequest,
-                format!("broker {id} registers with a number, rack or endpoints that cannot be"),
+                format!("broker {id} registers with an invalid ID, rack or endpoint list"),
             );
         }
         match self.broker(*id) {
@@ -276,7 +276,7 @@ impl Cluster {
         self.check_life(broker, epoch)?;
         let count = PRODUCER_ID_BLOCK;
         let Some(next) = self.next_producer_id.checked_add(i64::from(count)) else {
-            let message = "every producer id was given out";
+            let message = "producer IDs are exhausted";
             return refuse(ErrorCode::UnknownServerError, message);
         };
         let first = ProducerId(self.next_producer_id);

@@ -207,7 +207,7 @@ impl Cluster {
             true => {
                 return refuse(
                     ErrorCode::InvalidTopicException,
-                    format!("`{name}` is no topic of the broker's own"),
+                    format!("`{name}` is not an internal topic"),
                 );
             }
             false => refuse_internal(name)?,

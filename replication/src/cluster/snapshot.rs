@@ -275,7 +275,7 @@ fn brokers_of(
         let (id, epoch) = (broker.id, broker.epoch);
         if epoch.0 > applied.0 || known.insert(id, broker).is_some() {
             return Err(damaged(format!(
-                "broker {id} is there twice, or from the future"
+                "broker {id} is duplicated or has a future epoch"
             )));
         }
     }

@@ -318,8 +318,10 @@ impl View<'_> {
             _ if membership.voters.contains(&broker) => "votes already",
             Some(known) if known.cordoned => "is being decommissioned",
             Some(known) if known.state != BrokerState::Active => "does not serve",
-            _ if !membership.learners.contains(&broker) => "does not learn yet; try again",
-            _ if self.silence_ms(broker) > VOTER_ALIVE_MS => "is not heard by the quorum's leader",
+            _ if !membership.learners.contains(&broker) => "is not a learner yet; try again",
+            _ if self.silence_ms(broker) > VOTER_ALIVE_MS => {
+                "is not responding to the quorum leader"
+            }
             Some(_) => return Ok(MembershipChange::Promote(broker)),
         };
         refuse(

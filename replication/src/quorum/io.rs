@@ -179,7 +179,7 @@ pub enum Refused {
     #[error("it is a member already")]
     AlreadyMember,
     /// The node is not a member of the kind that the change requires.
-    #[error("it is no such member")]
+    #[error("it is not a member with the required role")]
     NotMember,
     /// The learner lags and would delay the majority as a voter.
     #[error("the learner lags behind by {entries} entries")]
@@ -199,6 +199,6 @@ pub enum Refused {
     #[error("the last voter cannot leave")]
     LastVoter,
     /// The quorum has the maximum number of members.
-    #[error("the quorum has as many members as it may have")]
+    #[error("the quorum has the maximum number of members")]
     TooManyMembers,
 }

@@ -47,7 +47,7 @@ pub enum RecoveryError {
     #[error("entry {0} of the metadata log is of an earlier term than the one before it")]
     Order(Index),
     /// An index exceeds the maximum.
-    #[error("{0} is no place in a metadata log")]
+    #[error("{0} is not a valid index in a metadata log")]
     Index(Index),
     /// The log has entries of a term that the node has not seen.
     #[error(

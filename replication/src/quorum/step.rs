@@ -29,11 +29,11 @@ pub enum Violation {
     #[error("entry {0} does not continue the one before it")]
     Order(Index),
     /// An index exceeds the maximum.
-    #[error("{0} is no place in a log")]
+    #[error("{0} is not a valid index in a log")]
     Index(Index),
     /// A membership is invalid: for example, it has no voters, too many members, or a voter that is
     /// also a learner.
-    #[error("the members in it cannot be")]
+    #[error("its membership is invalid")]
     Membership,
     /// A snapshot chunk is out of bounds, or the snapshot is too large.
     #[error("the part of a snapshot at {offset} is not within {total} bytes")]

@@ -33,7 +33,7 @@ pub enum WireError {
     #[error("message of version {0} of the metadata quorum, but this broker knows up to {VERSION}")]
     Version(u16),
     /// A kind or flag has an unknown value.
-    #[error("{0} is no kind of message, entry or answer")]
+    #[error("{0} is not a known message, entry or response type")]
     Kind(u8),
     /// The input is truncated.
     #[error("{missing} bytes are missing")]

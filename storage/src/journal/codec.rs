@@ -240,7 +240,7 @@ impl JournalWrite {
                 closes,
                 checksum,
             }),
-            false => Err(DecodeError::Content("a serial that cannot be")),
+            false => Err(DecodeError::Content("invalid serial number")),
         }
     }
 
@@ -338,7 +338,7 @@ impl JournalRun {
         let len = from.u32()? as usize;
         let is_sound = life != 0 && in_log <= base && base < next;
         if !is_sound || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
-            return Err(DecodeError::Content("a run that cannot be"));
+            return Err(DecodeError::Content("invalid run header"));
         }
         if bytes.len() - HEADER_LEN < len {
             return Err(DecodeError::Short);

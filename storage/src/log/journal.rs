@@ -211,7 +211,7 @@ impl<D: Disk> Log<D> {
             let end = self.accepted_end();
             self.misses(
                 end,
-                "log-start is damaged, which tells what of the journal belongs to the log",
+                "log-start is damaged, so the log's journal records cannot be identified",
             );
             return Ok(());
         }

@@ -161,7 +161,7 @@ impl<D: Disk> Log<D> {
             // The start has moved. Segments that cannot be deleted now are deleted with the next
             // one.
             if let Err(error) = self.remove_oldest(below).await {
-                tracing::warn!(log = %self.name(), %error, "segments below the log start stay");
+                tracing::warn!(log = %self.name(), %error, "could not delete segments below the log start offset");
             }
         }
         Ok(self.log_start())
@@ -204,7 +204,7 @@ impl<D: Disk> Log<D> {
                 done.why = expired.why;
             }
             Err(error) => {
-                tracing::warn!(log = %self.name(), %error, "old segments stay for now");
+                tracing::warn!(log = %self.name(), %error, "could not delete expired segments");
                 self.shared.state.borrow_mut().remove_later();
             }
         }

@@ -342,7 +342,7 @@ impl<D: Disk> Recovery<'_, D> {
         end.write(self.storage, &file).await?;
         self.report.rebuilt_footers += 1;
         self.note(format!(
-            "{}: the footer was damaged and is made again",
+            "{}: the footer was damaged and has been rebuilt",
             segment_name(base)
         ));
         Ok(())

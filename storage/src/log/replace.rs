@@ -187,7 +187,7 @@ impl<D: Disk> Log<D> {
         storage.disk.sync_dir(&self.shared.dir).await?;
         if let Err(error) = self.remove_merged().await {
             let log = self.name();
-            tracing::warn!(%log, %error, "segments that were merged into another stay for now");
+            tracing::warn!(%log, %error, "could not delete merged segments");
         }
         Ok(())
     }

@@ -43,7 +43,8 @@ impl ConsumerGroup {
         let admission = self.admit_classic(moment, id, request)?;
         self.check_protocols(request, &admission)?;
         let metadata = request.protocols.first().map(|(_, metadata)| metadata);
-        let metadata = metadata.ok_or_else(|| inconsistent("a consumer names its assignors"))?;
+        let metadata =
+            metadata.ok_or_else(|| inconsistent("a consumer must list at least one assignor"))?;
         let subscription = ConsumerProtocolSubscription::decode(metadata)
             .map_err(|error| inconsistent(&error.to_string()))?;
         if admission == Admission::Joins && !is_new && !subscription.owned.is_empty() {

@@ -203,7 +203,7 @@ impl Acl {
     pub fn check(&self) -> Result<(), Refusal> {
         let invalid = |message: String| refuse(ErrorCode::InvalidRequest, message);
         if self.name.is_empty() {
-            return invalid("a rule names a resource".to_owned());
+            return invalid("an ACL must have a resource name".to_owned());
         }
         let is_cluster = self.name == Self::CLUSTER && self.pattern == PatternType::Literal;
         if self.resource == ResourceType::Cluster && !is_cluster {
@@ -214,12 +214,12 @@ impl Acl {
         }
         if !self.principal.contains(':') {
             return invalid(format!(
-                "`{}` is no principal: it is written `User:name`",
+                "`{}` is not a valid principal: expected `User:name`",
                 self.principal
             ));
         }
         if self.host.is_empty() {
-            return invalid("a rule names a host, or `*` for all".to_owned());
+            return invalid("an ACL must have a host, or `*` for all".to_owned());
         }
         let texts = [&self.name, &self.principal, &self.host];
         match texts.iter().all(|text| text.len() <= MAX_ACL_TEXT_LEN) {

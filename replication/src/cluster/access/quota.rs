@@ -114,7 +114,7 @@ impl QuotaEntity {
             true => Ok(()),
             false => refuse(
                 ErrorCode::InvalidRequest,
-                format!("who has a quota has a name of 1 to {MAX_NAME_LEN} bytes"),
+                format!("a quota entity must have a name of 1 to {MAX_NAME_LEN} bytes"),
             ),
         }
     }
@@ -131,7 +131,7 @@ pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Refusal> {
         true => Ok(()),
         false => refuse(
             ErrorCode::InvalidRequest,
-            "a quota is a number above zero, each once",
+            "each quota must be positive and appear only once",
         ),
     }
 }

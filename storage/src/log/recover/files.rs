@@ -35,7 +35,7 @@ impl<D: Disk> Recovery<'_, D> {
                 {
                     self.obsolete.push(path);
                 }
-                _ => self.note(format!("{} is none of the log's files", path.display())),
+                _ => self.note(format!("{} is not a log file", path.display())),
             }
         }
         bases.sort_unstable();
