@@ -14,7 +14,7 @@
 
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::frames::Run;
-use crate::planted::{Planted, is_planted};
+use crate::planted::{Planted, checks_invariants, is_planted};
 use crate::position::Position;
 use millrace_model::{FRAME_HEADER_LEN, LeaderEpoch, Offset, Timestamp, WriteHeader};
 use std::collections::VecDeque;
@@ -76,7 +76,7 @@ impl<D: Disk> Clone for Write<D> {
 
 /// The log state that a [`WriteHeader`] records.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stated {
+pub(crate) struct WriteHeaderState {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
     pub(crate) now: Timestamp,
@@ -84,7 +84,7 @@ pub(crate) struct Stated {
 
 /// The position assigned to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct FramePlacement {
     /// The position of the preceding write header, if the frame is the first of its write.
     pub(crate) write_at: Option<Position>,
     pub(crate) frame_at: Position,
@@ -92,7 +92,7 @@ pub(crate) struct Placed {
 
 /// An offset and its physical location in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) segment: Offset,
     pub(crate) position: Position,
     pub(crate) offset: Offset,
@@ -103,8 +103,8 @@ pub(crate) struct Appender<D: Disk> {
     disk: D,
     seed: u32,
     max_buffer: usize,
-    accepted: Place,
-    written: Place,
+    accepted: LogPosition,
+    written: LogPosition,
     /// Everything below is durable in the log's files.
     in_log: Offset,
     /// Everything below is durable.
@@ -123,13 +123,19 @@ pub(crate) struct Appender<D: Disk> {
     recent_len: usize,
     pending_bytes: usize,
     /// Data up to here is confirmed by a later write header or was verified by recovery.
-    vouched: Place,
+    vouched: LogPosition,
 }
 
 impl<D: Disk> Appender<D> {
     /// Creates an appender that continues at `end`. All earlier data must be durable. `tail` is the
     /// content of the last device block up to `end`.
-    pub(crate) fn new(disk: D, seed: u32, max_buffer: usize, end: Place, tail: Vec<u8>) -> Self {
+    pub(crate) fn new(
+        disk: D,
+        seed: u32,
+        max_buffer: usize,
+        end: LogPosition,
+        tail: Vec<u8>,
+    ) -> Self {
         assert_eq!(
             tail.len(),
             end.position.in_block(),
@@ -175,7 +181,7 @@ impl<D: Disk> Appender<D> {
     }
 
     /// Accepts the staged frame of `len` bytes, whose last record is before `next`.
-    pub(crate) fn commit(&mut self, len: usize, next: Offset) -> Placed {
+    pub(crate) fn commit(&mut self, len: usize, next: Offset) -> FramePlacement {
         let open = self
             .open
             .as_mut()
@@ -191,7 +197,10 @@ impl<D: Disk> Appender<D> {
         self.accepted.position = open.end();
         self.accepted.offset = next;
         self.pending_bytes += len;
-        Placed { write_at, frame_at }
+        if checks_invariants() {
+            self.check();
+        }
+        FramePlacement { write_at, frame_at }
     }
 
     /// Starts a new segment for the next frame.
@@ -208,11 +217,14 @@ impl<D: Disk> Appender<D> {
         self.written.segment = segment;
         self.written.position = Position::ZERO;
         self.written_tail = Vec::new();
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Returns the write to execute: the one in flight if it must be retried, otherwise the next
     /// one, whose header records the current `in_log`.
-    pub(crate) fn next_write(&mut self, stated: &Stated) -> Option<Write<D>> {
+    pub(crate) fn next_write(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
         if self.in_flight.is_none() {
             let open = &mut self.open;
             let buffer = self
@@ -228,7 +240,7 @@ impl<D: Disk> Appender<D> {
     /// Returns a write without frames whose header confirms that the previous write is durable.
     /// Returns `None` if that write is already confirmed, the segment has no writes, or other work
     /// is pending.
-    pub(crate) fn vouch(&mut self, stated: &Stated) -> Option<Write<D>> {
+    pub(crate) fn vouch(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
         let is_idle = self.open.is_none() && self.closed.is_empty() && self.in_flight.is_none();
         let is_in_log = self.in_log == self.written.offset;
         let is_needed = self.written != self.vouched && self.written.position > Position::ZERO;
@@ -243,7 +255,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the write in flight just before it is executed. If `in_log` has advanced since
     /// submission, its header is rebuilt so that it confirms the preceding data.
-    pub(crate) fn restated(&mut self, stated: &Stated) -> Write<D> {
+    pub(crate) fn restated(&mut self, stated: &WriteHeaderState) -> Write<D> {
         let write = self
             .in_flight
             .clone()
@@ -275,7 +287,7 @@ impl<D: Disk> Appender<D> {
             .expect("a write completes after it was submitted");
         self.pending_bytes -= write.frames.len();
         self.given_bytes = self.given_bytes.saturating_sub(write.frames.len());
-        self.written = Place {
+        self.written = LogPosition {
             segment: write.segment,
             position: write.end,
             offset: write.next,
@@ -284,6 +296,9 @@ impl<D: Disk> Appender<D> {
             self.vouched = self.written.clone();
         }
         self.written_tail.clone_from(&self.tail);
+        if checks_invariants() {
+            self.check();
+        }
         write
     }
 
@@ -295,6 +310,9 @@ impl<D: Disk> Appender<D> {
         );
         self.in_log = end;
         self.durable = self.durable.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Records that everything below `end` is durable in the journal.
@@ -304,6 +322,9 @@ impl<D: Disk> Appender<D> {
             "what was given to a journal is not taken back"
         );
         self.durable = self.durable.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Whether there are non-durable frames that no log write or journal write is already handling.
@@ -342,6 +363,9 @@ impl<D: Disk> Appender<D> {
     /// Records that everything below `end` was handed to the journal.
     fn was_given(&mut self, end: Offset) {
         self.given = self.given.max(end);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
     /// Records that all accepted frames were replayed from the journal.
@@ -358,13 +382,16 @@ impl<D: Disk> Appender<D> {
         self.tail.clone_from(&self.written_tail);
         self.accepted = self.written.clone();
         (self.pending_bytes, self.given_bytes) = (0, 0);
+        if checks_invariants() {
+            self.check();
+        }
     }
 
-    pub(crate) const fn accepted(&self) -> &Place {
+    pub(crate) const fn accepted(&self) -> &LogPosition {
         &self.accepted
     }
 
-    pub(crate) const fn written(&self) -> &Place {
+    pub(crate) const fn written(&self) -> &LogPosition {
         &self.written
     }
 
@@ -418,6 +445,27 @@ impl<D: Disk> Appender<D> {
         buffers + in_flight + self.tail.capacity() + self.written_tail.capacity()
     }
 
+    /// Panics if an invariant is violated.
+    fn check(&self) {
+        let (written, accepted) = (self.written.offset, self.accepted.offset);
+        assert!(
+            self.in_log <= written && (written..=accepted).contains(&self.submitted()),
+            "the write cursors must be in order"
+        );
+        assert!(
+            (self.in_log..=accepted).contains(&self.durable),
+            "the durable end must be between the synced and the accepted end"
+        );
+        assert!(
+            self.given_bytes <= self.pending_bytes,
+            "journaled bytes must be pending"
+        );
+        assert!(
+            self.written_tail.len() == self.written.position.in_block(),
+            "the tail must end at the written position"
+        );
+    }
+
     /// Returns an open buffer with room for `len` more bytes.
     fn with_room(&mut self, open: Buffer<D::Buf>, len: usize) -> Buffer<D::Buf> {
         let needed = open.len + len;
@@ -440,7 +488,7 @@ impl<D: Disk> Appender<D> {
     /// Allocates a buffer after the accepted data for a frame of `len` bytes. It is just large
     /// enough when the log is idle; otherwise it is sized from the most recent write.
     fn fresh(&self, len: usize) -> Buffer<D::Buf> {
-        let Place {
+        let LogPosition {
             segment,
             position,
             offset,
@@ -465,7 +513,7 @@ impl<D: Disk> Appender<D> {
         }
     }
 
-    fn submit(&mut self, mut buffer: Buffer<D::Buf>, stated: &Stated) -> Write<D> {
+    fn submit(&mut self, mut buffer: Buffer<D::Buf>, stated: &WriteHeaderState) -> Write<D> {
         let padded = buffer.len.next_multiple_of(BLOCK_LEN);
         let frames = buffer.header_at + FRAME_HEADER_LEN..buffer.len;
         let header = self.write_header(buffer.base, frames.len(), stated);
@@ -494,7 +542,7 @@ impl<D: Disk> Appender<D> {
         &self,
         base: Offset,
         frames_len: usize,
-        stated: &Stated,
+        stated: &WriteHeaderState,
     ) -> [u8; FRAME_HEADER_LEN] {
         WriteHeader {
             magic: WriteHeader::MAGIC,
@@ -517,4 +565,24 @@ impl<D: Disk> Appender<D> {
 /// Returns the contents of the last partial device block of `bytes`.
 fn last_block(bytes: &[u8]) -> Vec<u8> {
     bytes[Position(bytes.len() as u64).block_floor().0 as usize..].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::memory::MemoryDisk;
+
+    #[test]
+    #[should_panic(expected = "durable end")]
+    fn check_detects_a_broken_state() {
+        let end = LogPosition {
+            segment: Offset::ZERO,
+            position: Position::ZERO,
+            offset: Offset::ZERO,
+        };
+        let mut appender = Appender::new(MemoryDisk::new(1), 7, BLOCK_LEN, end, Vec::new());
+        appender.check();
+        appender.durable = Offset(1);
+        appender.check();
+    }
 }

@@ -6,7 +6,7 @@
 //! lost and the outcome is unknown, the change is resent and marked as a retry, so that the new
 //! leader can treat "already done" as success.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,11 +20,13 @@ use millrace_replication::quorum::{
     Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
 };
 
-use super::client::{Outcome, PeerReply, Reply};
 use super::core::Core;
 use super::inquiries::reported;
-use super::lifecycle::OwnProposal;
 use super::projection::Projection;
+use super::state::asks::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
+use super::state::later;
+use super::state::lifecycle::OwnProposal;
+use super::state::replies::{Outcome, PeerReply};
 
 /// Total timeout for a change, including retries. An election takes at most one second.
 const ASK_TIMEOUT_MS: u64 = 10_000;
@@ -41,79 +43,9 @@ const MAX_ASKS: usize = 8_192;
 /// Maximum size in bytes of a forwarded change. The command for a larger one would be rejected.
 const MAX_FORWARDED_LEN: usize = 2 * MAX_COMMAND_LEN;
 
-/// The origin of a change.
-#[derive(Debug)]
-pub(super) enum Asker {
-    /// A shard of this broker.
-    Client(Reply),
-    /// Another broker, which forwards to this one as the leader.
-    Peer(PeerReply),
-    /// The controller itself.
-    Own(OwnProposal),
-}
-
-#[derive(Debug)]
-pub(super) struct Pending {
-    ask: Ask,
-    from: Asker,
-    deadline: Timestamp,
-    not_before: Timestamp,
-    /// The change is not validated while this proposal or an earlier one is pending.
-    after: ProposalId,
-    again: bool,
-}
-
-/// An outcome that is withheld until the shards have applied the change.
-#[derive(Debug)]
-struct Told {
-    at: Index,
-    reply: Reply,
-    outcome: Outcome,
-    deadline: Timestamp,
-}
-
-/// Pending changes, grouped by stage.
-#[derive(Debug, Default)]
-pub(super) struct Asks {
-    waiting: VecDeque<Pending>,
-    proposed: BTreeMap<ProposalId, Pending>,
-    called: BTreeMap<u64, (BrokerId, Pending)>,
-    told: Vec<Told>,
-    last_proposal: ProposalId,
-    /// Commands that go to the quorum together, at the end of [`Core::tend_asks`].
-    batch: Vec<(ProposalId, Bytes)>,
-    projection: Projection,
-    /// The last proposal that raises the feature level for the higher limits.
-    raise: ProposalId,
-}
-
-impl Asks {
-    /// Returns the earliest retry time or timeout of any pending change.
-    pub(super) fn deadline(&self) -> Option<Timestamp> {
-        let waiting = self.waiting.iter().map(|it| match it.not_before {
-            NOW => it.deadline,
-            later => later.min(it.deadline),
-        });
-        let others = self.proposed.values();
-        let others = others.chain(self.called.values().map(|(_, it)| it));
-        let told = self.told.iter().map(|it| it.deadline);
-        waiting
-            .chain(others.map(|it| it.deadline))
-            .chain(told)
-            .min()
-    }
-
-    fn len(&self) -> usize {
-        self.waiting.len() + self.proposed.len() + self.called.len() + self.told.len()
-    }
-}
-
-/// The `not_before` value of a change that has no backoff.
-const NOW: Timestamp = Timestamp(i64::MIN);
-
 impl Core {
     /// Queues a change for [`Self::tend_asks`].
-    pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: Asker, again: bool) {
+    pub(super) fn ask(&mut self, now: Timestamp, ask: Ask, from: ChangeOrigin, again: bool) {
         let pending = Pending {
             ask,
             from,
@@ -127,7 +59,7 @@ impl Core {
         } else if self.asks.len() >= MAX_ASKS {
             let refusal = Refusal::new(
                 ErrorCode::RequestTimedOut,
-                "too many changes of the metadata wait; try again",
+                "too many pending metadata changes; try again",
             );
             self.answer(now, pending, self.applied(), Err(refusal));
         } else {
@@ -137,7 +69,7 @@ impl Core {
 
     /// Queues a change of the quorum leader itself. It is dropped if this node loses leadership.
     pub(super) fn ask_myself(&mut self, now: Timestamp, ask: Ask) {
-        self.ask(now, ask, Asker::Own(OwnProposal::Lead), false);
+        self.ask(now, ask, ChangeOrigin::Own(OwnProposal::Lead), false);
     }
 
     /// Handles a request from another controller.
@@ -150,7 +82,7 @@ impl Core {
     ) {
         match PeerRequest::from_bytes(request) {
             Err(error) => {
-                tracing::warn!(%from, %error, "a request of another broker's controller");
+                tracing::warn!(%from, %error, "invalid request from another controller");
                 let refusal = Refusal::new(ErrorCode::InvalidRequest, error.to_string());
                 let _ = reply.try_send(Err(refusal));
             }
@@ -178,7 +110,7 @@ impl Core {
                 Ok(()) => {
                     self.welcome(from, &ask);
                     // The next tick handles it in one batch with the other new changes.
-                    return self.ask(now, ask, Asker::Peer(reply), again);
+                    return self.ask(now, ask, ChangeOrigin::Peer(reply), again);
                 }
                 Err(refusal) => tell_peer(&reply, self.applied(), Err(refusal)),
             },
@@ -207,7 +139,7 @@ impl Core {
                 }
                 Ok(PeerAnswer::Outcome { at, outcome }) => self.answer(now, pending, at, outcome),
                 Ok(_) | Err(_) => {
-                    tracing::debug!(%to, "a change that was asked for has an unknown fate");
+                    tracing::debug!(%to, "the outcome of a forwarded change is unknown");
                     self.misdirected(now, Some(to));
                     self.try_again(
                         now,
@@ -275,7 +207,7 @@ impl Core {
         }
         let command = match &pending.ask {
             Ask::Command(command) => {
-                let is_own = matches!(pending.from, Asker::Own(_));
+                let is_own = matches!(pending.from, ChangeOrigin::Own(_));
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
@@ -304,7 +236,7 @@ impl Core {
     /// depends on pending proposals.
     fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
         let committed = self.cluster().clone();
-        let Asks {
+        let PendingChanges {
             projection,
             proposed,
             ..
@@ -373,7 +305,7 @@ impl Core {
     pub(super) fn propose_unseen(&mut self, command: &Command) {
         let pending = Pending {
             ask: Ask::Command(command.clone()),
-            from: Asker::Own(OwnProposal::Lead),
+            from: ChangeOrigin::Own(OwnProposal::Lead),
             deadline: Timestamp(i64::MAX),
             not_before: NOW,
             after: ProposalId::default(),
@@ -391,13 +323,13 @@ impl Core {
     /// Returns whether any proposal that this node initiated as the leader is unresolved.
     pub(super) fn has_own_proposals(&self) -> bool {
         let mut proposed = self.asks.proposed.values();
-        proposed.any(|it| matches!(it.from, Asker::Own(OwnProposal::Lead)))
+        proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
     }
 
     fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
         match (&pending.from, leader) {
-            (Asker::Own(OwnProposal::Lead), _) => {}
-            (Asker::Peer(_), _) => {
+            (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
+            (ChangeOrigin::Peer(_), _) => {
                 let refusal = self.leads_not();
                 self.answer(now, pending, self.applied(), Err(refusal));
             }
@@ -493,11 +425,12 @@ impl Core {
         expired.extend(proposed.map(|(_, it)| it));
         let called = asks.called.extract_if(.., |_, (_, it)| is_due(it));
         expired.extend(called.map(|(_, (_, it))| it));
-        let told: Vec<Told> = asks.told.extract_if(.., |it| now >= it.deadline).collect();
-        for Told { reply, .. } in told {
+        let told: Vec<WithheldOutcome> =
+            asks.told.extract_if(.., |it| now >= it.deadline).collect();
+        for WithheldOutcome { reply, .. } in told {
             let _ = reply.try_send(Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
-                "the change is made, but this broker has not heard of it from the quorum",
+                "the change was committed, but this broker has not applied it yet",
             )));
         }
         for pending in expired {
@@ -519,14 +452,14 @@ impl Core {
             false => outcome,
         };
         match from {
-            Asker::Client(reply) => self.asks.told.push(Told {
+            ChangeOrigin::Client(reply) => self.asks.told.push(WithheldOutcome {
                 at,
                 reply,
                 outcome,
                 deadline: later(now, ASK_TIMEOUT_MS),
             }),
-            Asker::Peer(reply) => tell_peer(&reply, at, outcome),
-            Asker::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
+            ChangeOrigin::Peer(reply) => tell_peer(&reply, at, outcome),
+            ChangeOrigin::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
         }
     }
 
@@ -538,7 +471,7 @@ impl Core {
         self.tell(|told| told.at <= at);
     }
 
-    fn tell(&mut self, is_known: impl Fn(&Told) -> bool) {
+    fn tell(&mut self, is_known: impl Fn(&WithheldOutcome) -> bool) {
         for told in self.asks.told.extract_if(.., |told| is_known(told)) {
             // The client may have stopped waiting.
             let _ = told.reply.try_send(told.outcome);
@@ -555,9 +488,11 @@ impl Core {
         let pending = asks.waiting.into_iter().chain(asks.proposed.into_values());
         for Pending { from, .. } in pending.chain(called) {
             match from {
-                Asker::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
-                Asker::Peer(reply) => tell_peer(&reply, self.applied(), Err(refusal.clone())),
-                Asker::Own(_) => {}
+                ChangeOrigin::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
+                ChangeOrigin::Peer(reply) => {
+                    tell_peer(&reply, self.applied(), Err(refusal.clone()))
+                }
+                ChangeOrigin::Own(_) => {}
             }
         }
         for told in asks.told {
@@ -670,7 +605,7 @@ fn is_not_controller(outcome: &Outcome) -> bool {
 fn timed_out() -> Refusal {
     Refusal::new(
         ErrorCode::RequestTimedOut,
-        "the metadata quorum did not make the change in time; whether it will is unknown",
+        "the metadata quorum did not make the change in time; the outcome is unknown",
     )
 }
 
@@ -680,11 +615,6 @@ fn extract(from: &mut VecDeque<Pending>, is_due: impl Fn(&Pending) -> bool) -> V
         .partition::<Vec<_>, _>(is_due);
     *from = rest.into();
     due
-}
-
-/// Returns `now` plus `ms` milliseconds, saturating.
-pub(super) fn later(now: Timestamp, ms: u64) -> Timestamp {
-    Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }
 
 #[cfg(test)]

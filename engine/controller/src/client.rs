@@ -9,9 +9,8 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
 
-use super::condition::{Condition, DiskProbe, FullFiles};
-use super::foundings::CopiesReply;
-use super::inquiries::ReportReply;
+use super::state::condition::{Condition, DiskProbe, FullFiles};
+use super::state::replies::{CopiesReply, PeerReply, Reply, ReportReply};
 use super::{ControllerSettings, ControllerStatus};
 
 /// Capacity of the controller's request queue. Many changes share one durable write; further
@@ -25,7 +24,7 @@ const MAX_WAITING_MESSAGES: usize = 128;
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
     submissions: flume::Sender<Submission>,
-    messages: flume::Sender<Arrived>,
+    messages: flume::Sender<InboundMessage>,
     conditions: flume::Receiver<Condition>,
     full_files: FullFiles,
 }
@@ -51,20 +50,16 @@ pub(super) enum Submission {
 }
 
 /// A quorum message from an authenticated broker.
-pub(super) struct Arrived {
+pub(super) struct InboundMessage {
     pub(super) from: BrokerId,
     pub(super) claim: Option<FoundingClaim>,
     pub(super) message: Bytes,
 }
 
-pub(super) type Outcome = Result<Answer, Refusal>;
-pub(super) type Reply = flume::Sender<Outcome>;
-pub(super) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
-
 /// The controller's ends of the channels.
 pub(super) struct Inbox {
     pub(super) submissions: flume::Receiver<Submission>,
-    pub(super) messages: flume::Receiver<Arrived>,
+    pub(super) messages: flume::Receiver<InboundMessage>,
     /// Has capacity one: the next condition is sent after the previous one is received.
     pub(super) conditions: flume::Sender<Condition>,
 }
@@ -112,7 +107,7 @@ impl ControllerClient {
     /// or `None` if its version predates founding IDs. The message is dropped if the queue is full,
     /// because the protocol retransmits.
     pub fn deliver(&self, from: BrokerId, claim: Option<FoundingClaim>, message: Bytes) {
-        let _ = self.messages.try_send(Arrived {
+        let _ = self.messages.try_send(InboundMessage {
             from,
             claim,
             message,

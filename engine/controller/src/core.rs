@@ -10,23 +10,23 @@ use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Acquaintance, Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput,
-    Leases, PeerRequest, VoterChange, VoterStep, Voters,
+    Answer, Changed, Cluster, Command, FoundingClaim, LeaseEffect, LeaseInput, Leases, PeerAddress,
+    PeerRequest, VoterChange, VoterStep, Voters,
 };
 use millrace_replication::quorum::{
     Effect, Entry, Index, Input, Message, Payload, ProposalId, Quorum, Snapshot, Term, Write,
     WriteId,
 };
 
-use super::asks::Asks;
-use super::condition::Monitor;
-use super::foundings::Foundings;
-use super::inquiries::Inquiries;
-use super::leader::Leading;
-use super::leader_discovery::LeaderDiscovery;
-use super::lifecycle::Lifecycle;
-use super::port_probes::PortProbes;
 use super::snapshots::{self, Backlog};
+use super::state::asks::PendingChanges;
+use super::state::condition::Monitor;
+use super::state::foundings::Foundings;
+use super::state::leader::Leading;
+use super::state::leader_discovery::LeaderDiscovery;
+use super::state::lifecycle::Lifecycle;
+use super::state::port_probes::PortProbes;
+use super::state::replies::Inquiries;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// A request to another controller. The response is matched by `id`.
@@ -49,13 +49,13 @@ pub(super) struct NetworkEffects {
     /// Brokers whose ports to probe. Results go to [`Core::port_probed`].
     pub(super) port_probes: Vec<BrokerId>,
     /// Broker addresses to pass to the transport.
-    pub(super) acquaintances: Vec<Acquaintance>,
+    pub(super) peers: Vec<PeerAddress>,
 }
 
 /// The controller's state machines and their associated state.
 ///
 /// Only this file modifies the quorum and the cluster; other modules read them. Each `pub(super)`
-/// field belongs to the module that defines its type, which keeps the contents private.
+/// field belongs to the module of the same duty, which extends this type with its logic.
 pub(super) struct Core {
     identity: ControllerIdentity,
     quorum: Quorum,
@@ -64,7 +64,7 @@ pub(super) struct Core {
     voters: Voters,
     applied: Index,
     pub(super) leading: Option<Leading>,
-    pub(super) asks: Asks,
+    pub(super) asks: PendingChanges,
     pub(super) inquiries: Inquiries,
     pub(super) lifecycle: Lifecycle,
     pub(super) monitor: Monitor,
@@ -105,7 +105,7 @@ impl Core {
             voters,
             applied,
             leading: None,
-            asks: Asks::default(),
+            asks: PendingChanges::default(),
             inquiries: Inquiries::new(),
             lifecycle: Lifecycle::new(now),
             monitor: Monitor::new(now),
@@ -161,8 +161,8 @@ impl Core {
     }
 
     /// Schedules passing these broker addresses to the transport.
-    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = Acquaintance>) {
-        self.network.acquaintances.extend(brokers);
+    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = PeerAddress>) {
+        self.network.peers.extend(brokers);
     }
 
     /// Applies the settings that can change at run time.
@@ -275,7 +275,7 @@ impl Core {
                 }
             }
             Ok(message) => {
-                tracing::warn!(%from, claimed = %message.from, "a broker speaks for another in the metadata quorum");
+                tracing::warn!(%from, claimed = %message.from, "a quorum message names another broker as its sender");
             }
             Err(error) => tracing::warn!(%from, %error, "a message of the metadata quorum"),
         }
@@ -305,7 +305,7 @@ impl Core {
     /// Marks this node as failed: its durable state is unknown, or it cannot apply committed state.
     pub(super) fn fail(&mut self, cause: String) {
         if self.failure.is_none() {
-            tracing::error!(%cause, "the metadata quorum goes on without this broker until it is restarted");
+            tracing::error!(%cause, "this broker has left the metadata quorum until it is restarted");
             self.failure = Some(cause);
             self.refuse_all();
         }
@@ -476,7 +476,9 @@ impl Core {
 
     fn follow(&mut self, now: Timestamp, term: Term, leader: Option<BrokerId>) {
         match leader {
-            Some(leader) => tracing::info!(%term, %leader, "follows in the metadata quorum"),
+            Some(leader) => {
+                tracing::info!(%term, %leader, "became a follower in the metadata quorum")
+            }
             None if self.votes_alone() => {
                 tracing::debug!(%term, "is about to lead the metadata quorum, of which it is the only voter");
             }

@@ -15,25 +15,24 @@
 //! messages are accepted as before. A cluster that they founded gets a founding ID once all its
 //! active brokers support it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Ask, Broker, BrokerState, Cluster, Command, Founding, FoundingClaim, MetadataSummary,
-    PeerAnswer, PeerRequest,
+    Ask, Broker, BrokerState, Command, Founding, FoundingClaim, MetadataSummary, PeerAnswer,
+    PeerRequest,
 };
-use millrace_replication::quorum::{Body, Entry, Index, LogTail, Message, Payload, Write};
+use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
-use super::asks::later;
 use super::core::Core;
+use super::state::foundings::{PeerMetadata, PeerState, Survey};
+use super::state::later;
+use super::state::replies::CopiesReply;
 
 /// Timeout for a comparison, which is served from memory.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum time for which initial voters look for an existing cluster.
-const FOUNDERS_WAIT_MS: u64 = 1_000;
 
 /// Interval between comparisons with a broker that did not respond.
 const ABSENT_MS: u64 = 3_000;
@@ -49,117 +48,6 @@ const LOOK_MS: u64 = 1_000;
 
 /// Maximum number of pending client requests for a comparison.
 const MAX_SURVEYS: usize = 64;
-
-/// The metadata summaries returned to a client, starting with this broker's.
-pub(super) type Copies = Vec<(BrokerId, Option<MetadataSummary>)>;
-pub(super) type CopiesReply = flume::Sender<Result<Copies, Refusal>>;
-
-/// This broker's knowledge of another broker's metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
-    /// The broker has not responded.
-    Absent,
-    /// The broker's version does not support comparisons.
-    Earlier,
-    /// The summary that the broker reported.
-    Copy(MetadataSummary),
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Other {
-    known: Known,
-    ask_at: Timestamp,
-    /// Whether it has been logged that the broker belongs to another cluster.
-    said: bool,
-}
-
-/// A client's pending request to compare the metadata of all brokers.
-#[derive(Debug)]
-struct Survey {
-    /// IDs of the outstanding calls.
-    open: BTreeSet<u64>,
-    copies: Copies,
-    reply: CopiesReply,
-}
-
-/// Tracks the founding ID of this broker and those of its peers.
-#[derive(Debug)]
-pub(super) struct Foundings {
-    /// The founding ID in this node's log and its index, whether committed or not.
-    logged: Option<(Index, Founding)>,
-    /// The applied founding ID.
-    committed: Option<Founding>,
-    /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
-    /// log is not known to be committed, and until it is, this node would accept messages from a
-    /// foreign quorum.
-    is_kept: bool,
-    others: BTreeMap<BrokerId, Other>,
-    calls: BTreeMap<u64, BrokerId>,
-    surveys: Vec<Survey>,
-    /// Time of the next check for due comparisons.
-    look_at: Timestamp,
-    /// Time at which initial voters stop looking for an existing cluster.
-    found_at: Timestamp,
-}
-
-impl Foundings {
-    /// Creates the state from the recovered snapshot `cluster` and the log entries after it.
-    pub(super) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
-        let committed = cluster.founding();
-        let mut new = Self {
-            logged: committed.map(|founding| (cluster.applied(), founding)),
-            committed,
-            is_kept: committed.is_some(),
-            others: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            surveys: Vec::new(),
-            look_at: now,
-            found_at: later(now, FOUNDERS_WAIT_MS),
-        };
-        new.log(entries);
-        new
-    }
-
-    /// Records that `entries` replace the log from the index of the first one.
-    fn log(&mut self, entries: &[Entry]) {
-        let Some(first) = entries.first().filter(|_| self.committed.is_none()) else {
-            return;
-        };
-        self.logged = self.logged.filter(|(at, _)| *at < first.index);
-        for entry in entries {
-            let Payload::Command(bytes) = &entry.payload else {
-                continue;
-            };
-            let named = Command::from_bytes(bytes).ok();
-            if let Some(Some(founding)) = named.and_then(|it| it.named_founding()) {
-                self.logged = Some((entry.index, founding));
-            }
-        }
-    }
-
-    /// Returns the founding ID that this broker claims.
-    pub(super) fn claim(&self) -> FoundingClaim {
-        FoundingClaim {
-            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
-            is_committed: self.committed.is_some(),
-        }
-    }
-
-    fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut Other {
-        self.others.entry(broker).or_insert(Other {
-            known: Known::Absent,
-            ask_at: now,
-            said: false,
-        })
-    }
-
-    fn copy_of(&self, broker: BrokerId) -> Option<MetadataSummary> {
-        match self.others.get(&broker)?.known {
-            Known::Copy(copy) => Some(copy),
-            Known::Absent | Known::Earlier => None,
-        }
-    }
-}
 
 impl Core {
     /// Tracks the founding ID through a write to the log.
@@ -209,7 +97,7 @@ impl Core {
             // If the sender's claim has changed since the last comparison, compare again now, so
             // that both sides learn the details.
             let other = self.foundings.other(message.from, now);
-            if matches!(other.known, Known::Copy(copy) if copy.claim != claim) {
+            if matches!(other.known, PeerMetadata::Copy(copy) if copy.claim != claim) {
                 other.ask_at = other.ask_at.min(now);
                 self.foundings.look_at = now;
             }
@@ -227,8 +115,8 @@ impl Core {
     /// applied it.
     fn is_host(&self, claim: &FoundingClaim) -> bool {
         let mut others = self.foundings.others.values();
-        let is_named = |other: &Other| {
-            matches!(other.known, Known::Copy(it)
+        let is_named = |other: &PeerState| {
+            matches!(other.known, PeerMetadata::Copy(it)
                 if it.claim.is_committed && it.claim.founding == claim.founding)
         };
         claim.is_committed || others.any(is_named)
@@ -236,8 +124,7 @@ impl Core {
 
     /// Returns whether this broker was about to found a cluster but has discovered an existing one.
     pub(super) fn is_invited(&self) -> bool {
-        let is_there =
-            |other: &Other| matches!(other.known, Known::Copy(it) if it.claim.is_committed);
+        let is_there = |other: &PeerState| matches!(other.known, PeerMetadata::Copy(it) if it.claim.is_committed);
         self.is_unfounded() && self.foundings.others.values().any(is_there)
     }
 
@@ -256,7 +143,8 @@ impl Core {
         let foundings = &self.foundings;
         let has_answered = |voter: &BrokerId| {
             let other = foundings.others.get(voter);
-            *voter == self.identity().broker || other.is_some_and(|it| it.known != Known::Absent)
+            *voter == self.identity().broker
+                || other.is_some_and(|it| it.known != PeerMetadata::Absent)
         };
         let is_late = now >= foundings.found_at || self.identity().voters.iter().all(has_answered);
         (!is_late).then_some(foundings.found_at)
@@ -274,7 +162,7 @@ impl Core {
         self.foundings.look_at = later(now, wait);
         for broker in self.known_brokers() {
             let other = self.foundings.other(broker, now);
-            let is_due = now >= other.ask_at && other.known != Known::Earlier;
+            let is_due = now >= other.ask_at && other.known != PeerMetadata::Earlier;
             if is_due && !self.foundings.calls.values().any(|it| *it == broker) {
                 self.compare_with(broker);
             }
@@ -310,7 +198,7 @@ impl Core {
         from: BrokerId,
         theirs: MetadataSummary,
     ) -> PeerAnswer {
-        self.learn(now, from, Known::Copy(theirs));
+        self.learn(now, from, PeerMetadata::Copy(theirs));
         PeerAnswer::Compared(self.summary())
     }
 
@@ -325,14 +213,14 @@ impl Core {
             return false;
         };
         let known = match result {
-            Ok(PeerAnswer::Compared(theirs)) => Known::Copy(*theirs),
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Known::Earlier,
-            Ok(_) | Err(_) => Known::Absent,
+            Ok(PeerAnswer::Compared(theirs)) => PeerMetadata::Copy(*theirs),
+            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => PeerMetadata::Earlier,
+            Ok(_) | Err(_) => PeerMetadata::Absent,
         };
         self.learn(now, broker, known);
         let copy = match known {
-            Known::Copy(copy) => Some(copy),
-            Known::Absent | Known::Earlier => None,
+            PeerMetadata::Copy(copy) => Some(copy),
+            PeerMetadata::Absent | PeerMetadata::Earlier => None,
         };
         for survey in &mut self.foundings.surveys {
             if survey.open.remove(&id) {
@@ -349,24 +237,24 @@ impl Core {
         true
     }
 
-    fn learn(&mut self, now: Timestamp, broker: BrokerId, known: Known) {
+    fn learn(&mut self, now: Timestamp, broker: BrokerId, known: PeerMetadata) {
         let own = self.foundings.claim();
         let is_unfounded = self.is_unfounded();
         let has_leader = self.quorum().leader().is_some();
         let other = self.foundings.other(broker, now);
         let wait = match known {
-            Known::Absent if is_unfounded => FOUNDER_ABSENT_MS,
-            Known::Absent => ABSENT_MS,
+            PeerMetadata::Absent if is_unfounded => FOUNDER_ABSENT_MS,
+            PeerMetadata::Absent => ABSENT_MS,
             // One of the two brokers has no leader yet, so its summary is not final.
-            Known::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
-            Known::Earlier | Known::Copy(_) => KNOWN_MS,
+            PeerMetadata::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
+            PeerMetadata::Earlier | PeerMetadata::Copy(_) => KNOWN_MS,
         };
         other.ask_at = later(now, wait);
         // Keep the last known state of an unreachable broker.
-        if known == Known::Absent {
+        if known == PeerMetadata::Absent {
             return;
         }
-        let Known::Copy(copy) = known else {
+        let PeerMetadata::Copy(copy) = known else {
             other.known = known;
             return;
         };
@@ -432,7 +320,7 @@ impl Core {
     /// Compares the metadata of all brokers, for a client.
     pub(super) fn survey(&mut self, now: Timestamp, reply: CopiesReply) {
         if self.foundings.surveys.len() >= MAX_SURVEYS {
-            let message = "too many ask how the brokers' metadata is; try again";
+            let message = "too many pending metadata comparisons; try again";
             let refusal = Refusal::new(ErrorCode::RequestTimedOut, message);
             let _ = reply.try_send(Err(refusal));
             return;

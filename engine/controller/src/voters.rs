@@ -5,8 +5,8 @@ use millrace_model::Timestamp;
 use millrace_replication::cluster::{VoterChange, VoterStep};
 use millrace_replication::quorum::{Input, MembershipChange};
 
-use super::asks::Pending;
 use super::core::Core;
+use super::state::asks::Pending;
 
 /// Interval between checks of the voters. A replacement takes a few steps, and none is urgent.
 pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
@@ -17,11 +17,11 @@ impl Core {
         match self.next_voter_step(now) {
             None => {}
             Some(VoterStep::Change(change)) => {
-                tracing::info!(?change, "changes the members of the metadata quorum");
+                tracing::info!(?change, "changing the metadata quorum membership");
                 self.change_membership(change);
             }
             Some(VoterStep::HandOver(to)) => {
-                tracing::info!(%to, "gives up the lead of the metadata quorum, for it is to vote no more");
+                tracing::info!(%to, "transferring quorum leadership because this broker is being removed as a voter");
                 self.queue(Input::TransferLeadership { to });
             }
         }
@@ -38,14 +38,11 @@ impl Core {
         match self.voter_step_for(now, change) {
             Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
             Ok(VoterStep::Change(change)) => {
-                tracing::info!(
-                    ?change,
-                    "changes the members of the metadata quorum, as asked"
-                );
+                tracing::info!(?change, "changing the metadata quorum membership, as asked");
                 self.propose_change(pending, change);
             }
             Ok(VoterStep::HandOver(to)) => {
-                tracing::info!(%to, "gives up the lead of the metadata quorum, as asked");
+                tracing::info!(%to, "transferring quorum leadership on request");
                 self.queue(Input::TransferLeadership { to });
                 // The retry goes to the new leader.
                 self.try_again(now, pending);

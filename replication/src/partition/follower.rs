@@ -36,6 +36,17 @@ pub enum FollowerInput {
     Tick,
 }
 
+/// The initial state of a follower.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FollowerStart {
+    pub(super) leader: BrokerId,
+    pub(super) epoch: LeaderEpoch,
+    /// The last session that this replica used in the current broker epoch.
+    pub(super) session: SessionId,
+    /// The last known high watermark.
+    pub(super) high_watermark: Offset,
+}
+
 /// The state of a follower replica.
 #[derive(Clone, Debug)]
 pub struct Follower {
@@ -71,22 +82,21 @@ enum State {
 }
 
 impl Follower {
-    /// Creates a follower of `leader` in `epoch`. `session` is the last one that this replica used
-    /// in the current broker epoch, and `high_watermark` is its last known value.
-    pub fn new(
-        (leader, epoch): (BrokerId, LeaderEpoch),
-        (session, high_watermark): (SessionId, Offset),
+    /// Creates a follower, which subscribes as soon as its log is durable.
+    pub(super) fn new(
+        start: FollowerStart,
         log: LogView,
         settings: ReplicaSettings,
-        (now, effects): (Timestamp, &mut Vec<Effect>),
+        now: Timestamp,
+        effects: &mut Vec<Effect>,
     ) -> Self {
         let ends = log.ends();
         let mut follower = Self {
-            leader,
-            epoch,
-            session,
+            leader: start.leader,
+            epoch: start.epoch,
+            session: start.session,
             state: State::Settling,
-            high_watermark: high_watermark.min(ends.durable),
+            high_watermark: start.high_watermark.min(ends.durable),
             mark: None,
             asked_start: ends.start,
             failures: 0,
@@ -179,6 +189,24 @@ impl Follower {
             State::Pausing { until } => Some(until),
             State::Settling | State::Pulling | State::Cutting => None,
         }
+    }
+
+    /// Panics if an invariant is violated.
+    pub(super) fn check(&self) {
+        let ends = self.log.ends();
+        let expected = self.mark.map(|mark| mark.high_watermark.min(ends.durable));
+        assert!(
+            expected.is_none_or(|it| it == self.high_watermark),
+            "the high watermark must be the leader's, capped at the durable end"
+        );
+        assert!(
+            !self.is_pulling() || (self.mark.is_some() && self.failures == 0),
+            "fetching requires a watermark from the leader"
+        );
+        assert!(
+            self.state != State::Settling || !ends.all_accepted_counts(),
+            "a follower must subscribe once its log is durable"
+        );
     }
 
     /// Ends the role. Returns the log, whether a truncation is in progress, and the last session.
@@ -416,5 +444,26 @@ impl From<BrokerEpoch> for SessionId {
             broker_epoch,
             number: 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "must subscribe")]
+    fn check_detects_a_broken_state() {
+        let start = FollowerStart {
+            leader: BrokerId(1),
+            epoch: LeaderEpoch(1),
+            session: BrokerEpoch(1).into(),
+            high_watermark: Offset::ZERO,
+        };
+        let (log, settings) = (LogView::default(), ReplicaSettings::default());
+        let mut follower = Follower::new(start, log, settings, Timestamp(0), &mut Vec::new());
+        follower.check();
+        follower.state = State::Settling;
+        follower.check();
     }
 }

@@ -242,11 +242,11 @@ impl Leader {
             }
             LeaderInput::SendingFailed { to, session, code } => {
                 if self.stop(now, to, session) {
-                    send(effects, (to, session), LeaderMessage::Refused(code));
+                    send(effects, to, session, LeaderMessage::Refused(code));
                 }
             }
             LeaderInput::Answered { id, answer } => {
-                self.in_sync.answered(id, &answer, (now, &self.settings));
+                self.in_sync.answered(id, &answer, now, &self.settings);
                 if let AlterAnswer::Committed(state) = answer {
                     self.commit(state, effects);
                 }
@@ -367,6 +367,37 @@ impl Leader {
         proposals.or(leaving)
     }
 
+    /// Panics if an invariant is violated.
+    pub(super) fn check(&self) {
+        let ends = self.log.ends();
+        assert!(
+            self.in_sync().contains(&self.broker),
+            "the leader must be in the ISR"
+        );
+        assert!(
+            self.in_sync
+                .wanted()
+                .is_none_or(|set| set.contains(&self.broker)),
+            "a proposed ISR must include the leader"
+        );
+        assert!(
+            !self.members.contains_key(&self.broker),
+            "the leader must not be its own follower"
+        );
+        assert!(
+            self.high_watermark <= ends.durable,
+            "the high watermark must not exceed the durable end"
+        );
+        assert!(
+            self.epoch_start <= ends.durable,
+            "the epoch must start within the durable log"
+        );
+        assert!(
+            self.members.values().all(|it| it.end() <= ends.streamable),
+            "a follower must not be ahead of the leader"
+        );
+    }
+
     /// Ends the role and returns the log view, which may lack records that are appended but not
     /// durable yet.
     pub(super) fn into_log(mut self) -> LogView {
@@ -436,23 +467,23 @@ impl Leader {
             FollowerMessage::Subscribe {
                 epoch, position, ..
             } => self
-                .check(from, session, epoch)
-                .and_then(|()| self.subscribe(now, (from, session), position)),
+                .check_sender(from, session, epoch)
+                .and_then(|()| self.subscribe(now, from, session, position)),
             FollowerMessage::Progress { epoch, end, .. } => self
-                .check(from, session, epoch)
-                .and_then(|()| self.progress(now, (from, session), end)),
+                .check_sender(from, session, epoch)
+                .and_then(|()| self.progress(now, from, session, end)),
             FollowerMessage::Unsubscribe { .. } => {
                 self.stop(now, from, session);
                 Ok(())
             }
         };
         if let Err(answer) = result {
-            send(effects, (from, session), answer);
+            send(effects, from, session, answer);
         }
     }
 
     /// Checks a message's leader epoch, sender and broker epoch.
-    fn check(
+    fn check_sender(
         &self,
         from: BrokerId,
         session: SessionId,
@@ -478,7 +509,8 @@ impl Leader {
     fn subscribe(
         &mut self,
         now: Timestamp,
-        (from, session): (BrokerId, SessionId),
+        from: BrokerId,
+        session: SessionId,
         position: Position,
     ) -> Result<(), LeaderMessage> {
         let agreement = match self.may_lack_tombstones(from, position) {
@@ -551,7 +583,8 @@ impl Leader {
     fn progress(
         &mut self,
         now: Timestamp,
-        (from, session): (BrokerId, SessionId),
+        from: BrokerId,
+        session: SessionId,
         end: Offset,
     ) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
@@ -719,12 +752,12 @@ impl Leader {
                     },
                 }),
                 Some(Sending::Watermark(session)) => {
-                    send(effects, (to, session), LeaderMessage::Watermark(watermark));
+                    send(effects, to, session, LeaderMessage::Watermark(watermark));
                 }
                 Some(Sending::OutOfRange(session)) => {
                     let log_start = ends.stored;
                     let message = LeaderMessage::OutOfRange { log_start };
-                    send(effects, (to, session), message);
+                    send(effects, to, session, message);
                 }
             }
         }
@@ -748,10 +781,24 @@ impl Leader {
     }
 }
 
-fn send(effects: &mut Vec<Effect>, (to, session): (BrokerId, SessionId), message: LeaderMessage) {
+fn send(effects: &mut Vec<Effect>, to: BrokerId, session: SessionId, message: LeaderMessage) {
     effects.push(Effect::Send {
         to,
         session,
         message,
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "high watermark")]
+    fn check_detects_a_broken_state() {
+        let mut leader = Leader::alone(BrokerId(1), LeaderEpoch(1), Offset(5), 1);
+        leader.check();
+        leader.high_watermark = Offset(6);
+        leader.check();
+    }
 }

@@ -13,7 +13,7 @@ use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, Expired};
 use crate::segment::{Segment, Stage};
-use crate::start_file::{Deleted, StartFile};
+use crate::start_file::{DeletedSegmentsState, StartFile};
 use millrace_model::{Offset, Timestamp};
 
 /// After this idle time, a log releases its tail pages, indexes and open files. The time is long
@@ -161,7 +161,7 @@ impl<D: Disk> Log<D> {
             // The start has moved. Segments that cannot be deleted now are deleted with the next
             // one.
             if let Err(error) = self.remove_oldest(below).await {
-                tracing::warn!(log = %self.name(), %error, "segments below the log start stay");
+                tracing::warn!(log = %self.name(), %error, "could not delete segments below the log start offset");
             }
         }
         Ok(self.log_start())
@@ -204,7 +204,7 @@ impl<D: Disk> Log<D> {
                 done.why = expired.why;
             }
             Err(error) => {
-                tracing::warn!(log = %self.name(), %error, "old segments stay for now");
+                tracing::warn!(log = %self.name(), %error, "could not delete expired segments");
                 self.shared.state.borrow_mut().remove_later();
             }
         }
@@ -274,7 +274,7 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let facts = state.segments.iter().map(Segment::facts);
         Expired {
-            segments: retention::below_start(facts, (state.log_start, state.keep_from)),
+            segments: retention::below_start(facts, state.log_start, state.keep_from),
             ..Expired::default()
         }
     }
@@ -282,8 +282,8 @@ impl<D: Disk> Log<D> {
     pub(super) fn expired(&self) -> Expired {
         let state = self.shared.state.borrow();
         let facts = state.segments.iter().map(Segment::facts);
-        let bounds = (state.log_start, state.keep_from);
-        retention::expired(facts, &state.settings, bounds, state.clock)
+        let (log_start, keep_from) = (state.log_start, state.keep_from);
+        retention::expired(facts, &state.settings, log_start, keep_from, state.clock)
     }
 
     /// Deletes the `count` oldest segments, which must be sealed, and returns how many were
@@ -380,7 +380,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the log's state at the end of the sealed segment at index `n` from its footer.
-    async fn state_after(&self, n: usize) -> Result<Deleted, DiskError> {
+    async fn state_after(&self, n: usize) -> Result<DeletedSegmentsState, DiskError> {
         let (base, end, footer_at, footer_len) = {
             let state = self.shared.state.borrow();
             let segment = &state.segments[n];
@@ -400,7 +400,7 @@ impl<D: Disk> Log<D> {
         Ok(match Footer::decode(page.as_ref(), seed, base, end) {
             Ok(Footer {
                 epochs, producers, ..
-            }) => Deleted {
+            }) => DeletedSegmentsState {
                 end,
                 epochs,
                 producers,
@@ -413,7 +413,7 @@ impl<D: Disk> Log<D> {
                 producers::encode(&Producers::default(), &mut producers);
                 let mut epochs = epochs;
                 epochs.truncate_end(end);
-                Deleted {
+                DeletedSegmentsState {
                     end,
                     epochs,
                     producers,

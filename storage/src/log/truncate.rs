@@ -5,11 +5,11 @@
 //! running recovery.
 
 use super::Log;
-use super::recover::{Mending, recover};
+use super::recover::{RepairPlan, recover};
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
-use crate::start_file::{Deleted, StartFile};
+use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::{ChangeError, Latch, ReadError};
 use millrace_model::Offset;
 
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         let start_file = StartFile {
             log_start: to,
             truncate_to: Some(Offset::ZERO),
-            deleted: Some(Deleted::empty_until(to)),
+            deleted: Some(DeletedSegmentsState::empty_until(to)),
             life: self.next_life(),
         };
         self.intend(&start_file).await.inspect_err(|_| {
@@ -152,7 +152,7 @@ impl<D: Disk> Log<D> {
     /// the cut. The result may be below `to` if compaction has merged frames.
     async fn frame_at(&self, to: Offset) -> Result<Offset, ChangeError> {
         let range = |state: &State<D>| state.log_start..state.range_end();
-        match self.read_up_to(range, (to, 1, Offset(u64::MAX))).await {
+        match self.read_up_to(range, to, 1, Offset(u64::MAX)).await {
             Ok(runs) => Ok(runs.first().map_or(to, |run| run.base)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. } | ReadError::OutOfRange { .. }) => Ok(to),
@@ -193,7 +193,7 @@ impl<D: Disk> Log<D> {
 
     /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
     /// files open.
-    pub(super) async fn recover_anew(&self, mending: Option<Mending>) -> Result<(), DiskError> {
+    pub(super) async fn recover_anew(&self, mending: Option<RepairPlan>) -> Result<(), DiskError> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
         let (seed, now) = {
@@ -201,7 +201,7 @@ impl<D: Disk> Log<D> {
             (state.seed, state.clock)
         };
         let is_mending = mending.is_some();
-        let (recovered, _) = recover(&shared.storage, &shared.dir, (seed, now), mending).await?;
+        let (recovered, _) = recover(&shared.storage, &shared.dir, seed, now, mending).await?;
         shared
             .storage
             .cache

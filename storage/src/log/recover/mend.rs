@@ -27,7 +27,7 @@ const PIECE_LEN: usize = 1 << 20;
 
 /// The state of a recovery that skips damage.
 #[derive(Debug, Default)]
-pub(crate) struct Mending {
+pub(crate) struct RepairPlan {
     /// Sealed segments in which readers found damage. These are scanned; the trailers of other
     /// segments are trusted.
     pub(crate) suspects: Vec<Offset>,
@@ -48,7 +48,7 @@ impl<D: Disk> Recovery<'_, D> {
         match lost_file::decode(page.as_ref(), self.seed) {
             Ok(lost) => self.lost = lost,
             Err(error) => self.note(format!(
-                "{} is damaged ({error}): nobody is told any more which records were lost",
+                "{} is damaged ({error}): lost records can no longer be reported",
                 path.display()
             )),
         }
@@ -156,7 +156,7 @@ impl<D: Disk> Recovery<'_, D> {
         let epoch = scanner.epoch().max(latest);
         let next = self
             .storage
-            .find_next(&file, self.seed, scanner, (epoch, end));
+            .find_next(&file, self.seed, scanner, epoch, end);
         let from = scanner.position();
         Ok(match (next.await?, end) {
             (Some((to, next)), _) => Some(Damage {
