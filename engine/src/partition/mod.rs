@@ -23,8 +23,10 @@ mod records;
 pub(crate) mod replicas;
 mod role;
 mod sequences;
+mod settlement;
 pub(crate) mod troubles;
 mod waiting;
+mod writer;
 
 use millrace_runtime::collections::HashSet;
 use std::cell::{Cell, RefCell};
@@ -38,30 +40,26 @@ use millrace_model::{
     ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings, TransactionFlow,
     TransactionMarker,
 };
-use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Acks, Input};
-use millrace_runtime::{Class, spawn};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{Appended, Guard, Latch, Log, Trouble};
 use millrace_wire::Ack;
 
 use crate::budget::Permit;
 use crate::clock;
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{Place, Settle};
 use crate::metrics::{Counter, ShardMetrics, Stage};
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
-use crate::partition::troubles::{News, TroubleKind};
 use crate::planted::{Planted, is_planted};
 use crate::trace::Trace;
 use confirmation::Confirmation;
 pub(crate) use damage::{Remedy, partition_name, reader_id, skip_damage};
 pub(crate) use device::DeviceWatch;
-use device::Writes;
 pub(crate) use held_back::HeldBack;
 pub(crate) use journaling::Journaling;
-use journaling::{Member, OwnWrite};
+use journaling::Member;
 use linger::WriteLinger;
 use other_copies::OtherCopies;
 pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
@@ -495,233 +493,6 @@ impl Partition {
         self.log.apply_settings(settings);
         self.note_deadline();
         self.hear(Input::MinInSync(min));
-    }
-
-    /// Starts the writer task if there is data to write and the task is not running.
-    pub(crate) fn write(&self) {
-        if self.writer_runs.get() {
-            self.linger.appended(&self.log);
-            return;
-        }
-        if !self.wants_writer() {
-            return;
-        }
-        let Some(partition) = self.me.upgrade() else {
-            return;
-        };
-        self.writer_runs.set(true);
-        let writing = async move { partition.run_writer().await };
-        let writing = named(Work::WriteLog.on(self.id), writing);
-        spawn(Class::Foreground, writing).detach();
-    }
-
-    async fn run_writer(self: Rc<Self>) {
-        while self.wants_writer() {
-            if self.join_journal() {
-                self.journaled().await;
-                continue;
-            }
-            let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
-            if is_acknowledged && self.is_alone() {
-                self.linger.hold(&self.log).await;
-            }
-            let Some(turn) = self.turn().await else {
-                continue;
-            };
-            if turn.was_awaited() && self.join_journal() {
-                // The journal has become usable during the wait for the permit.
-                drop(turn);
-                self.journaled().await;
-                continue;
-            }
-            let own_write = (!is_acknowledged).then(|| self.context.journaling.own_write());
-            match turn.is_for_one_write {
-                true => self.write_to_log(own_write, self.log.write_next()).await,
-                false => self.write_to_log(own_write, self.log.write_pending()).await,
-            }
-        }
-        self.writer_runs.set(false);
-    }
-
-    /// Runs a write to the log's own files and settles frames as it progresses.
-    async fn write_to_log(&self, own_write: Option<OwnWrite>, writing: impl Future<Output = ()>) {
-        let writes = self.context.device.begin(self.log.written_end());
-        let settling = self.settle_on_change(&writes, own_write.as_ref());
-        or(writing, settling).await;
-        self.settle();
-        self.note_written(&writes, own_write.as_ref());
-    }
-
-    fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
-        let is_written = writes.reached(self.log.written_end());
-        if let Some(own_write) = own_write.filter(|_| is_written) {
-            self.metrics.count(Counter::LogWrites);
-            own_write.done(self.log.volatile_bytes());
-        }
-    }
-
-    /// Settles frames whenever data becomes durable. Never returns.
-    async fn settle_on_change(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
-        loop {
-            let changed = self.log.changed();
-            self.settle();
-            self.prepare_space();
-            self.note_written(writes, own_write);
-            if !self.is_settled() {
-                writes.are_awaited(self.log.pending_bytes());
-            }
-            changed.await;
-        }
-    }
-
-    /// Starts a task that preallocates space in the log's file, if needed.
-    fn prepare_space(&self) {
-        if self.log.wants_space()
-            && let Some(partition) = self.me.upgrade()
-        {
-            // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
-            // have two writers.
-            let preparing = async move { partition.log.prepare_space().await };
-            let preparing = named(Work::PrepareSpace.on(self.id), preparing);
-            spawn(Class::Foreground, preparing).detach();
-        }
-    }
-
-    /// Reports the result of every frame whose outcome is known.
-    pub(crate) fn settle(&self) {
-        let high_watermark = self.high_watermark();
-        let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
-        if high_watermark < own_end {
-            self.waiting.note_durable(own_end, now);
-        }
-        let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
-            true => own_end,
-            false => high_watermark,
-        };
-        for (acks, end) in [(Acks::All, everywhere), (Acks::Leader, own_end)] {
-            while let Some(frame) = self.waiting.pop_below(acks, end) {
-                self.stored(frame, acks, now);
-            }
-        }
-        self.note_trouble();
-        if self.log.is_latched() {
-            self.held.borrow_mut().clear();
-            for acks in [Acks::All, Acks::Leader] {
-                self.lose(acks, own_end, ErrorCode::KafkaStorageError);
-            }
-        }
-        self.release(now);
-    }
-
-    /// Reports to the shard when a log problem starts or ends.
-    pub(crate) fn note_trouble(&self) {
-        if self.trouble.borrow().is_none() && !self.log.is_in_trouble() {
-            return;
-        }
-        let trouble = self.log.trouble();
-        if *self.trouble.borrow() == trouble {
-            return;
-        }
-        self.trouble.replace(trouble.clone());
-        let news = self
-            .context
-            .troubles
-            .note(self.id, trouble.as_ref(), clock::timestamp());
-        match (news, trouble) {
-            (News::Begins(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
-                tracing::error!(
-                    partition = self.name(),
-                    %space,
-                    "the disk is full: records are refused until there is room"
-                );
-                // Run retention, which may free space, and check for space afterwards.
-                self.context.wake_for(self.id, clock::timestamp());
-            }
-            (News::Ends(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
-                tracing::info!(partition = self.name(), %space, "there is room again: records are taken");
-            }
-            (News::Begins(_), Some(trouble)) => {
-                tracing::error!(partition = self.name(), %trouble, "a log is in trouble");
-            }
-            _ => {}
-        }
-    }
-
-    /// Returns whether the log is damaged, has failed or is out of space.
-    pub(crate) fn is_in_trouble(&self) -> bool {
-        self.context.troubles.has(self.id)
-    }
-
-    /// Acknowledges a frame that has reached the required replicas.
-    fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
-        let mut trace = frame.trace;
-        let durable = frame.durable.unwrap_or(now);
-        self.spent(&mut trace, Stage::Device, durable - frame.appended);
-        if acks == Acks::All && !self.is_alone() {
-            self.spent(&mut trace, Stage::Replicate, now - durable);
-        }
-        let (ack, due) = (frame.ack, now);
-        let outcome = Outcome { ack, due, trace };
-        frame.teller.settle(frame.place, outcome);
-    }
-
-    /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
-    /// outcome is unknown.
-    fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
-        for frame in self.waiting.take_above(acks, end) {
-            self.note_refused(|| frame.producer, code);
-            self.metrics.refused(code);
-            let outcome = Outcome::refused(code, self.log.log_start());
-            frame.teller.settle(frame.place, outcome);
-        }
-    }
-
-    /// Keeps the memory of a frame until it is written.
-    fn hold(&self, end: Offset, memory: Permit) {
-        self.held.borrow_mut().push_back(Held {
-            end,
-            _memory: memory,
-        });
-    }
-
-    /// Holds `memory` until everything appended so far is written.
-    pub(crate) fn hold_until_written(&self, memory: Permit) {
-        let end = self.log.accepted_end();
-        // With no write pending, the permit would never be released.
-        if end > self.stored_end() {
-            self.hold(end, memory);
-        }
-    }
-
-    /// Returns the end of the data that is written or journaled. The journal has its own memory
-    /// limit.
-    fn stored_end(&self) -> Offset {
-        self.log.written_end().max(self.log.durable_end())
-    }
-
-    /// Releases the memory of written frames.
-    fn release(&self, now: Instant) {
-        let readable = self.log.readable_end();
-        if readable != self.readable.get().0 {
-            self.readable.set((readable, now));
-        }
-        // With `write.caching`, frames are readable and acknowledged before they are written.
-        let written = self.stored_end();
-        let mut held = self.held.borrow_mut();
-        let count = held.iter().take_while(|frame| frame.end <= written).count();
-        held.drain(..count);
-    }
-
-    /// Returns the number of appended frames that are not settled.
-    pub(crate) fn unsettled(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Returns whether all appended frames are settled.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.waiting.len() == 0
     }
 }
 

@@ -1,0 +1,155 @@
+//! Settles appended frames: reports their results and releases their memory. Also reports the log
+//! problems that make frames fail.
+
+use std::time::Instant;
+
+use millrace_model::{ErrorCode, Offset};
+use millrace_replication::partition::Acks;
+
+use super::troubles::{News, TroubleKind};
+use super::waiting::Unsettled;
+use super::{Held, Partition};
+use crate::budget::Permit;
+use crate::clock;
+use crate::lane::Outcome;
+use crate::metrics::Stage;
+use crate::planted::{Planted, is_planted};
+
+impl Partition {
+    /// Reports the result of every frame whose outcome is known.
+    pub(crate) fn settle(&self) {
+        let high_watermark = self.high_watermark();
+        let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
+        if high_watermark < own_end {
+            self.waiting.note_durable(own_end, now);
+        }
+        let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
+            true => own_end,
+            false => high_watermark,
+        };
+        for (acks, end) in [(Acks::All, everywhere), (Acks::Leader, own_end)] {
+            while let Some(frame) = self.waiting.pop_below(acks, end) {
+                self.stored(frame, acks, now);
+            }
+        }
+        self.note_trouble();
+        if self.log.is_latched() {
+            self.held.borrow_mut().clear();
+            for acks in [Acks::All, Acks::Leader] {
+                self.lose(acks, own_end, ErrorCode::KafkaStorageError);
+            }
+        }
+        self.release(now);
+    }
+
+    /// Reports to the shard when a log problem starts or ends.
+    pub(crate) fn note_trouble(&self) {
+        if self.trouble.borrow().is_none() && !self.log.is_in_trouble() {
+            return;
+        }
+        let trouble = self.log.trouble();
+        if *self.trouble.borrow() == trouble {
+            return;
+        }
+        self.trouble.replace(trouble.clone());
+        let news = self
+            .context
+            .troubles
+            .note(self.id, trouble.as_ref(), clock::timestamp());
+        match (news, trouble) {
+            (News::Begins(TroubleKind::DiskFull), _) => {
+                let space = self.context.space();
+                tracing::error!(
+                    partition = self.name(),
+                    %space,
+                    "the disk is full: records are refused until there is room"
+                );
+                // Run retention, which may free space, and check for space afterwards.
+                self.context.wake_for(self.id, clock::timestamp());
+            }
+            (News::Ends(TroubleKind::DiskFull), _) => {
+                let space = self.context.space();
+                tracing::info!(partition = self.name(), %space, "there is room again: records are taken");
+            }
+            (News::Begins(_), Some(trouble)) => {
+                tracing::error!(partition = self.name(), %trouble, "a log is in trouble");
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether the log is damaged, has failed or is out of space.
+    pub(crate) fn is_in_trouble(&self) -> bool {
+        self.context.troubles.has(self.id)
+    }
+
+    /// Acknowledges a frame that has reached the required replicas.
+    fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
+        let mut trace = frame.trace;
+        let durable = frame.durable.unwrap_or(now);
+        self.spent(&mut trace, Stage::Device, durable - frame.appended);
+        if acks == Acks::All && !self.is_alone() {
+            self.spent(&mut trace, Stage::Replicate, now - durable);
+        }
+        let (ack, due) = (frame.ack, now);
+        let outcome = Outcome { ack, due, trace };
+        frame.teller.settle(frame.place, outcome);
+    }
+
+    /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
+    /// outcome is unknown.
+    pub(super) fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
+        for frame in self.waiting.take_above(acks, end) {
+            self.note_refused(|| frame.producer, code);
+            self.metrics.refused(code);
+            let outcome = Outcome::refused(code, self.log.log_start());
+            frame.teller.settle(frame.place, outcome);
+        }
+    }
+
+    /// Keeps the memory of a frame until it is written.
+    pub(super) fn hold(&self, end: Offset, memory: Permit) {
+        self.held.borrow_mut().push_back(Held {
+            end,
+            _memory: memory,
+        });
+    }
+
+    /// Holds `memory` until everything appended so far is written.
+    pub(crate) fn hold_until_written(&self, memory: Permit) {
+        let end = self.log.accepted_end();
+        // With no write pending, the permit would never be released.
+        if end > self.stored_end() {
+            self.hold(end, memory);
+        }
+    }
+
+    /// Returns the end of the data that is written or journaled. The journal has its own memory
+    /// limit.
+    fn stored_end(&self) -> Offset {
+        self.log.written_end().max(self.log.durable_end())
+    }
+
+    /// Releases the memory of written frames.
+    fn release(&self, now: Instant) {
+        let readable = self.log.readable_end();
+        if readable != self.readable.get().0 {
+            self.readable.set((readable, now));
+        }
+        // With `write.caching`, frames are readable and acknowledged before they are written.
+        let written = self.stored_end();
+        let mut held = self.held.borrow_mut();
+        let count = held.iter().take_while(|frame| frame.end <= written).count();
+        held.drain(..count);
+    }
+
+    /// Returns the number of appended frames that are not settled.
+    pub(crate) fn unsettled(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns whether all appended frames are settled.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.waiting.len() == 0
+    }
+}

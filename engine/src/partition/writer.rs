@@ -1,0 +1,108 @@
+//! The writer task of a partition, which makes appended frames durable in the log or the journal.
+
+use std::rc::Rc;
+
+use futures_lite::future::or;
+use millrace_net::task_watch::{Work, named};
+use millrace_runtime::{Class, spawn};
+
+use super::Partition;
+use super::device::Writes;
+use super::journaling::OwnWrite;
+use crate::metrics::Counter;
+
+impl Partition {
+    /// Starts the writer task if there is data to write and the task is not running.
+    pub(crate) fn write(&self) {
+        if self.writer_runs.get() {
+            self.linger.appended(&self.log);
+            return;
+        }
+        if !self.wants_writer() {
+            return;
+        }
+        let Some(partition) = self.me.upgrade() else {
+            return;
+        };
+        self.writer_runs.set(true);
+        let writing = async move { partition.run_writer().await };
+        let writing = named(Work::WriteLog.on(self.id), writing);
+        spawn(Class::Foreground, writing).detach();
+    }
+
+    async fn run_writer(self: Rc<Self>) {
+        while self.wants_writer() {
+            if self.join_journal() {
+                self.journaled().await;
+                continue;
+            }
+            let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
+            if is_acknowledged && self.is_alone() {
+                self.linger.hold(&self.log).await;
+            }
+            let Some(turn) = self.turn().await else {
+                continue;
+            };
+            if turn.was_awaited() && self.join_journal() {
+                // The journal has become usable during the wait for the permit.
+                drop(turn);
+                self.journaled().await;
+                continue;
+            }
+            let own_write = (!is_acknowledged).then(|| self.context.journaling.own_write());
+            match turn.is_for_one_write {
+                true => self.write_to_log(own_write, self.log.write_next()).await,
+                false => self.write_to_log(own_write, self.log.write_pending()).await,
+            }
+        }
+        self.writer_runs.set(false);
+    }
+
+    /// Runs a write to the log's own files and settles frames as it progresses.
+    pub(super) async fn write_to_log(
+        &self,
+        own_write: Option<OwnWrite>,
+        writing: impl Future<Output = ()>,
+    ) {
+        let writes = self.context.device.begin(self.log.written_end());
+        let settling = self.settle_on_change(&writes, own_write.as_ref());
+        or(writing, settling).await;
+        self.settle();
+        self.note_written(&writes, own_write.as_ref());
+    }
+
+    fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
+        let is_written = writes.reached(self.log.written_end());
+        if let Some(own_write) = own_write.filter(|_| is_written) {
+            self.metrics.count(Counter::LogWrites);
+            own_write.done(self.log.volatile_bytes());
+        }
+    }
+
+    /// Settles frames whenever data becomes durable. Never returns.
+    async fn settle_on_change(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
+        loop {
+            let changed = self.log.changed();
+            self.settle();
+            self.prepare_space();
+            self.note_written(writes, own_write);
+            if !self.is_settled() {
+                writes.are_awaited(self.log.pending_bytes());
+            }
+            changed.await;
+        }
+    }
+
+    /// Starts a task that preallocates space in the log's file, if needed.
+    fn prepare_space(&self) {
+        if self.log.wants_space()
+            && let Some(partition) = self.me.upgrade()
+        {
+            // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
+            // have two writers.
+            let preparing = async move { partition.log.prepare_space().await };
+            let preparing = named(Work::PrepareSpace.on(self.id), preparing);
+            spawn(Class::Foreground, preparing).detach();
+        }
+    }
+}
