@@ -11,46 +11,16 @@
 //! out to lack the same records (`other_copies.rs`). This is not possible if recovery found the
 //! damage, because such a log cannot be led until it is repaired.
 
-use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::cluster;
-use millrace_replication::partition::{Assignment, Input, LogView};
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ReadError;
 
-use super::{Partition, PartitionLog};
-
-/// Maximum number of remembered loss notifications. A forgotten consumer is notified again.
-const TOLD: usize = 4096;
-
-/// The way to handle damaged records in this replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Remedy {
-    /// Skip the records, because no other replica is known to have them.
-    Skip,
-    /// Copy the records from the leader. This replica is not in sync.
-    Copy,
-    /// Other replicas have the records, but this replica must first stop being in sync or eligible.
-    Leave,
-}
-
-impl Remedy {
-    /// Returns the remedy for the replica on `broker`.
-    pub(crate) fn of(broker: BrokerId, in_sync: &BTreeSet<BrokerId>, is_alone: bool) -> Self {
-        let others = in_sync.iter().any(|other| *other != broker);
-        match in_sync.contains(&broker) {
-            _ if is_alone => Self::Skip,
-            true if others => Self::Leave,
-            true => Self::Skip,
-            false => Self::Copy,
-        }
-    }
-}
+use super::{Partition, PartitionLog, Remedy};
 
 /// Skips the damaged parts of a log and logs the lost offsets.
 pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
@@ -75,30 +45,10 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
 }
 
 impl Partition {
-    /// Updates the remedy from the in-sync and eligible replicas.
-    pub(super) fn note_in_sync(&self, assignment: &Assignment, state: &cluster::Partition) {
-        let (me, eligible) = (self.context.broker, &state.eligible);
-        self.other_copies
-            .borrow_mut()
-            .assign(me, &state.replicas, eligible);
-        let is_alone = assignment.replicas.len() == 1;
-        let remedy = Remedy::of(self.context.broker, &assignment.in_sync, is_alone);
-        // An eligible replica must not truncate: if elected before it has caught up, it would make
-        // the others truncate too. The exception is an in-sync set that cannot reach its minimum
-        // size, which ends the eligibility, without this replica.
-        let least = self.log.settings().min_insync_replicas as usize;
-        let can_wait = assignment.leader.is_none() || assignment.replicas.len() > least;
-        let is_counted_on = eligible.contains(&me) && can_wait;
-        self.remedy.set(match remedy {
-            Remedy::Copy if is_counted_on => Remedy::Leave,
-            remedy => remedy,
-        });
-    }
-
     /// Returns whether damage forces this replica to give up its role. A leader that can skip
     /// damage found at run time keeps leading.
     pub(super) fn has_to_leave(&self) -> bool {
-        self.log.has_damage() && (self.remedy.get() != Remedy::Skip || self.is_damaged())
+        self.log.has_damage() && (self.repair.remedy() != Remedy::Skip || self.is_damaged())
     }
 
     /// Repairs the log if it is damaged and a repair is possible now.
@@ -112,7 +62,7 @@ impl Partition {
         self.note_trouble();
         // First let the state machine give up its role, if necessary.
         self.settle();
-        if self.remedy.get() == Remedy::Leave {
+        if self.repair.remedy() == Remedy::Leave {
             // Wait for the metadata to show that this replica has left.
             return;
         }
@@ -123,12 +73,12 @@ impl Partition {
             }
             return;
         }
-        let Some(partition) = self.me.upgrade().filter(|_| !self.mends.replace(true)) else {
+        let Some(partition) = self.me.upgrade().filter(|_| self.repair.begin()) else {
             return;
         };
         let mending = async move {
             partition.mend().await;
-            partition.mends.set(false);
+            partition.repair.end();
         };
         let mending = named(Work::OpenLog.on(self.id), mending);
         spawn(Class::CatchUp, mending).detach();
@@ -136,8 +86,8 @@ impl Partition {
 
     /// Resumes a failed replica whose damage has since been removed by a truncation.
     fn come_back(&self) {
-        let is_busy = self.mends.get() || self.role.is_cutting.get();
-        if self.role.failed.get() && !is_busy && !self.log.is_latched() {
+        let is_busy = self.repair.is_running() || self.role.is_truncating();
+        if self.role.has_failed() && !is_busy && !self.log.is_latched() {
             self.repaired();
             self.note_trouble();
             self.settle();
@@ -146,25 +96,20 @@ impl Partition {
 
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
     fn awaits_other_copy(&self) -> bool {
-        self.remedy.get() == Remedy::Skip
+        self.repair.remedy() == Remedy::Skip
             && !self.is_damaged()
-            && self
-                .other_copies
-                .borrow()
-                .is_awaited(millrace_runtime::now())
+            && self.repair.awaits_other_copy()
     }
 
     /// Records that a follower requested the damaged records, which shows that it has no copy of
     /// them.
     pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
-        self.other_copies
-            .borrow_mut()
-            .lacks(follower, millrace_runtime::now());
+        self.repair.lacks_copy(follower);
         self.see_to_damage();
     }
 
     async fn mend(&self) {
-        match self.remedy.get() {
+        match self.repair.remedy() {
             Remedy::Leave => return,
             Remedy::Skip if self.awaits_other_copy() => {}
             Remedy::Skip => skip_damage(self.name(), &self.log).await,
@@ -180,23 +125,12 @@ impl Partition {
             },
         }
         if !self.log.is_latched() {
-            self.held.borrow_mut().clear();
+            self.memory.release_all();
             self.repaired();
         }
         self.note_trouble();
         self.settle();
         self.write();
-    }
-
-    /// Restarts the state machine if it had failed.
-    fn repaired(&self) {
-        if self.role.failed.replace(false) {
-            let ends = self.ends();
-            self.role.told.set(ends);
-            let view = LogView::new(ends, self.log.leader_epochs());
-            self.hear(Input::Repaired(view));
-            self.tell_log();
-        }
     }
 
     /// Handles a read error and returns the error code for the reader.
@@ -218,11 +152,7 @@ impl Partition {
         let Some(lost) = self.log.lost_at(offset) else {
             return false;
         };
-        let mut told = self.told_loss.borrow_mut();
-        if told.len() >= TOLD {
-            told.clear();
-        }
-        told.insert((lost.from, reader))
+        self.reports.note_loss(lost.from, reader)
     }
 
     /// Returns the name in the form `topic-partition`.
@@ -254,18 +184,5 @@ mod tests {
         assert_eq!(of(1, Some("a")), of(1, Some("a")));
         assert_ne!(of(1, Some("a")), of(2, Some("a")));
         assert_ne!(of(1, Some("a")), of(1, None));
-    }
-
-    #[test]
-    fn records_are_given_up_only_where_nobody_else_has_them_for_sure() {
-        let of = |in_sync: &[u32], alone| {
-            let in_sync = in_sync.iter().copied().map(BrokerId).collect();
-            Remedy::of(BrokerId(1), &in_sync, alone)
-        };
-        assert_eq!(of(&[1], true), Remedy::Skip);
-        assert_eq!(of(&[1], false), Remedy::Skip);
-        assert_eq!(of(&[1, 2], false), Remedy::Leave);
-        assert_eq!(of(&[2], false), Remedy::Copy);
-        assert_eq!(of(&[], false), Remedy::Copy);
     }
 }

@@ -15,22 +15,23 @@ mod confirmation;
 mod damage;
 mod deletion;
 mod device;
+mod frame_memory;
 mod held_back;
 mod journaling;
 mod linger;
 mod other_copies;
 mod records;
+mod repair;
 pub(crate) mod replicas;
+mod report_filter;
 mod role;
 mod sequences;
 mod settlement;
+mod stats;
 pub(crate) mod troubles;
 mod waiting;
 mod writer;
 
-use millrace_runtime::collections::HashSet;
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -49,23 +50,28 @@ use millrace_wire::Ack;
 use crate::budget::Permit;
 use crate::clock;
 use crate::lane::{Place, Settle};
-use crate::metrics::{Counter, ShardMetrics, Stage};
+use crate::metrics::Stage;
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
 use crate::trace::Trace;
 use confirmation::Confirmation;
-pub(crate) use damage::{Remedy, partition_name, reader_id, skip_damage};
+pub(crate) use damage::{partition_name, reader_id, skip_damage};
 pub(crate) use device::DeviceWatch;
+use frame_memory::FrameMemory;
 pub(crate) use held_back::HeldBack;
 pub(crate) use journaling::Journaling;
 use journaling::Member;
-use linger::WriteLinger;
-use other_copies::OtherCopies;
 pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
+pub(crate) use repair::Remedy;
+use repair::RepairState;
+use report_filter::ReportFilter;
 use role::RoleState;
 pub(crate) use sequences::{stamp_of, stamp_of_frame};
+use stats::PartitionStats;
+pub(crate) use stats::Taken;
 use waiting::{Unsettled, Waiting};
+use writer::WriterState;
 
 /// The log of a partition on the shard's disk.
 pub(crate) type PartitionLog = Log<ShardDisk>;
@@ -80,42 +86,15 @@ pub(crate) struct Partition {
     me: Weak<Self>,
     role: RoleState,
     waiting: Waiting,
-    held: RefCell<VecDeque<Held>>,
-    /// The last observed readable end, and the time at which it was first seen.
-    readable: Cell<(Offset, Instant)>,
-    writer_runs: Cell<bool>,
-    /// The log problem that was last reported to the shard.
-    trouble: RefCell<Option<Trouble>>,
-    /// The remedy for damage, which depends on the in-sync set.
-    remedy: Cell<Remedy>,
-    /// Whether a repair is in progress.
-    mends: Cell<bool>,
-    other_copies: RefCell<OtherCopies>,
-    /// First offset of the transaction that was last logged as open for too long.
-    late: Cell<Option<Offset>>,
-    /// Loss notifications already sent, as the first lost offset and the reader ID.
-    told_loss: RefCell<HashSet<(Offset, u64)>>,
-    linger: WriteLinger,
+    memory: FrameMemory,
+    writer: WriterState,
+    repair: RepairState,
+    reports: ReportFilter,
     member: Member,
     confirmation: Rc<Confirmation>,
-    /// Totals produced since the partition was opened.
-    taken: Cell<Taken>,
     ended: Signal<ErrorCode>,
-    metrics: ShardMetrics,
+    stats: PartitionStats,
     context: Rc<ReplicaContext>,
-}
-
-/// The records and bytes produced to a partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Taken {
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
-}
-
-/// The memory permit of a frame that has not been written yet.
-struct Held {
-    end: Offset,
-    _memory: Permit,
 }
 
 /// A complete record batch as a producer sent it.
@@ -206,21 +185,14 @@ impl Partition {
             role: RoleState::new(log.log_start()),
             log,
             waiting: Waiting::default(),
-            held: RefCell::default(),
-            readable: Cell::new((readable, millrace_runtime::now())),
-            writer_runs: Cell::new(false),
-            trouble: RefCell::default(),
-            remedy: Cell::new(Remedy::Leave),
-            other_copies: RefCell::default(),
-            mends: Cell::new(false),
-            late: Cell::default(),
-            told_loss: RefCell::default(),
-            linger: WriteLinger::default(),
+            memory: FrameMemory::default(),
+            writer: WriterState::default(),
+            repair: RepairState::new(),
+            reports: ReportFilter::default(),
             member: Member::default(),
             confirmation: Rc::default(),
-            taken: Cell::default(),
             ended: Signal::default(),
-            metrics: context.metrics.clone(),
+            stats: PartitionStats::new(id.topic, context.metrics.clone(), readable),
             context: Rc::clone(context),
         })
     }
@@ -250,7 +222,7 @@ impl Partition {
 
     /// Returns the totals produced since the partition was opened.
     pub(crate) fn taken(&self) -> Taken {
-        self.taken.get()
+        self.stats.produced()
     }
 
     /// Returns whether recovery found acknowledged data to be damaged.
@@ -282,7 +254,7 @@ impl Partition {
 
     /// Returns the time at which the readable end last changed.
     pub(crate) fn readable_since(&self) -> Instant {
-        self.readable.get().1
+        self.stats.readable_since()
     }
 
     /// Waits until the partition is closed, and returns the reason.
@@ -341,13 +313,14 @@ impl Partition {
     pub(crate) fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
-        self.spent(&mut trace, Stage::Queue, turn - produced.whole);
+        self.stats
+            .spent(&mut trace, Stage::Queue, turn - produced.whole);
         let result = self.take(sent, produced.acks);
         let appended = millrace_runtime::now();
-        self.spent(&mut trace, Stage::Append, appended - turn);
-        let stored = result.inspect_err(|refusal| self.metrics.refused(refusal.code))?;
+        self.stats.spent(&mut trace, Stage::Append, appended - turn);
+        let stored = result.inspect_err(|refusal| self.stats.refused(refusal.code))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
-            self.hold(stored.next_offset, memory);
+            self.memory.hold(stored.next_offset, memory);
         }
         let fate = (produced.teller, produced.place, produced.acks);
         self.wait_for_fate(stored, trace, appended, fate);
@@ -405,7 +378,7 @@ impl Partition {
 
     /// Counts a frame that was rejected before it reached the log.
     pub(crate) fn count_refused(&self, code: ErrorCode) {
-        self.metrics.refused(code);
+        self.stats.refused(code);
     }
 
     /// Builds an error whose message names the partition and, if it is full, the disk.
@@ -431,29 +404,6 @@ impl Partition {
         }
     }
 
-    /// Records the time that a batch spent in a stage.
-    fn spent(&self, trace: &mut Trace, stage: Stage, time: Duration) {
-        let nanos = nanos(time);
-        trace.set(stage, nanos);
-        self.metrics.record(stage, self.id.topic, nanos);
-    }
-
-    fn count(&self, appended: &Appended, len: u32) {
-        let records = appended.next_offset.0 - appended.base_offset.0;
-        if appended.duplicate {
-            self.metrics.count(Counter::Duplicates);
-        } else {
-            self.metrics.count(Counter::BatchesIn);
-            self.metrics.add(Counter::RecordsIn, records);
-            self.metrics.add(Counter::BytesIn, u64::from(len));
-            let taken = self.taken.get();
-            self.taken.set(Taken {
-                records: taken.records + records,
-                bytes: taken.bytes + u64::from(len),
-            });
-        }
-    }
-
     fn wait_for_fate(
         self: &Rc<Self>,
         stored: Appended,
@@ -461,7 +411,7 @@ impl Partition {
         now: Instant,
         (teller, place, acks): (Rc<dyn Settle>, Place, Acks),
     ) {
-        self.count(&stored, trace.len);
+        self.stats.appended(&stored, trace.len);
         let log_start = self.log.log_start();
         let frame = Unsettled {
             end: stored.next_offset,

@@ -209,7 +209,7 @@ impl Partition {
             return Ok(None);
         }
         let message = format!("the records decompress to more than {FILTER_LIMIT} bytes");
-        self.metrics.refused(ErrorCode::MessageTooLarge);
+        self.stats.refused(ErrorCode::MessageTooLarge);
         Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
     }
 
@@ -275,7 +275,7 @@ impl Partition {
                 Some(Ok(()))
             }
             Look::Refused(refused) => {
-                self.metrics.refused(refused.refusal.code);
+                self.stats.refused(refused.refusal.code);
                 Some(Err(refused))
             }
             Look::TooMuch => None,

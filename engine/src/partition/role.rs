@@ -24,7 +24,7 @@ use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch, ReplicaRun};
 
-use super::{Held, Partition, not_admitted};
+use super::{Partition, not_admitted};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::{FollowerStream, Job, image};
@@ -43,11 +43,11 @@ pub(super) struct RoleState {
     /// Whether the input queue is being drained.
     busy: Cell<bool>,
     /// The log's end offsets as last reported to the state machine.
-    pub(super) told: Cell<LogEnds>,
+    told: Cell<LogEnds>,
     /// Whether the state machine has been notified that the log accepts no more writes.
-    pub(super) failed: Cell<bool>,
+    failed: Cell<bool>,
     /// Whether a truncation is in progress.
-    pub(super) is_cutting: Cell<bool>,
+    is_cutting: Cell<bool>,
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leads: Cell<Option<LeaderEpoch>>,
@@ -94,6 +94,15 @@ impl RoleState {
             tick_at: Cell::new(None),
         }
     }
+
+    /// Returns whether the state machine has been notified that the log accepts no more writes.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.get()
+    }
+
+    pub(super) fn is_truncating(&self) -> bool {
+        self.is_cutting.get()
+    }
 }
 
 impl Partition {
@@ -109,7 +118,9 @@ impl Partition {
         self.context.broker_epoch.set(broker_epoch);
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
-        self.note_in_sync(&assignment, state);
+        let min_in_sync = self.log.settings().min_insync_replicas as usize;
+        self.repair
+            .assign(self.context.broker, &assignment, state, min_in_sync);
         self.role
             .complete
             .replace([&state.in_sync[..], &state.eligible].concat());
@@ -368,8 +379,19 @@ impl Partition {
         self.role.incoming.borrow_mut().take();
     }
 
+    /// Restarts the state machine if it had failed.
+    pub(super) fn repaired(&self) {
+        if self.role.failed.replace(false) {
+            let ends = self.ends();
+            self.role.told.set(ends);
+            let view = LogView::new(ends, self.log.leader_epochs());
+            self.hear(Input::Repaired(view));
+            self.tell_log();
+        }
+    }
+
     /// Returns the log's end offsets in the state machine's terms.
-    pub(super) fn ends(&self) -> LogEnds {
+    fn ends(&self) -> LogEnds {
         let ends = self.log.ends();
         LogEnds {
             stored: ends.stored,
@@ -469,7 +491,7 @@ impl Partition {
 
     /// Configures the log for the current role: whether followers stream it, and what it may
     /// remove.
-    pub(super) fn tell_log(&self) {
+    fn tell_log(&self) {
         self.log.stream_writes(self.is_leader() && !self.is_alone());
         self.bound_cleanup();
     }
@@ -573,13 +595,7 @@ impl Partition {
         let incoming = self.role.incoming.borrow_mut().take();
         let (run, memory) = incoming.expect("an append is asked for when frames have come");
         match self.log.append_replica(clock::timestamp(), &run) {
-            Ok(()) => {
-                let end = run.end();
-                self.held.borrow_mut().push_back(Held {
-                    end,
-                    _memory: memory,
-                });
-            }
+            Ok(()) => self.memory.hold(run.end(), memory),
             Err(error) => {
                 tracing::warn!(partition = self.name(), %error, "frames of the leader are not stored");
                 let failed = FollowerInput::AppendFailed(error.code());
@@ -638,7 +654,7 @@ impl Partition {
         }
         tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "the log is cut");
         // No write is pending after a truncation.
-        self.held.borrow_mut().clear();
+        self.memory.release_all();
         let ends = self.ends();
         self.role.told.set(ends);
         self.role.is_cutting.set(false);

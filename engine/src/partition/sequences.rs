@@ -37,7 +37,7 @@ impl Partition {
     /// Counts an append that failed because producer state is at its limit.
     pub(super) fn count_refused_producer(&self, error: &AppendError) {
         if let AppendError::Sequence(SequenceError::TooManyProducers { .. }) = error {
-            self.metrics.count(Counter::ProducersRefused);
+            self.stats.count(Counter::ProducersRefused);
         }
     }
 

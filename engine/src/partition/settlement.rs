@@ -6,9 +6,9 @@ use std::time::Instant;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
 
+use super::Partition;
 use super::troubles::{News, TroubleKind};
 use super::waiting::Unsettled;
-use super::{Held, Partition};
 use crate::budget::Permit;
 use crate::clock;
 use crate::lane::Outcome;
@@ -34,24 +34,25 @@ impl Partition {
         }
         self.note_trouble();
         if self.log.is_latched() {
-            self.held.borrow_mut().clear();
+            self.memory.release_all();
             for acks in [Acks::All, Acks::Leader] {
                 self.lose(acks, own_end, ErrorCode::KafkaStorageError);
             }
         }
-        self.release(now);
+        self.stats.note_readable(self.log.readable_end(), now);
+        // With `write.caching`, frames are readable and acknowledged before they are written.
+        self.memory.release(self.stored_end());
     }
 
     /// Reports to the shard when a log problem starts or ends.
     pub(crate) fn note_trouble(&self) {
-        if self.trouble.borrow().is_none() && !self.log.is_in_trouble() {
+        if !self.reports.has_trouble() && !self.log.is_in_trouble() {
             return;
         }
         let trouble = self.log.trouble();
-        if *self.trouble.borrow() == trouble {
+        if !self.reports.note_trouble(trouble.as_ref()) {
             return;
         }
-        self.trouble.replace(trouble.clone());
         let news = self
             .context
             .troubles
@@ -87,9 +88,11 @@ impl Partition {
     fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
         let mut trace = frame.trace;
         let durable = frame.durable.unwrap_or(now);
-        self.spent(&mut trace, Stage::Device, durable - frame.appended);
+        self.stats
+            .spent(&mut trace, Stage::Device, durable - frame.appended);
         if acks == Acks::All && !self.is_alone() {
-            self.spent(&mut trace, Stage::Replicate, now - durable);
+            self.stats
+                .spent(&mut trace, Stage::Replicate, now - durable);
         }
         let (ack, due) = (frame.ack, now);
         let outcome = Outcome { ack, due, trace };
@@ -101,18 +104,10 @@ impl Partition {
     pub(super) fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
         for frame in self.waiting.take_above(acks, end) {
             self.note_refused(|| frame.producer, code);
-            self.metrics.refused(code);
+            self.stats.refused(code);
             let outcome = Outcome::refused(code, self.log.log_start());
             frame.teller.settle(frame.place, outcome);
         }
-    }
-
-    /// Keeps the memory of a frame until it is written.
-    pub(super) fn hold(&self, end: Offset, memory: Permit) {
-        self.held.borrow_mut().push_back(Held {
-            end,
-            _memory: memory,
-        });
     }
 
     /// Holds `memory` until everything appended so far is written.
@@ -120,7 +115,7 @@ impl Partition {
         let end = self.log.accepted_end();
         // With no write pending, the permit would never be released.
         if end > self.stored_end() {
-            self.hold(end, memory);
+            self.memory.hold(end, memory);
         }
     }
 
@@ -128,19 +123,6 @@ impl Partition {
     /// limit.
     fn stored_end(&self) -> Offset {
         self.log.written_end().max(self.log.durable_end())
-    }
-
-    /// Releases the memory of written frames.
-    fn release(&self, now: Instant) {
-        let readable = self.log.readable_end();
-        if readable != self.readable.get().0 {
-            self.readable.set((readable, now));
-        }
-        // With `write.caching`, frames are readable and acknowledged before they are written.
-        let written = self.stored_end();
-        let mut held = self.held.borrow_mut();
-        let count = held.iter().take_while(|frame| frame.end <= written).count();
-        held.drain(..count);
     }
 
     /// Returns the number of appended frames that are not settled.

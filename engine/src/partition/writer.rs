@@ -1,5 +1,6 @@
 //! The writer task of a partition, which makes appended frames durable in the log or the journal.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
@@ -9,13 +10,21 @@ use millrace_runtime::{Class, spawn};
 use super::Partition;
 use super::device::Writes;
 use super::journaling::OwnWrite;
+use super::linger::WriteLinger;
 use crate::metrics::Counter;
+
+/// The state of a partition's writer task. At most one such task runs.
+#[derive(Default)]
+pub(super) struct WriterState {
+    is_running: Cell<bool>,
+    linger: WriteLinger,
+}
 
 impl Partition {
     /// Starts the writer task if there is data to write and the task is not running.
     pub(crate) fn write(&self) {
-        if self.writer_runs.get() {
-            self.linger.appended(&self.log);
+        if self.writer.is_running.get() {
+            self.writer.linger.appended(&self.log);
             return;
         }
         if !self.wants_writer() {
@@ -24,7 +33,7 @@ impl Partition {
         let Some(partition) = self.me.upgrade() else {
             return;
         };
-        self.writer_runs.set(true);
+        self.writer.is_running.set(true);
         let writing = async move { partition.run_writer().await };
         let writing = named(Work::WriteLog.on(self.id), writing);
         spawn(Class::Foreground, writing).detach();
@@ -38,7 +47,7 @@ impl Partition {
             }
             let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
             if is_acknowledged && self.is_alone() {
-                self.linger.hold(&self.log).await;
+                self.writer.linger.hold(&self.log).await;
             }
             let Some(turn) = self.turn().await else {
                 continue;
@@ -55,7 +64,7 @@ impl Partition {
                 false => self.write_to_log(own_write, self.log.write_pending()).await,
             }
         }
-        self.writer_runs.set(false);
+        self.writer.is_running.set(false);
     }
 
     /// Runs a write to the log's own files and settles frames as it progresses.
@@ -74,7 +83,7 @@ impl Partition {
     fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
         let is_written = writes.reached(self.log.written_end());
         if let Some(own_write) = own_write.filter(|_| is_written) {
-            self.metrics.count(Counter::LogWrites);
+            self.stats.count(Counter::LogWrites);
             own_write.done(self.log.volatile_bytes());
         }
     }

@@ -1,0 +1,88 @@
+//! The measurements of a partition: its own totals, and its contribution to the shard's metrics.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use millrace_model::{ErrorCode, Offset, TopicId};
+use millrace_storage::Appended;
+
+use super::nanos;
+use crate::metrics::{Counter, ShardMetrics, Stage};
+use crate::trace::Trace;
+
+/// Records what happens to the batches of one partition.
+pub(super) struct PartitionStats {
+    topic: TopicId,
+    metrics: ShardMetrics,
+    produced: Cell<Taken>,
+    /// The last observed readable end, and the time at which it was first seen.
+    readable: Cell<(Offset, Instant)>,
+}
+
+/// The records and bytes produced to a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Taken {
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+}
+
+impl PartitionStats {
+    pub(super) fn new(topic: TopicId, metrics: ShardMetrics, readable_end: Offset) -> Self {
+        Self {
+            topic,
+            metrics,
+            produced: Cell::default(),
+            readable: Cell::new((readable_end, millrace_runtime::now())),
+        }
+    }
+
+    /// Records the time that a batch spent in a stage.
+    pub(super) fn spent(&self, trace: &mut Trace, stage: Stage, time: Duration) {
+        let nanos = nanos(time);
+        trace.set(stage, nanos);
+        self.metrics.record(stage, self.topic, nanos);
+    }
+
+    /// Counts an appended batch of `len` bytes.
+    pub(super) fn appended(&self, appended: &Appended, len: u32) {
+        let records = appended.next_offset.0 - appended.base_offset.0;
+        if appended.duplicate {
+            self.metrics.count(Counter::Duplicates);
+        } else {
+            self.metrics.count(Counter::BatchesIn);
+            self.metrics.add(Counter::RecordsIn, records);
+            self.metrics.add(Counter::BytesIn, u64::from(len));
+            let before = self.produced.get();
+            self.produced.set(Taken {
+                records: before.records + records,
+                bytes: before.bytes + u64::from(len),
+            });
+        }
+    }
+
+    /// Counts a rejected batch.
+    pub(super) fn refused(&self, code: ErrorCode) {
+        self.metrics.refused(code);
+    }
+
+    pub(super) fn count(&self, counter: Counter) {
+        self.metrics.count(counter);
+    }
+
+    /// Records `now` as the time of the change if the readable end has changed.
+    pub(super) fn note_readable(&self, end: Offset, now: Instant) {
+        if end != self.readable.get().0 {
+            self.readable.set((end, now));
+        }
+    }
+
+    /// Returns the totals produced since the partition was opened.
+    pub(super) fn produced(&self) -> Taken {
+        self.produced.get()
+    }
+
+    /// Returns the time at which the readable end last changed.
+    pub(super) fn readable_since(&self) -> Instant {
+        self.readable.get().1
+    }
+}
