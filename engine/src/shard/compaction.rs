@@ -77,12 +77,13 @@ impl ToCompact {
 
 /// Compacts logs as they become due. Never returns.
 pub(super) async fn compact_logs(shard: Rc<Shard>) {
-    let shards = usize::from(shard.shards.get());
+    let shards = usize::from(shard.shards().get());
+    let to_compact = shard.maintenance.due_for_compaction();
     let mut left_alone = HashMap::default();
     loop {
-        let considered = shard.to_compact.considered.notified();
+        let considered = to_compact.considered.notified();
         left_alone.retain(|_, until| *until > millrace_runtime::now());
-        while let Some(partition) = shard.to_compact.most_urgent(&shard.partitions, &left_alone) {
+        while let Some(partition) = to_compact.most_urgent(&shard.partitions, &left_alone) {
             let memory = shard
                 .metadata
                 .broker_setting("log.cleaner.dedupe.buffer.size");

@@ -117,15 +117,14 @@ fn log(before: Condition, after: Condition) {
 impl Shard {
     /// The health of this broker.
     pub(crate) fn condition(&self) -> Condition {
-        self.condition.get()
+        self.membership.condition()
     }
 
     fn set_condition(&self, mut condition: Condition) {
         if is_planted(Planted::OutdatedBrokerServes) {
             condition.outdated = None;
         }
-        let before = self.condition.replace(condition);
-        if before.outdated.is_none() && condition.outdated.is_some() {
+        if self.membership.set_condition(condition) {
             for service in self.services.iter() {
                 service.disconnect_clients();
             }

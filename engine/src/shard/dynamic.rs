@@ -60,7 +60,7 @@ impl Shard {
         self.metadata.configure(configured_defaults(&config));
         self.config.now.replace(Rc::new(config));
         self.config.changed.notify();
-        self.certificates.forget();
+        self.certificates().forget();
         let config = self.config();
         self.learn_access();
         self.apply_settings(None);
@@ -70,20 +70,20 @@ impl Shard {
             service.configured(self);
         }
         bound(&self.throttle, &config);
-        if self.id.0 == 0 {
+        if self.id().0 == 0 {
             let (controller, settings) = (self.controller.clone(), controller_settings(&config));
             self.spawn(async move { controller.configure(settings).await });
         }
         let cluster = self.metadata.cluster();
         let mut outranked = differences(&before, &config);
-        outranked.retain(|name| of_broker(&cluster, self.broker, name).is_some());
+        outranked.retain(|name| of_broker(&cluster, self.broker(), name).is_some());
         outranked
     }
 
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
     pub(super) fn learn_producer_expiration(&self) {
         let cluster = self.metadata.cluster();
-        let dynamic = of_broker(&cluster, self.broker, "producer.id.expiration.ms");
+        let dynamic = of_broker(&cluster, self.broker(), "producer.id.expiration.ms");
         let configured = self.config().producer_id_expiration.0.as_millis();
         let configured = i64::try_from(configured).unwrap_or(i64::MAX);
         let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
@@ -93,9 +93,7 @@ impl Shard {
     /// Applies the limit on native connections. Kafka connections are checked against the current
     /// limit when they are accepted.
     pub(super) fn limit_connections(&self) {
-        if let Some(endpoint) = self.endpoint.get() {
-            endpoint.limit_connections(self.connections_limit());
-        }
+        self.endpoints.limit_connections(self.connections_limit());
     }
 }
 

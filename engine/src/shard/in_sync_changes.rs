@@ -24,7 +24,7 @@ impl Shard {
         });
         for log in logs.collect::<BTreeSet<_>>() {
             if let (Some(old), Some(new)) = (before.partition(log), after.partition(log))
-                && reporter(after, new) == Some(self.broker)
+                && reporter(after, new) == Some(self.broker())
             {
                 self.report_in_sync_change(after, log, old, new);
             }

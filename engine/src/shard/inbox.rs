@@ -35,7 +35,7 @@ pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
                     reply.send(());
                 });
             }
-            Message::Stop => shard.stopping.raise(()),
+            Message::Stop => shard.shutdown.stop(),
         }
     }
 }

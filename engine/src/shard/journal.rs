@@ -182,8 +182,8 @@ async fn make_now(shard: &Shard) -> Result<(), String> {
     let directory = shard.config().data_dir.clone();
     let admitted = blocking(move || admit_journals(&directory)).await;
     admitted.map_err(|error| error.to_string())?;
-    let name = name(shard.id, shard.shards);
-    let plan = plan(shard.epoch, shard.budget.limit());
+    let name = name(shard.id(), shard.shards());
+    let plan = plan(shard.info.epoch(), shard.budget().limit());
     let made = shard.storage.open_journal(name, &plan).await;
     made.map(drop).map_err(|error| error.to_string())
 }
@@ -265,7 +265,7 @@ impl Shard {
         let Some(stats) = self.storage.journal_stats() else {
             return 0.0;
         };
-        let most = most_held(self.budget.limit()).max(1);
+        let most = most_held(self.budget().limit()).max(1);
         let held = stats.held_bytes as f64 / most as f64;
         let taken = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
         held.max(taken / (1.0 - FREE_PART))

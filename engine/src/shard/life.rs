@@ -1,39 +1,36 @@
 //! Shard startup and shutdown.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures_lite::future::or;
 use millrace_controller::{ControllerClient, Published};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ServerIdentity, ShardEndpoint, Spinner};
-use millrace_runtime::sleep;
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{Storage, StorageLimits};
 
 use super::access::{Access, SharedRules};
-use super::certificates::Certificates;
-use super::compaction::ToCompact;
-use super::deadlines::Deadlines;
+use super::budgets::ShardBudgets;
 use super::deleted_logs::DeletedLogs;
 use super::dynamic::{self, LiveConfig};
+use super::endpoints::ClientEndpoints;
+use super::info::ShardInfo;
+use super::maintenance::MaintenanceSchedule;
+use super::membership::Membership;
 use super::mesh::{MeshEndpoint, Message};
 use super::openings::Openings;
 use super::partitions::Partitions;
-use super::presence::Presence;
 use super::producer_ids::ProducerIds;
 use super::quotas::{Accounts, ShardQuotas};
-use super::rounds::Rounds;
 use super::services::Services;
-use super::{MAX_BUDGET_WAITERS, MetadataImage, Shard, compaction, inbox, journal, maintenance};
+use super::shutdown::ShutdownState;
+use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, Trail};
-use crate::budget::MemoryBudget;
 use crate::config::Config;
 use crate::join::Together;
 use crate::metrics::ShardMetrics;
-use crate::notice::{Notice, Signal};
 use crate::pages::lent::Lender;
 use crate::partition::replicas::Throttle;
 use crate::peers::Peers;
@@ -115,17 +112,19 @@ impl Shard {
             peers
         });
         let shard = Rc::new(Self {
-            id: parts.id,
-            shards: parts.shards,
-            broker: parts.broker,
-            cluster_id: parts.cluster_id,
+            info: ShardInfo::new(
+                parts.id,
+                parts.shards,
+                parts.broker,
+                parts.cluster_id,
+                parts.epoch,
+            ),
             storage,
-            epoch: parts.epoch,
             partitions: Partitions::default(),
             openings: Openings::new(config.shard_memory_bytes.as_usize()),
             replicas: OnceCell::new(),
             throttle: parts.throttle,
-            presence: Presence::default(),
+            membership: Membership::new(parts.published.broker_epoch),
             metadata: MetadataImage::new(
                 parts.broker,
                 cluster,
@@ -134,34 +133,19 @@ impl Shard {
             access: Access::new(parts.rules),
             quotas: ShardQuotas::new(parts.accounts),
             controller: parts.controller,
-            condition: Cell::default(),
-            broker_epoch: Cell::new(parts.published.broker_epoch),
             producer_ids: ProducerIds::default(),
             mesh,
             lender,
-            budget: MemoryBudget::new(config.shard_memory_bytes.as_usize(), MAX_BUDGET_WAITERS),
-            responses: MemoryBudget::optional(config.budgets.responses.map(|it| it.as_usize())),
-            waiting_streams: MemoryBudget::optional(config.budgets.buffers.map(|it| it.as_usize())),
-            slice_turns: MemoryBudget::new(1, usize::MAX),
-            stalls: Rc::default(),
+            budgets: ShardBudgets::new(&config),
             audit: Rc::new(Audit::new(metrics.clone(), parts.trail)),
             metrics,
             spinner: Spinner::new(config.shard_spin.0),
             services: parts.services,
-            certificates: Certificates::new(parts.identity),
             peers,
-            endpoint: OnceCell::new(),
-            http: OnceCell::new(),
-            joined: Signal::default(),
-            draining: Signal::default(),
-            stopping: Signal::default(),
-            sessions: Cell::new(0),
-            session_ended: Notice::default(),
-            deadlines: Deadlines::default(),
+            endpoints: ClientEndpoints::new(parts.identity),
+            shutdown: ShutdownState::default(),
+            maintenance: MaintenanceSchedule::default(),
             deleted_logs: DeletedLogs::default(),
-            rounds: Rounds::default(),
-            to_compact: ToCompact::default(),
-            begun: millrace_runtime::now(),
             task_watch: parts.task_watch,
             config: LiveConfig::new(Config::clone(&config)),
         });
@@ -178,8 +162,7 @@ impl Shard {
     /// Registers the endpoint for native clients, so that its counters appear in the shard's
     /// metrics.
     pub(crate) fn reached_by(&self, endpoint: ShardEndpoint) {
-        // Cannot fail: the endpoint is set only here, once.
-        let _ = self.endpoint.set(endpoint);
+        self.endpoints.set_quic(endpoint);
     }
 
     /// Starts the maintenance tasks.
@@ -203,7 +186,7 @@ impl Shard {
 
     /// Resolves when all shards have drained and this one must stop.
     pub(crate) async fn told_to_stop(&self) {
-        self.stopping.wait().await;
+        self.shutdown.stopping().await;
     }
 
     /// Publishes a metadata change: first on this shard, then on all others concurrently.
@@ -216,7 +199,7 @@ impl Shard {
                 tracing::error!(shard = %other, %refusal, "a shard was not told of a change");
             }
         };
-        let others = self.all_shards().filter(|other| *other != self.id);
+        let others = self.all_shards().filter(|other| *other != self.id());
         Together::new(others.map(&tell)).await;
     }
 
@@ -225,7 +208,7 @@ impl Shard {
         for shard in self.all_shards() {
             let telling = Rc::clone(self);
             self.spawn(async move {
-                let tell = async move |shard: Rc<Shard>| shard.presence.doubt(broker, is_doubted);
+                let tell = async move |shard: Rc<Shard>| shard.presence().doubt(broker, is_doubted);
                 // Ignore errors: a shard that has ended serves no clients.
                 let _ = telling.on(shard, tell).await;
             });
@@ -235,21 +218,8 @@ impl Shard {
     /// Stops accepting new work, and waits until all streams have finished what they received or
     /// `shutdown.timeout.ms` expires.
     pub(super) async fn drain(&self) {
-        self.draining.raise(());
-        let drained = async {
-            loop {
-                let ended = self.session_ended.notified();
-                if self.sessions.get() == 0 {
-                    return;
-                }
-                ended.await;
-            }
-        };
-        let timeout = async {
-            sleep(self.config().shutdown_timeout.0).await;
-            tracing::warn!(streams = self.sessions.get(), "streams did not end in time");
-        };
-        or(drained, timeout).await;
+        let timeout = self.config().shutdown_timeout.0;
+        self.shutdown.drain(timeout).await;
     }
 
     /// Flushes all logs. Returns the number of logs that still have unwritten data, such as records

@@ -7,7 +7,7 @@
 //! disk is full, all logs are trimmed.
 //!
 //! All open logs share one timer, set to the earliest deadline
-//! ([`Deadlines`](super::deadlines::Deadlines)); a log reports when it gets an earlier one. While
+//! ([`Deadlines`]); a log reports when it gets an earlier one. While
 //! no log is open and no client transfer is in progress, only the slow scan of unopened logs has a
 //! timer.
 
@@ -22,6 +22,9 @@ use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 
 use super::Shard;
+use super::compaction::ToCompact;
+use super::deadlines::Deadlines;
+use super::rounds::Rounds;
 use crate::clock;
 use crate::file_system;
 use crate::metrics::{Counter, MINUTE, Stage};
@@ -47,13 +50,40 @@ const SHORT_PART: u64 = 20;
 const SPACE_PAUSE_MS: i64 = 1_000;
 const SPACE_BACK: u64 = 4 << 20;
 
+/// The maintenance work that is due on a shard.
+#[derive(Default)]
+pub(super) struct MaintenanceSchedule {
+    /// The deadlines of the open logs.
+    deadlines: Deadlines,
+    /// Requests for a full round.
+    rounds: Rounds,
+    to_compact: ToCompact,
+}
+
+impl MaintenanceSchedule {
+    /// Schedules a check of a log at `deadline`, unless an earlier one is scheduled.
+    pub(super) fn note_deadline(&self, log: LogId, deadline: Timestamp) {
+        self.deadlines.note(log, deadline);
+    }
+
+    /// Requests a full round, and waits until it has ended.
+    pub(super) async fn run_round(&self) {
+        self.rounds.pass().await;
+    }
+
+    /// Returns the logs that are due for compaction.
+    pub(super) fn due_for_compaction(&self) -> &ToCompact {
+        &self.to_compact
+    }
+}
+
 /// Maintains the open logs. Never returns.
 pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
     let mut next_round = millrace_runtime::now() + shard.config().log_retention_check.0;
     loop {
-        let nearer = or(shard.deadlines.nearer(), shard.config.changed());
-        let nearer = or(nearer, shard.rounds.asked());
-        let asked = shard.rounds.begin();
+        let nearer = or(shard.maintenance.deadlines.nearer(), shard.config.changed());
+        let nearer = or(nearer, shard.maintenance.rounds.asked());
+        let asked = shard.maintenance.rounds.begin();
         let now = millrace_runtime::now();
         let interval = shard.config().log_retention_check.0;
         // The interval may have been shortened.
@@ -75,7 +105,7 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
             stint.awaiting(looking).await;
             stint.go_on().await;
         }
-        shard.rounds.end(asked);
+        shard.maintenance.rounds.end(asked);
         match wait(&shard, next_round) {
             Some(wait) => or(sleep(wait), nearer).await,
             None => {
@@ -89,11 +119,11 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
 
 fn take_due(shard: &Shard) -> Vec<Rc<Partition>> {
     let now = clock::timestamp();
-    let due = shard.deadlines.take_due(now).into_iter();
+    let due = shard.maintenance.deadlines.take_due(now).into_iter();
     let open = due.filter_map(|log| {
         let partition = shard.partitions.open(log);
         if partition.is_none() {
-            shard.deadlines.looked_at(log, None, now);
+            shard.maintenance.deadlines.looked_at(log, None, now);
         }
         partition
     });
@@ -106,7 +136,7 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
         return None;
     }
     let until_round = next_round.saturating_duration_since(millrace_runtime::now());
-    let Some(nearest) = shard.deadlines.nearest() else {
+    let Some(nearest) = shard.maintenance.deadlines.nearest() else {
         return Some(until_round);
     };
     let until_nearest = clock::until(nearest).unwrap_or(until_round);
@@ -138,7 +168,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         partition.note_held();
     }
     partition.see_to_damage();
-    shard.to_compact.consider(partition);
+    shard.maintenance.to_compact.consider(partition);
     let now = clock::timestamp();
     let look = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
     let look = log.lacks_space().then_some(look);
@@ -148,6 +178,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
         _ => now,
     };
     shard
+        .maintenance
         .deadlines
         .looked_at(partition.id(), deadline, not_before);
 }
@@ -247,7 +278,7 @@ async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     maintain(shard, &partition).await;
     let due = partition.log().retention_due();
     // Keep a log with a fault open, because closing it would discard the fault's record.
-    if !shard.to_compact.consider(&partition) && !partition.is_in_trouble() {
+    if !shard.maintenance.to_compact.consider(&partition) && !partition.is_in_trouble() {
         shard.partitions.close_unused(&partition);
     }
     due.map_or(at_last, |due| due.min(at_last))
@@ -275,15 +306,10 @@ impl Shard {
 /// Disconnects slow clients when other tasks need their memory. Never returns.
 pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
     loop {
-        shard.stalls.something_begun().await;
+        shard.stalls().something_begun().await;
         sleep(stall::SWEEP_INTERVAL).await;
-        let memory = stall::Memory {
-            budget: shard.budget.limit(),
-            awaited_responses: (shard.responses.waiters() > 0).then(|| shard.responses.limit()),
-            is_awaited: shard.budget.waiters() > 0
-                || shard.services.iter().any(|service| service.awaits_memory()),
-        };
-        shard.stalls.sweep(millrace_runtime::now(), memory);
+        let awaits_memory = || shard.services.iter().any(|service| service.awaits_memory());
+        shard.budgets.sweep_stalled(awaits_memory);
     }
 }
 

@@ -5,18 +5,22 @@
 //! ([`maintenance`]). An idle shard has no timer shorter than its retention check.
 
 pub(crate) mod access;
+mod budgets;
 pub(crate) mod certificates;
 mod compaction;
 pub(crate) mod condition;
 mod deadlines;
 mod deleted_logs;
 pub(crate) mod dynamic;
+mod endpoints;
 mod in_sync_changes;
 mod inbox;
+mod info;
 pub(crate) mod journal;
 mod leadership;
 mod life;
 mod maintenance;
+mod membership;
 pub(crate) mod mesh;
 mod metadata;
 mod opening;
@@ -30,21 +34,20 @@ mod relay;
 mod replicated;
 mod rounds;
 pub(crate) mod services;
+mod shutdown;
 mod snapshot;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use millrace_controller::{Condition, ControllerClient};
-use millrace_model::{
-    BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, LogId, ShardCount, ShardId, TopicSettings,
-};
+use millrace_controller::ControllerClient;
+use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId, ShardCount, ShardId, TopicSettings};
+use millrace_net::Spinner;
 use millrace_net::task_watch::TaskWatch;
-use millrace_net::{ShardEndpoint, Spinner};
 use millrace_replication::Refusal;
 use millrace_storage::Storage;
 use millrace_storage::disk::{DiskError, ShardDisk};
@@ -53,26 +56,29 @@ use crate::audit::Audit;
 use crate::budget::MemoryBudget;
 use crate::config::Config;
 use crate::metrics::ShardMetrics;
-use crate::notice::{Awaited, Notice, Signal};
+use crate::notice::Awaited;
 use crate::pages::lent::Lender;
 use crate::partition::replicas::{ReplicaContext, Throttle};
 use crate::peers::Peers;
 use crate::stall::StallWatches;
 use crate::tasks;
 use access::Access;
+use budgets::ShardBudgets;
 use certificates::Certificates;
-use compaction::ToCompact;
-use deadlines::Deadlines;
 use deleted_logs::DeletedLogs;
 use dynamic::LiveConfig;
+use endpoints::ClientEndpoints;
+use info::ShardInfo;
+use maintenance::MaintenanceSchedule;
+use membership::Membership;
 use mesh::{Mesh, Message, Reply};
 use openings::Openings;
 use partitions::Partitions;
 use presence::Presence;
 use producer_ids::ProducerIds;
 use quotas::ShardQuotas;
-use rounds::Rounds;
 use services::Services;
+use shutdown::ShutdownState;
 
 pub(crate) use dynamic::{bound, controller_settings};
 pub(crate) use life::{ShardParts, storage};
@@ -82,19 +88,11 @@ pub(crate) use metadata::{
 };
 pub(crate) use rounds::Switchboard;
 
-/// Maximum streams waiting for memory. Further ones get a throttling error.
-const MAX_BUDGET_WAITERS: usize = 16 * 1024;
-
 /// The state that one core owns, shared by all its tasks.
 pub(crate) struct Shard {
-    id: ShardId,
-    shards: ShardCount,
-    broker: BrokerId,
-    cluster_id: Arc<str>,
+    info: ShardInfo,
     config: LiveConfig,
     storage: Storage<ShardDisk>,
-    /// Increases with every start of the broker.
-    epoch: LeaderEpoch,
     partitions: Partitions,
     openings: Openings,
     /// The context shared by the shard's partitions, created on first use.
@@ -104,81 +102,52 @@ pub(crate) struct Shard {
     metadata: MetadataImage,
     access: Access,
     quotas: ShardQuotas,
-    presence: Presence,
+    membership: Membership,
     controller: ControllerClient,
-    condition: Cell<Condition>,
-    /// The current broker epoch, once the broker is registered.
-    broker_epoch: Cell<Option<BrokerEpoch>>,
     producer_ids: ProducerIds,
     mesh: Mesh,
     lender: Lender,
-    budget: MemoryBudget,
-    /// The budget for Kafka responses that are being read or not yet written.
-    responses: MemoryBudget,
-    /// The budget for data that native streams receive while they wait for memory.
-    waiting_streams: MemoryBudget,
-    /// The single permit that paused listings queue for.
-    slice_turns: MemoryBudget,
-    stalls: Rc<StallWatches>,
+    budgets: ShardBudgets,
     metrics: ShardMetrics,
     audit: Rc<Audit>,
     /// Keeps the executor awake when an event is expected soon.
     spinner: Spinner,
     services: Services,
-    certificates: Certificates,
     /// The connections to other brokers. `None` for a standalone broker.
     peers: Option<Peers>,
-    /// The QUIC endpoint, set once the shard serves clients.
-    endpoint: OnceCell<ShardEndpoint>,
-    /// The HTTP address, if this shard serves HTTP.
-    http: OnceCell<SocketAddr>,
-    /// Raised when the broker first becomes active in its cluster. Until then, its image may be
-    /// stale.
-    joined: Signal<()>,
-    /// Raised when the broker begins to shut down. No new work is started.
-    draining: Signal<()>,
-    /// Raised when all shards have drained: flush and stop.
-    stopping: Signal<()>,
-    sessions: Cell<usize>,
-    session_ended: Notice,
-    /// The maintenance deadlines of the open logs.
-    deadlines: Deadlines,
+    endpoints: ClientEndpoints,
+    shutdown: ShutdownState,
+    maintenance: MaintenanceSchedule,
     deleted_logs: DeletedLogs,
-    /// Requests for a full maintenance round.
-    rounds: Rounds,
-    /// The logs that are due for compaction.
-    to_compact: ToCompact,
-    begun: Instant,
     task_watch: Arc<TaskWatch>,
 }
 
 impl Shard {
     pub(crate) fn id(&self) -> ShardId {
-        self.id
+        self.info.id()
     }
 
     pub(crate) fn shards(&self) -> ShardCount {
-        self.shards
+        self.info.shards()
     }
 
     /// Returns the broker's HTTP address. Only the shard that serves HTTP knows it.
     pub(crate) fn http(&self) -> Option<SocketAddr> {
-        self.http.get().copied()
+        self.endpoints.http()
     }
 
     /// Records the address on which this shard serves HTTP.
     pub(crate) fn serves_http(&self, address: SocketAddr) {
-        // Called only once.
-        let _ = self.http.set(address);
+        self.endpoints.set_http(address);
     }
 
     /// Returns when this shard started.
     pub(crate) fn begun(&self) -> Instant {
-        self.begun
+        self.info.started()
     }
 
     pub(crate) fn cluster_id(&self) -> &str {
-        &self.cluster_id
+        self.info.cluster_id()
     }
 
     /// Returns the current configuration. Do not cache it, because SIGHUP can change it.
@@ -192,14 +161,14 @@ impl Shard {
 
     /// Returns the tracker of suspected and recently fenced brokers.
     pub(crate) fn presence(&self) -> &Presence {
-        &self.presence
+        self.membership.presence()
     }
 
     /// Waits until the known leaders are likely to be current. Returns at once on a standalone
     /// broker.
     pub(crate) async fn doubts_resolved(&self) {
         if self.peers.is_some() {
-            self.presence.doubts_resolved().await;
+            self.presence().doubts_resolved().await;
         }
     }
 
@@ -213,7 +182,7 @@ impl Shard {
     /// # Errors
     /// `COORDINATOR_NOT_AVAILABLE` if the broker is not registered yet.
     pub(crate) fn broker_epoch(&self) -> Result<BrokerEpoch, Refusal> {
-        self.broker_epoch.get().ok_or_else(|| {
+        self.membership.broker_epoch().ok_or_else(|| {
             let message = "the broker is not registered with the cluster yet; try again";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
         })
@@ -234,19 +203,19 @@ impl Shard {
     }
 
     pub(crate) fn budget(&self) -> &MemoryBudget {
-        &self.budget
+        self.budgets.requests()
     }
 
     pub(crate) fn responses(&self) -> &MemoryBudget {
-        &self.responses
+        self.budgets.responses()
     }
 
     pub(crate) fn waiting_streams(&self) -> &MemoryBudget {
-        &self.waiting_streams
+        self.budgets.waiting_streams()
     }
 
     pub(crate) fn stalls(&self) -> &Rc<StallWatches> {
-        &self.stalls
+        self.budgets.stalls()
     }
 
     pub(crate) fn metrics(&self) -> &ShardMetrics {
@@ -265,22 +234,22 @@ impl Shard {
 
     /// Returns the status of the broker's certificates.
     pub(crate) fn certificates(&self) -> &Certificates {
-        &self.certificates
+        self.endpoints.certificates()
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
-        self.broker
+        self.info.broker()
     }
 
     /// Returns this shard's share of `max.connections`, which applies to each protocol separately.
     pub(crate) fn connections_limit(&self) -> usize {
         let all = self.metadata.broker_setting("max.connections");
         let all = all.unwrap_or(self.config().max_connections.get() as usize);
-        all.div_ceil(usize::from(self.shards.get()))
+        all.div_ceil(usize::from(self.info.shards().get()))
     }
 
     pub(crate) fn joined(&self) -> Awaited<'_, ()> {
-        self.joined.awaited()
+        self.membership.joined()
     }
 
     /// Checks that this broker has an up-to-date metadata image.
@@ -288,17 +257,11 @@ impl Shard {
     /// # Errors
     /// The broker has not joined its cluster yet, or its metadata is outdated.
     pub(crate) fn check_joined(&self) -> Result<(), Refusal> {
-        let why = match (self.joined.raised(), self.condition().outdated) {
-            (Some(()), None) => return Ok(()),
-            (Some(()), Some(outdated)) => outdated.reason(),
-            (None, _) => "this broker has not joined its cluster yet",
-        };
-        let message = format!("{why}; ask another one, or later");
-        Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+        self.membership.check_joined()
     }
 
     pub(crate) fn draining(&self) -> Awaited<'_, ()> {
-        self.draining.awaited()
+        self.shutdown.draining()
     }
 
     /// Lists all logs that have a directory.
@@ -308,12 +271,12 @@ impl Shard {
 
     /// Returns the shard that owns a partition.
     pub(crate) fn owner(&self, log: LogId) -> ShardId {
-        log.shard(self.shards)
+        self.info.owner(log)
     }
 
     /// Returns whether this shard owns a partition.
     pub(crate) fn owns(&self, log: LogId) -> bool {
-        self.owner(log) == self.id
+        self.owner(log) == self.info.id()
     }
 
     /// Returns the settings of a partition's topic.
@@ -345,7 +308,7 @@ impl Shard {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        if shard == self.id {
+        if shard == self.info.id() {
             return Ok(work(Rc::clone(self)).await);
         }
         let begin = |reply: Reply<T>| {
@@ -401,17 +364,16 @@ impl Shard {
 
     /// Returns the number of active sessions.
     pub(crate) fn sessions(&self) -> usize {
-        self.sessions.get()
+        self.shutdown.sessions()
     }
 
     /// Runs a session's task and counts it until it ends.
     pub(crate) fn spawn_session(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let shard = Rc::clone(self);
-        self.sessions.set(self.sessions.get() + 1);
+        self.shutdown.begin_session();
         self.spawn(async move {
             task.await;
-            shard.sessions.set(shard.sessions.get() - 1);
-            shard.session_ended.notify();
+            shard.shutdown.end_session();
         });
     }
 }

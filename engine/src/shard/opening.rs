@@ -93,8 +93,8 @@ impl Shard {
 
     /// Applies a metadata change on this shard.
     pub(crate) fn apply(self: &Rc<Self>, published: &Published) {
-        let begins = self.broker_epoch.replace(published.broker_epoch) != published.broker_epoch;
-        self.presence.learn(
+        let begins = self.membership.set_broker_epoch(published.broker_epoch);
+        self.presence().learn(
             &self.metadata.cluster(),
             &published.cluster,
             &published.changes,
@@ -109,9 +109,11 @@ impl Shard {
         if let Some(peers) = &self.peers {
             peers.learn(&published.cluster);
         }
-        if self.id == ShardId(0) {
-            self.throttle
-                .allow(dynamic::replication_rates(&published.cluster, self.broker));
+        if self.id() == ShardId(0) {
+            self.throttle.allow(dynamic::replication_rates(
+                &published.cluster,
+                self.broker(),
+            ));
         }
         self.note_joined();
         let (mut brokers_changed, mut deleted) = (false, Vec::new());
@@ -165,7 +167,7 @@ impl Shard {
         self.metadata.partition(log).is_ok_and(|state| {
             let is_alone = state.replicas.len() == 1;
             let in_sync = state.in_sync.iter().copied().collect();
-            Remedy::of(self.broker, &in_sync, is_alone) == Remedy::Skip
+            Remedy::of(self.broker(), &in_sync, is_alone) == Remedy::Skip
         })
     }
 
@@ -305,7 +307,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
         partition.apply_settings(of_log(settings, id));
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
-    shard.deadlines.note(id, clock::timestamp());
+    shard.maintenance.note_deadline(id, clock::timestamp());
 }
 
 fn refuse(name: &str, error: &OpenError) -> Refusal {

@@ -45,7 +45,7 @@ pub(crate) struct Pace<'a> {
 impl Shard {
     /// Creates a `Pace` for a task on this shard.
     pub(crate) fn pace(&self) -> Pace<'_> {
-        Pace::new(&self.slice_turns, &self.metrics)
+        Pace::new(self.budgets.slice_turns(), &self.metrics)
     }
 }
 

@@ -46,7 +46,7 @@ impl Shard {
     /// Requests a block of unused producer ids. Returns the first id and the count.
     pub(crate) async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
         let command = Command::AllocateProducerIds {
-            broker: self.broker,
+            broker: self.broker(),
             epoch: self.broker_epoch()?,
         };
         match self.controller.propose(command).await? {

@@ -11,9 +11,8 @@ use millrace_net::transport::{RecvStream, SendStream};
 use millrace_replication::cluster::ClusterTopic;
 use millrace_replication::partition::ReplicaSettings;
 
+use super::Shard;
 use super::opening::remove;
-use super::{MAX_BUDGET_WAITERS, Shard};
-use crate::budget::MemoryBudget;
 use crate::config::Period;
 use crate::partition::replicas::{
     Incoming, Link, Outgoing, ProducerLoad, ReplicaContext, ReplicaContextParts, StreamEnded, image,
@@ -55,8 +54,8 @@ impl Shard {
         let controller = self.controller.clone();
         let millis = |period: Period| i64::try_from(period.0.as_millis()).unwrap_or(i64::MAX);
         ReplicaContextParts {
-            broker: self.broker,
-            shard: self.id,
+            broker: self.broker(),
+            shard: self.id(),
             cluster: self
                 .peers
                 .as_ref()
@@ -76,20 +75,17 @@ impl Shard {
             journaling: Rc::new(Journaling::new(
                 self.storage.clone(),
                 self.config().journal,
-                self.shards,
+                self.shards(),
             )),
-            // A separate budget of the same size as the clients'. Producers hold memory until
-            // followers have their data, so with a shared budget, brokers that follow each other
-            // would deadlock.
             budget: match is_planted(Planted::SharedMemory) {
-                true => self.budget.clone(),
-                false => MemoryBudget::new(self.budget.limit(), MAX_BUDGET_WAITERS),
+                true => self.budget().clone(),
+                false => self.budgets.new_follower_budget(),
             },
             wake_for: Box::new({
                 let shard = shard.clone();
                 move |log, deadline| {
                     if let Some(shard) = shard.upgrade() {
-                        shard.deadlines.note(log, deadline);
+                        shard.maintenance.note_deadline(log, deadline);
                     }
                 }
             }),
@@ -112,9 +108,10 @@ impl Shard {
     /// Passes a partition its state from the image. Does nothing until the broker is registered.
     pub(super) fn assign(&self, partition: &Partition) {
         let cluster = self.metadata.cluster();
-        let (Some(broker_epoch), Some(state)) =
-            (self.broker_epoch.get(), cluster.partition(partition.id()))
-        else {
+        let (Some(broker_epoch), Some(state)) = (
+            self.membership.broker_epoch(),
+            cluster.partition(partition.id()),
+        ) else {
             return;
         };
         let standings = image::standings(&cluster, state);
@@ -123,9 +120,9 @@ impl Shard {
 
     /// Raises `joined` once the broker is active in its cluster.
     pub(super) fn note_joined(&self) {
-        let is_active = self.metadata.cluster().is_active(self.broker);
-        if self.broker_epoch.get().is_some() && is_active && self.joined.raised().is_none() {
-            self.joined.raise(());
+        let is_active = self.metadata.cluster().is_active(self.broker());
+        if is_active {
+            self.membership.note_active();
         }
     }
 
@@ -171,7 +168,7 @@ impl Shard {
     /// Opens this shard's replicated partitions, of one topic or of all: followers must fetch, and
     /// leaders must be ready for them. Unreplicated partitions are opened on first use.
     pub(super) fn open_replicas(self: &Rc<Self>, topic: Option<TopicId>) {
-        if self.broker_epoch.get().is_none() {
+        if !self.membership.is_registered() {
             return;
         }
         let logs: Vec<LogId> = {
@@ -197,7 +194,7 @@ impl Shard {
             partition.is_some_and(|partition| partition.replicas.len() > 1)
         };
         let is_held = self.metadata.is_held(log);
-        let is_ready = self.broker_epoch.get().is_some() && self.partitions.open(log).is_none();
+        let is_ready = self.membership.is_registered() && self.partitions.open(log).is_none();
         if is_replicated && is_held && is_ready {
             self.open_in_turn(log);
         }

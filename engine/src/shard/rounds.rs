@@ -45,7 +45,7 @@ impl Rounds {
     }
 
     /// Requests a round, and waits until one that started after this call has ended.
-    async fn pass(&self) {
+    pub(super) async fn pass(&self) {
         let round = self.asked.get() + 1;
         self.asked.set(round);
         self.is_asked.notify();
@@ -109,6 +109,6 @@ impl Shard {
         for service in self.services().iter() {
             service.clock_turned();
         }
-        self.rounds.pass().await;
+        self.maintenance.run_round().await;
     }
 }

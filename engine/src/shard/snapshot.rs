@@ -7,7 +7,6 @@
 use std::time::{Duration, Instant};
 
 use millrace_model::{LogId, Timestamp};
-use millrace_net::ShardEndpoint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
 
@@ -37,9 +36,7 @@ impl Shard {
         self.metrics
             .reach(Counter::Stalls, self.task_watch.stalls());
         gather_ring(&self.metrics);
-        if let Some(endpoint) = self.endpoint.get() {
-            gather_network(&self.metrics, endpoint);
-        }
+        self.endpoints.gather(&self.metrics);
     }
 
     async fn gather_logs(&self) {
@@ -66,7 +63,7 @@ impl Shard {
         let cluster = self.metadata.cluster().clone();
         let (mut held, mut pace) = (0, self.pace());
         for (log, partition) in cluster.topics().flat_map(ClusterTopic::logs) {
-            held += u64::from(self.owns(log) && partition.replicas.contains(&self.broker));
+            held += u64::from(self.owns(log) && partition.replicas.contains(&self.broker()));
             pace.step().await;
         }
         self.metrics.set(Gauge::Partitions, held);
@@ -126,7 +123,7 @@ impl Shard {
 
     fn gather_memory(&self) {
         let storage = self.storage.stats();
-        let budget = &self.budget;
+        let budget = self.budget();
         self.metrics
             .set(Gauge::TailBytes, storage.tail_bytes as u64);
         self.metrics.set(Gauge::CacheBytes, storage.cached_bytes);
@@ -135,7 +132,7 @@ impl Shard {
         self.metrics
             .set(Gauge::BudgetWaiters, budget.waiters() as u64);
         self.metrics
-            .set(Gauge::MeshQueued, self.mesh.queued(self.id));
+            .set(Gauge::MeshQueued, self.mesh.queued(self.id()));
     }
 }
 
@@ -177,14 +174,4 @@ fn gather_ring(metrics: &ShardMetrics) {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     metrics.add(Counter::TaskMicros, micros(done.ran));
     metrics.reach(Counter::CpuMicros, micros(thread_time()));
-}
-
-fn gather_network(metrics: &ShardMetrics, endpoint: &ShardEndpoint) {
-    let (datagrams, attempts) = (endpoint.datagrams(), endpoint.counters());
-    metrics.reach(Counter::Datagrams, datagrams.received.get());
-    metrics.reach(Counter::DatagramsForwarded, datagrams.forwarded_out.get());
-    let ignored = datagrams.garbage.get() + datagrams.dropped_full.get();
-    metrics.reach(Counter::DatagramsIgnored, ignored);
-    let refused = attempts.turned_away.get() + attempts.failed.get() + attempts.timed_out.get();
-    metrics.reach(Counter::ConnectionsRefused, refused);
 }

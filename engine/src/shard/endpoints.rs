@@ -1,0 +1,66 @@
+//! The endpoints on which a shard serves clients, and the certificates that they present.
+
+use std::cell::OnceCell;
+use std::net::SocketAddr;
+
+use millrace_net::{ServerIdentity, ShardEndpoint};
+
+use super::certificates::Certificates;
+use crate::metrics::{Counter, ShardMetrics};
+
+/// A shard's endpoints. Each is set once, when the shard starts to serve clients.
+pub(super) struct ClientEndpoints {
+    certificates: Certificates,
+    quic: OnceCell<ShardEndpoint>,
+    http: OnceCell<SocketAddr>,
+}
+
+impl ClientEndpoints {
+    pub(super) fn new(identity: ServerIdentity) -> Self {
+        Self {
+            certificates: Certificates::new(identity),
+            quic: OnceCell::new(),
+            http: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn set_quic(&self, endpoint: ShardEndpoint) {
+        // Cannot fail, because it is called only once.
+        let _ = self.quic.set(endpoint);
+    }
+
+    pub(super) fn set_http(&self, address: SocketAddr) {
+        // Cannot fail, because it is called only once.
+        let _ = self.http.set(address);
+    }
+
+    /// Limits the number of native connections.
+    pub(super) fn limit_connections(&self, limit: usize) {
+        if let Some(endpoint) = self.quic.get() {
+            endpoint.limit_connections(limit);
+        }
+    }
+
+    /// Returns the HTTP address, if this shard serves HTTP.
+    pub(super) fn http(&self) -> Option<SocketAddr> {
+        self.http.get().copied()
+    }
+
+    pub(super) fn certificates(&self) -> &Certificates {
+        &self.certificates
+    }
+
+    /// Copies the counters of the QUIC endpoint to `metrics`.
+    pub(super) fn gather(&self, metrics: &ShardMetrics) {
+        let Some(endpoint) = self.quic.get() else {
+            return;
+        };
+        let (datagrams, attempts) = (endpoint.datagrams(), endpoint.counters());
+        metrics.reach(Counter::Datagrams, datagrams.received.get());
+        metrics.reach(Counter::DatagramsForwarded, datagrams.forwarded_out.get());
+        let ignored = datagrams.garbage.get() + datagrams.dropped_full.get();
+        metrics.reach(Counter::DatagramsIgnored, ignored);
+        let refused = attempts.turned_away.get() + attempts.failed.get() + attempts.timed_out.get();
+        metrics.reach(Counter::ConnectionsRefused, refused);
+    }
+}
