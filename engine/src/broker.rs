@@ -53,7 +53,7 @@ use crate::shard::mesh::{self, Message, ask_blocking};
 use crate::shard::quotas::Accounts;
 use crate::shard::{Shard, Switchboard, bound, controller_settings};
 use crate::watchdog::{self, Watchdog};
-use life::{Birth, Entrance, FoundingRole, ShardSockets};
+use life::{ShardInputs, ShardListeners, ShardSockets, StartupRole};
 
 /// Interval at which the stop message is resent until a shard exits.
 const STOP_INTERVAL: Duration = Duration::from_millis(2);
@@ -172,10 +172,13 @@ impl Broker {
         let (quic, kafka, http) = (sockets.quic, sockets.kafka_addr, sockets.http_addr);
         let identity = Identity::of(&config)?;
         let trail = Arc::new(Trail::new(broker));
-        let births = Births {
+        let all_inputs = SharedShardInputs {
             shards,
             broker,
-            controller: controller_identity(&config, &Bearings::of(&data_dir, &sockets, shards)?),
+            controller: controller_identity(
+                &config,
+                &StartupInfo::of(&data_dir, &sockets, shards)?,
+            ),
             identity: identity.clone(),
             epoch: data_dir.epoch(),
             cluster_id: data_dir.cluster_id().into(),
@@ -184,15 +187,15 @@ impl Broker {
             dev,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
-        let pinned = births.config.shard_pinned;
-        let watchdog = births.watchdog()?;
-        let config = Arc::clone(&births.config);
+        let pinned = all_inputs.config.shard_pinned;
+        let watchdog = all_inputs.watchdog()?;
+        let config = Arc::clone(&all_inputs.config);
         let audit_file = config.audit_file.0.as_deref();
         trail.follow(audit_file).map_err(StartError::Audit)?;
-        let (births, inboxes, ready) = births.all(sockets.entrances(shards));
+        let (all_inputs, inboxes, ready) = all_inputs.all(sockets.entrances(shards));
         let mut threads = Threads(Vec::new());
         let io = checks::runtime(&config);
-        if let Err(error) = threads.start(births, io, pinned.then_some(cores.as_slice())) {
+        if let Err(error) = threads.start(all_inputs, io, pinned.then_some(cores.as_slice())) {
             return Err(give_up(threads, inboxes, error, &ready));
         }
         for _ in 0..shards.get() {
@@ -252,7 +255,7 @@ fn give_up(
 }
 
 /// Broker properties derived from the data directory and the bound sockets.
-struct Bearings {
+struct StartupInfo {
     cluster_id: ClusterId,
     /// The broker epoch of the previous run, if it shut down cleanly.
     clean_from: Option<BrokerEpoch>,
@@ -263,7 +266,7 @@ struct Bearings {
     incarnation: IncarnationId,
 }
 
-impl Bearings {
+impl StartupInfo {
     fn of(data_dir: &DataDir, sockets: &Sockets, shards: ShardCount) -> Result<Self, StartError> {
         let cluster_id = data_dir.cluster_id().parse().map_err(|_| {
             StartError::Metadata(format!(
@@ -284,27 +287,27 @@ impl Bearings {
 }
 
 /// Builds the broker's identity for the controller, in a cluster or standalone.
-fn controller_identity(config: &Config, bearings: &Bearings) -> ControllerIdentity {
+fn controller_identity(config: &Config, startup: &StartupInfo) -> ControllerIdentity {
     let endpoint = |listener: &str, (host, port)| Endpoint {
         listener: listener.to_owned(),
         host,
         port,
     };
-    let quic = endpoint(QUIC_LISTENER, config.quic_endpoint(bearings.quic));
-    let kafka = bearings.kafka.map(|bound| {
+    let quic = endpoint(QUIC_LISTENER, config.quic_endpoint(startup.quic));
+    let kafka = startup.kafka.map(|bound| {
         let advertised = config.advertised_listeners.0.clone();
-        let (host, _) = config.quic_endpoint(bearings.quic);
+        let (host, _) = config.quic_endpoint(startup.quic);
         endpoint(KAFKA_LISTENER, advertised.unwrap_or((host, bound.port())))
     });
     let millis = |period: Period| u64::try_from(period.0.as_millis()).unwrap_or(u64::MAX);
     let cluster = config.cluster();
     let voters = cluster.iter().flat_map(|cluster| cluster.voters);
     let identity = ControllerIdentity {
-        clean_from: bearings.clean_from,
+        clean_from: startup.clean_from,
         voters: voters.map(|voter| voter.broker).collect(),
         rack: config.broker_rack.0.clone(),
         endpoints: std::iter::once(quic).chain(kafka).collect(),
-        shards: bearings.shards.get(),
+        shards: startup.shards.get(),
         has_peers: cluster.is_some(),
         leases: LeaseSettings {
             session_timeout_ms: millis(config.broker_session_timeout),
@@ -312,8 +315,8 @@ fn controller_identity(config: &Config, bearings: &Bearings) -> ControllerIdenti
         heartbeat_interval_ms: millis(config.broker_heartbeat_interval),
         ..ControllerIdentity::alone(
             BrokerId(config.node_id),
-            bearings.cluster_id,
-            bearings.incarnation,
+            startup.cluster_id,
+            startup.incarnation,
         )
     };
     identity.with(controller_settings(config))
@@ -398,11 +401,11 @@ impl Sockets {
 
 impl Sockets {
     /// Distributes the sockets among the shards.
-    fn entrances(self, shards: ShardCount) -> Vec<Entrance> {
+    fn entrances(self, shards: ShardCount) -> Vec<ShardListeners> {
         let (mut kafka, mut http) = (self.kafka.into_iter(), self.http);
         let sockets = self.shards.into_iter().zip(Forwarding::between(shards));
         let entrances = sockets.map(|(quic, forwarding)| {
-            Entrance::Sockets(ShardSockets {
+            ShardListeners::Sockets(ShardSockets {
                 quic,
                 forwarding,
                 kafka: kafka.next(),
@@ -414,7 +417,7 @@ impl Sockets {
 }
 
 /// Startup inputs common to all shards.
-struct Births {
+struct SharedShardInputs {
     shards: ShardCount,
     broker: BrokerId,
     identity: Identity,
@@ -430,7 +433,7 @@ struct Births {
 
 type Ready = flume::Receiver<Result<(), StartError>>;
 
-impl Births {
+impl SharedShardInputs {
     /// Starts the watchdog for all shards, unless it is disabled in the configuration.
     fn watchdog(&self) -> Result<Option<Watchdog>, StartError> {
         let bound = self.config.shard_stall.0;
@@ -441,7 +444,10 @@ impl Births {
         watchdog.map(Some).map_err(StartError::Watchdog)
     }
 
-    fn all(self, entrances: Vec<Entrance>) -> (Vec<Birth>, Vec<flume::Sender<Message>>, Ready) {
+    fn all(
+        self,
+        entrances: Vec<ShardListeners>,
+    ) -> (Vec<ShardInputs>, Vec<flume::Sender<Message>>, Ready) {
         let (say_ready, ready) = flume::unbounded();
         let mesh_endpoints = mesh::mesh(self.shards.get());
         let inboxes = mesh_endpoints
@@ -454,8 +460,8 @@ impl Births {
         let throttle = Arc::new(throttle);
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
-        let births = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
-            |(id, (mesh_endpoint, entrance))| Birth {
+        let all_inputs = (0..).zip(mesh_endpoints.into_iter().zip(entrances)).map(
+            |(id, (mesh_endpoint, entrance))| ShardInputs {
                 id: ShardId(id),
                 shards: self.shards,
                 broker: self.broker,
@@ -476,14 +482,14 @@ impl Births {
                 ready: say_ready.clone(),
             },
         );
-        (births.collect(), inboxes, ready)
+        (all_inputs.collect(), inboxes, ready)
     }
 }
 
-fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<FoundingRole> {
+fn founding_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<StartupRole> {
     let (tell, told): (Vec<_>, Vec<_>) = (1..shards.get()).map(|_| flume::bounded(1)).unzip();
-    let members = told.into_iter().map(FoundingRole::Member);
-    std::iter::once(FoundingRole::Founder(Box::new(identity), tell))
+    let members = told.into_iter().map(StartupRole::Member);
+    std::iter::once(StartupRole::Founder(Box::new(identity), tell))
         .chain(members)
         .collect()
 }
@@ -496,12 +502,12 @@ impl Threads {
     /// Starts the shards, pinned to `cores` if given.
     fn start(
         &mut self,
-        births: Vec<Birth>,
+        all_inputs: Vec<ShardInputs>,
         kind: Kind,
         cores: Option<&[usize]>,
     ) -> Result<(), StartError> {
-        for birth in births {
-            let id = birth.id;
+        for inputs in all_inputs {
+            let id = inputs.id;
             let how = Start {
                 name: format!("shard-{id}"),
                 core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
@@ -514,7 +520,7 @@ impl Threads {
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "this shard has a time slice like any other thread");
                 }
-                life::run(birth, None, |_| {}).await
+                life::run(inputs, None, |_| {}).await
             });
             let started = started.map_err(|error| StartError::Executor {
                 shard: id,

@@ -20,7 +20,7 @@ static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 /// The type of request that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Refused {
+pub(crate) enum FaultTarget {
     Produce,
     Fetch,
 }
@@ -28,7 +28,7 @@ pub(crate) enum Refused {
 /// An active fault and its remaining count.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Fault {
-    pub(crate) request: Refused,
+    pub(crate) request: FaultTarget,
     pub(crate) topic: String,
     #[serde(serialize_with = "by_name")]
     pub(crate) error: ErrorCode,
@@ -68,7 +68,7 @@ pub(crate) fn left() -> Vec<Fault> {
 /// # Errors
 /// The injected error.
 #[inline]
-pub(crate) fn strike(request: Refused, topic: &str) -> Result<(), Refusal> {
+pub(crate) fn strike(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
     match ANY.load(Ordering::Relaxed) {
         false => Ok(()),
         true => strike_one(request, topic),
@@ -76,7 +76,7 @@ pub(crate) fn strike(request: Refused, topic: &str) -> Result<(), Refusal> {
 }
 
 #[cold]
-fn strike_one(request: Refused, topic: &str) -> Result<(), Refusal> {
+fn strike_one(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
     let mut all = faults();
     let mut found = all.iter_mut();
     let Some(fault) = found.find(|fault| fault.request == request && fault.topic == topic) else {

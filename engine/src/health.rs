@@ -12,7 +12,7 @@ const LONGEST_ANSWER: u64 = 64 << 10;
 
 /// A broker's readiness response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Readiness {
     /// Whether the broker is ready to serve requests.
     pub(crate) ready: bool,
     /// The human-readable response body.
@@ -23,7 +23,7 @@ pub(crate) struct Answer {
 ///
 /// # Errors
 /// The connection fails, the request times out, or the response is not HTTP.
-pub(crate) fn ask(pages: SocketAddr) -> io::Result<Answer> {
+pub(crate) fn ask(pages: SocketAddr) -> io::Result<Readiness> {
     let mut stream = TcpStream::connect_timeout(&pages, ANSWER_TIMEOUT)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
@@ -35,10 +35,10 @@ pub(crate) fn ask(pages: SocketAddr) -> io::Result<Answer> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "this is no broker's page"))
 }
 
-fn understand(answer: &str) -> Option<Answer> {
+fn understand(answer: &str) -> Option<Readiness> {
     let (head, text) = answer.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?;
-    Some(Answer {
+    Some(Readiness {
         ready: status == "200",
         text: text.to_owned(),
     })
@@ -57,7 +57,7 @@ mod tests {
             ))
         };
         let ready = |ready| {
-            Some(Answer {
+            Some(Readiness {
                 ready,
                 text: "ready\n".to_owned(),
             })

@@ -40,12 +40,12 @@ impl Outcome {
 /// A receiver of the outcomes of frames and batches.
 pub(crate) trait Settle {
     /// Reports the outcome for a slot. Must be called once per slot.
-    fn settle(&self, place: Place, outcome: Outcome);
+    fn settle(&self, place: LaneSlot, outcome: Outcome);
 }
 
 /// The slot of a request in a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place(pub(crate) u64);
+pub(crate) struct LaneSlot(pub(crate) u64);
 
 /// A queue whose slots are settled in any order and taken in the order they were reserved.
 pub(crate) struct Lane<T = Outcome> {
@@ -60,7 +60,7 @@ pub(crate) struct Lane<T = Outcome> {
 }
 
 impl Settle for Lane<Outcome> {
-    fn settle(&self, place: Place, outcome: Outcome) {
+    fn settle(&self, place: LaneSlot, outcome: Outcome) {
         Lane::settle(self, place, outcome);
     }
 }
@@ -78,14 +78,14 @@ impl<T> Lane<T> {
     }
 
     /// Reserves the slot for the next request.
-    pub(crate) fn reserve(&self) -> Place {
+    pub(crate) fn reserve(&self) -> LaneSlot {
         let mut entries = self.entries.borrow_mut();
         entries.push_back(None);
-        Place(self.front.get() + entries.len() as u64 - 1)
+        LaneSlot(self.front.get() + entries.len() as u64 - 1)
     }
 
     /// Stores the response for a slot.
-    pub(crate) fn settle(&self, place: Place, answer: T) {
+    pub(crate) fn settle(&self, place: LaneSlot, answer: T) {
         let at = place
             .0
             .checked_sub(self.front.get())

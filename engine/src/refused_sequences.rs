@@ -31,14 +31,14 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 /// The first rejected batch of each producer, by partition. `K` identifies the partition at the
 /// point of rejection.
 pub(crate) struct RefusedSequences<K> {
-    refused: RefCell<BTreeMap<(K, ProducerId), Refused>>,
+    refused: RefCell<BTreeMap<(K, ProducerId), RejectedBatch>>,
     /// The time of the last scan for expired entries.
     looked_at: Cell<Option<Instant>>,
 }
 
 /// The first rejected batch of a producer.
 #[derive(Clone, Copy)]
-struct Refused {
+struct RejectedBatch {
     /// The time of its latest rejection.
     at: Instant,
     epoch: ProducerEpoch,
@@ -93,7 +93,7 @@ impl<K: Ord> RefusedSequences<K> {
             // A full map consists of producers that never retried.
             refused.clear();
         }
-        let first = Refused {
+        let first = RejectedBatch {
             at: millrace_runtime::now(),
             epoch: stamp.epoch,
             sequence: stamp.base_sequence,

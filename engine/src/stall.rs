@@ -50,20 +50,20 @@ pub(crate) struct Watch {
     of: Rc<StallWatches>,
     since: Cell<Option<Instant>>,
     moved: Cell<usize>,
-    holds: Cell<Held>,
+    holds: Cell<HeldMemory>,
     stalled: Signal<ErrorCode>,
 }
 
 /// The memory that a transfer in progress holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Held {
+pub(crate) enum HeldMemory {
     /// Bytes of the shard's budget.
     Budget(usize),
     /// Bytes outside the budget.
     Beside(usize),
 }
 
-impl Held {
+impl HeldMemory {
     const fn bytes(self) -> usize {
         match self {
             Self::Budget(bytes) | Self::Beside(bytes) => bytes,
@@ -89,7 +89,7 @@ impl StallWatches {
             of: Rc::clone(self),
             since: Cell::new(None),
             moved: Cell::new(0),
-            holds: Cell::new(Held::Beside(0)),
+            holds: Cell::new(HeldMemory::Beside(0)),
             stalled: Signal::default(),
         });
         let mut watches = self.watches.borrow_mut();
@@ -119,7 +119,7 @@ impl StallWatches {
         drop(watches);
         let (of_budget, beside): (Vec<_>, Vec<_>) = slow
             .into_iter()
-            .partition(|watch| matches!(watch.holds.get(), Held::Budget(_)));
+            .partition(|watch| matches!(watch.holds.get(), HeldMemory::Budget(_)));
         if memory.is_awaited {
             end_beyond(memory.budget / SLOW_SHARE, of_budget);
         }
@@ -164,7 +164,7 @@ impl Watch {
     }
 
     /// Sets the memory that the transfer holds.
-    pub(crate) fn holds(&self, held: Held) {
+    pub(crate) fn holds(&self, held: HeldMemory) {
         self.holds.set(held);
     }
 
@@ -179,7 +179,7 @@ impl Watch {
 
     /// Marks the transfer as complete.
     pub(crate) fn done(&self) {
-        self.holds.set(Held::Beside(0));
+        self.holds.set(HeldMemory::Beside(0));
         if self.since.take().is_some() {
             self.of.begun.set(self.of.begun.get() - 1);
         }
@@ -225,7 +225,7 @@ mod tests {
     fn clients<const N: usize>(
         watches: &Rc<StallWatches>,
         now: Instant,
-        held: [Held; N],
+        held: [HeldMemory; N],
     ) -> [Rc<Watch>; N] {
         held.map(|held| {
             let watch = watches.watch();
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn a_slow_client_is_left_alone_until_others_need_what_it_holds() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
-        let held = [100 << 10, 2 << 20, 900 << 10].map(Held::Budget);
+        let held = [100 << 10, 2 << 20, 900 << 10].map(HeldMemory::Budget);
         let [little, most, much] = clients(&watches, start, held);
         watches.sweep(start + 1000 * PROGRESS_TIMEOUT, MEMORY);
         watches.sweep(start + PROGRESS_TIMEOUT / 2, AWAITED);
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn what_nobody_can_wait_for_is_bounded_always() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
-        let held = [Held::Beside(6 << 20), Held::Beside(7 << 20)];
+        let held = [HeldMemory::Beside(6 << 20), HeldMemory::Beside(7 << 20)];
         let [less, more] = clients(&watches, start, held);
         watches.sweep(start + PROGRESS_TIMEOUT, MEMORY);
         assert!(has_ended(&more) && !has_ended(&less));
@@ -264,7 +264,7 @@ mod tests {
     fn who_carries_on_or_is_done_is_not_slow() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let long_ago = start.checked_sub(PROGRESS_TIMEOUT).unwrap_or(start);
-        let held = [Held::Budget(4 << 20), Held::Budget(4 << 20)];
+        let held = [HeldMemory::Budget(4 << 20), HeldMemory::Budget(4 << 20)];
         let [moving, done] = clients(&watches, long_ago, held);
         moving.moved(PROGRESS / 2);
         moving.moved(PROGRESS / 2);

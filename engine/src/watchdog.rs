@@ -26,7 +26,7 @@ pub(crate) struct Watchdog {
 
 /// An event reported by the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum StallEvent {
     /// A task has been running for this long without yielding.
     Stalled(ShardId, Doing, Duration),
     /// The stalled task yielded after approximately this long.
@@ -35,7 +35,7 @@ pub(crate) enum Sight {
 
 /// A shard's state from earlier polls.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct ShardState {
     turn: u64,
     since: Instant,
     /// The task that was running when the stall was detected.
@@ -47,12 +47,12 @@ impl Watchdog {
     pub(crate) fn start(
         task_watches: Vec<Arc<TaskWatch>>,
         bound: Duration,
-        mut tell: impl FnMut(Sight) + Send + 'static,
+        mut tell: impl FnMut(StallEvent) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (stop, stopped) = flume::bounded::<()>(0);
         let pause = (bound / LOOKS).max(SHORTEST_PAUSE);
         let watch = move || {
-            let mut known: Vec<Option<Known>> = vec![None; task_watches.len()];
+            let mut known: Vec<Option<ShardState>> = vec![None; task_watches.len()];
             // Nothing is ever sent: the channel disconnects when the watchdog is dropped.
             while stopped.recv_timeout(pause) == Err(flume::RecvTimeoutError::Timeout) {
                 let now = Instant::now();
@@ -75,10 +75,10 @@ impl Watchdog {
 fn look(
     shard: ShardId,
     task_watch: &TaskWatch,
-    known: &mut Option<Known>,
+    known: &mut Option<ShardState>,
     now: Instant,
     bound: Duration,
-) -> Option<Sight> {
+) -> Option<StallEvent> {
     let (turn, doing) = (task_watch.turn(), task_watch.doing());
     let runs = turn % 2 == 1 && task_watch.turn() == turn;
     if let Some(same) = known.as_mut().filter(|known| known.turn == turn) {
@@ -88,9 +88,9 @@ fn look(
         }
         same.stalled = Some(doing);
         task_watch.count_stall();
-        return Some(Sight::Stalled(shard, doing, lasts));
+        return Some(StallEvent::Stalled(shard, doing, lasts));
     }
-    let before = known.replace(Known {
+    let before = known.replace(ShardState {
         turn,
         since: now,
         stalled: None,
@@ -99,21 +99,21 @@ fn look(
     let lasted = now.saturating_duration_since(before.since);
     before
         .stalled
-        .map(|doing| Sight::WentOn(shard, doing, lasted))
+        .map(|doing| StallEvent::WentOn(shard, doing, lasted))
 }
 
 /// Logs a watchdog event.
-pub(crate) fn log(sight: Sight) {
+pub(crate) fn log(sight: StallEvent) {
     let field = tracing::field::display;
     match sight {
-        Sight::Stalled(shard, doing, lasts) => tracing::warn!(
+        StallEvent::Stalled(shard, doing, lasts) => tracing::warn!(
             %shard,
             task = doing.work.name(),
             log = doing.log.map(field),
             stalled_ms = lasts.as_millis(),
             "a task does not yield, and its shard does nothing else"
         ),
-        Sight::WentOn(shard, doing, lasted) => tracing::warn!(
+        StallEvent::WentOn(shard, doing, lasted) => tracing::warn!(
             %shard,
             task = doing.work.name(),
             log = doing.log.map(field),
@@ -174,13 +174,13 @@ mod tests {
             let stall = async move { notice.recv_timeout(TIMEOUT).unwrap() };
             spawn(Class::Foreground, named(Work::RemoveLog.on(LOG), stall)).await;
         });
-        let Sight::Stalled(shard, doing, lasts) = seen.recv_timeout(TIMEOUT).unwrap() else {
+        let StallEvent::Stalled(shard, doing, lasts) = seen.recv_timeout(TIMEOUT).unwrap() else {
             panic!("it cannot go on before it has stalled");
         };
         assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert!(lasts >= BOUND);
         noticed.send(()).unwrap();
-        let Sight::WentOn(shard, doing, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
+        let StallEvent::WentOn(shard, doing, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
             panic!("a stall is told once");
         };
         assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));

@@ -95,7 +95,7 @@ pub async fn across<F: Future>(future: F) -> F::Output {
                 return future.as_mut().poll(cx);
             };
             let of = cx.waker().clone();
-            let waker = Arc::new(Loud {
+            let waker = Arc::new(RingingWaker {
                 bell: Arc::clone(&home.bell),
                 home: this_thread(),
                 of: of.clone(),
@@ -109,13 +109,13 @@ pub async fn across<F: Future>(future: F) -> F::Output {
 }
 
 /// A waker that also rings the bell when called from another thread.
-struct Loud {
+struct RingingWaker {
     bell: Arc<Bell>,
     home: usize,
     of: Waker,
 }
 
-impl Wake for Loud {
+impl Wake for RingingWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

@@ -23,13 +23,13 @@
 //! - When a shard ends, the runtime waits until all buffers are returned.
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
-//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`] and [`hitch`].
+//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`] and [`fault_point`].
 
 mod bell;
 mod clock;
 pub mod collections;
+mod fault_point;
 mod file;
-mod hitch;
 mod home;
 mod operation;
 mod place;
@@ -49,8 +49,8 @@ mod yielding;
 
 pub use bell::across;
 pub use clock::{elapsed, is_over, now, wall};
+pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
-pub use hitch::hitch;
 pub use operation::{Ready, readable, writable};
 pub use place::{Place, place};
 pub use pool::{blocking, quiesce};

@@ -57,7 +57,7 @@ const FAREWELL: std::time::Duration = std::time::Duration::from_millis(500);
 const QUIESCENCE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The inputs needed to start a shard.
-pub(crate) struct Birth {
+pub(crate) struct ShardInputs {
     pub(crate) id: ShardId,
     pub(crate) shards: ShardCount,
     pub(crate) broker: BrokerId,
@@ -65,12 +65,12 @@ pub(crate) struct Birth {
     pub(crate) cluster_id: Arc<str>,
     pub(crate) config: Arc<Config>,
     pub(crate) mesh_endpoint: MeshEndpoint,
-    pub(crate) entrance: Entrance,
+    pub(crate) entrance: ShardListeners,
     pub(crate) identity: ServerIdentity,
     /// The broker's identity towards its peers, if it is in a cluster.
     pub(crate) peer: Option<PeerIdentity>,
     /// The shard's role in distributing the metadata that shard 0 loads.
-    pub(crate) founding: FoundingRole,
+    pub(crate) founding: StartupRole,
     /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
     /// The access rules, shared by all shards.
@@ -88,7 +88,7 @@ pub(crate) struct Birth {
 }
 
 /// The network endpoints on which a shard accepts clients and peers.
-pub(crate) enum Entrance {
+pub(crate) enum ShardListeners {
     /// Operating system sockets.
     Sockets(ShardSockets),
     /// Ports in a simulated network.
@@ -113,29 +113,29 @@ pub(crate) struct ShardSockets {
 
 /// The metadata and controller handle that shard 0 passes to the other shards at startup.
 #[derive(Clone)]
-pub(crate) struct Founding {
+pub(crate) struct InitialMetadata {
     pub(crate) published: Arc<Published>,
     pub(crate) controller: ControllerClient,
 }
 
 /// A shard's role in loading the metadata at startup.
-pub(crate) enum FoundingRole {
+pub(crate) enum StartupRole {
     /// Shard 0 loads the metadata and sends it to the other shards.
-    Founder(Box<ControllerIdentity>, Vec<flume::Sender<Founding>>),
+    Founder(Box<ControllerIdentity>, Vec<flume::Sender<InitialMetadata>>),
     /// Any other shard waits for it.
-    Member(flume::Receiver<Founding>),
+    Member(flume::Receiver<InitialMetadata>),
 }
 
 /// Runs a shard until it stops, on `disk` or else on the configured disk. Calls `started` once the
 /// shard is serving. Returns the number of logs with accepted records that were not written.
 pub(crate) async fn run(
-    birth: Birth,
+    inputs: ShardInputs,
     disk: Option<ShardDisk>,
     started: impl FnOnce(&Rc<Shard>),
 ) -> usize {
-    task_watch::install(Arc::clone(&birth.task_watch));
-    let ready = birth.ready.clone();
-    match start(birth, disk).await {
+    task_watch::install(Arc::clone(&inputs.task_watch));
+    let ready = inputs.ready.clone();
+    match start(inputs, disk).await {
         Ok((shard, endpoint)) => {
             started(&shard);
             // The send fails only if the starting thread is gone.
@@ -150,22 +150,22 @@ pub(crate) async fn run(
 }
 
 async fn start(
-    birth: Birth,
+    inputs: ShardInputs,
     disk: Option<ShardDisk>,
 ) -> Result<(Rc<Shard>, ShardEndpoint), StartError> {
     let disk = match disk {
         Some(disk) => disk,
-        None => open_disk(&birth.config).await?.into(),
+        None => open_disk(&inputs.config).await?.into(),
     };
-    let storage = storage(disk.clone(), &birth.config, birth.shards);
-    let (founding, controller) = found(&birth, disk.clone(), &storage).await?;
-    journal::open(&storage, (birth.id, birth.shards), birth.epoch).await?;
-    let identity = birth.identity.clone();
-    let dev = birth.dev.clone();
-    let (shard, entrance) = compose(birth, founding, storage);
+    let storage = storage(disk.clone(), &inputs.config, inputs.shards);
+    let (founding, controller) = found(&inputs, disk.clone(), &storage).await?;
+    journal::open(&storage, inputs.id, inputs.shards, inputs.epoch).await?;
+    let identity = inputs.identity.clone();
+    let dev = inputs.dev.clone();
+    let (shard, entrance) = compose(inputs, founding, storage);
     if let Some(controller) = controller {
-        let teller = Rc::clone(&shard);
-        let publish = async move |published: Published| teller.publish(published).await;
+        let publisher = Rc::clone(&shard);
+        let publish = async move |published: Published| publisher.publish(published).await;
         match shard.peers().cloned() {
             None => shard.spawn(named(Work::Controller, controller.run(NoPeers, publish))),
             Some(peers) => {
@@ -185,24 +185,28 @@ async fn start(
     Ok((shard, endpoint))
 }
 
-fn compose(birth: Birth, founding: Founding, storage: Storage<ShardDisk>) -> (Rc<Shard>, Entrance) {
-    let entrance = birth.entrance;
+fn compose(
+    inputs: ShardInputs,
+    founding: InitialMetadata,
+    storage: Storage<ShardDisk>,
+) -> (Rc<Shard>, ShardListeners) {
+    let entrance = inputs.entrance;
     let shard = Shard::begin(ShardParts {
-        id: birth.id,
-        shards: birth.shards,
-        broker: birth.broker,
-        cluster_id: birth.cluster_id,
-        config: birth.config,
-        mesh_endpoint: birth.mesh_endpoint,
-        identity: birth.identity,
-        peer: birth.peer,
-        throttle: birth.throttle,
-        rules: birth.rules,
-        accounts: birth.accounts,
-        trail: birth.trail,
-        task_watch: birth.task_watch,
+        id: inputs.id,
+        shards: inputs.shards,
+        broker: inputs.broker,
+        cluster_id: inputs.cluster_id,
+        config: inputs.config,
+        mesh_endpoint: inputs.mesh_endpoint,
+        identity: inputs.identity,
+        peer: inputs.peer,
+        throttle: inputs.throttle,
+        rules: inputs.rules,
+        accounts: inputs.accounts,
+        trail: inputs.trail,
+        task_watch: inputs.task_watch,
         storage,
-        epoch: birth.epoch,
+        epoch: inputs.epoch,
         published: founding.published,
         controller: founding.controller,
         services: Services::new(vec![
@@ -218,14 +222,14 @@ fn compose(birth: Birth, founding: Founding, storage: Storage<ShardDisk>) -> (Rc
 
 fn open_to_clients(
     shard: &Rc<Shard>,
-    entrance: Entrance,
+    entrance: ShardListeners,
     identity: ServerIdentity,
     dev: Option<Arc<Switchboard>>,
 ) -> Result<ShardEndpoint, StartError> {
     let sockets = match entrance {
-        Entrance::Sockets(sockets) => sockets,
+        ShardListeners::Sockets(sockets) => sockets,
         #[cfg(feature = "simulated")]
-        Entrance::Simulated { quic, kafka } => {
+        ShardListeners::Simulated { quic, kafka } => {
             let name = shard.peers().map(|peers| peers.own_name().to_string());
             let endpoint = ShardEndpoint::simulated(quic, name.as_deref());
             shard.reached_by(endpoint.clone());
@@ -279,32 +283,32 @@ type ShardController = Controller<LogJournal<ShardDisk>, ShardTime>;
 
 /// Loads the metadata, or waits until shard 0 has loaded it.
 async fn found(
-    birth: &Birth,
+    inputs: &ShardInputs,
     disk: ShardDisk,
     storage: &Storage<ShardDisk>,
-) -> Result<(Founding, Option<ShardController>), StartError> {
-    match &birth.founding {
-        FoundingRole::Member(founder) => {
+) -> Result<(InitialMetadata, Option<ShardController>), StartError> {
+    match &inputs.founding {
+        StartupRole::Member(founder) => {
             let founding = founder.recv_async().await;
             Ok((founding.map_err(|_| StartError::FounderFailed)?, None))
         }
-        FoundingRole::Founder(identity, members) => {
-            let directory = birth.config.data_dir.join(METADATA_DIR);
+        StartupRole::Founder(identity, members) => {
+            let directory = inputs.config.data_dir.join(METADATA_DIR);
             let controller = Controller::open_on_disk(
                 disk,
                 &directory,
-                birth.epoch,
+                inputs.epoch,
                 clock::timestamp,
                 ControllerIdentity::clone(identity),
                 ShardTime::new(),
             )
             .await?;
-            let founding = Founding {
+            let founding = InitialMetadata {
                 published: Arc::new(controller.published()),
                 controller: controller.client(),
             };
             // No shard has opened a log yet.
-            journal::drain_others(storage, birth.shards).await?;
+            journal::drain_others(storage, inputs.shards).await?;
             for member in members {
                 // A failed shard reports its own error.
                 let _ = member.send(founding.clone());

@@ -19,7 +19,10 @@ use millrace_storage::Latch;
 use millrace_storage::disk::ShardDisk;
 
 use super::life;
-use super::{Bearings, Births, Entrance, Identity, Ready, StartError, controller_identity};
+use super::{
+    Identity, Ready, ShardListeners, SharedShardInputs, StartError, StartupInfo,
+    controller_identity,
+};
 use crate::config::Config;
 use crate::partition::replicas;
 use crate::partition::troubles::TroubleKind;
@@ -84,7 +87,7 @@ impl SimulatedBroker {
             config.quic.port(),
             config.kafka.0.map_or(0, |kafka| kafka.port()),
         );
-        let bearings = Bearings {
+        let startup = StartupInfo {
             cluster_id: setup.identity.name().cluster,
             clean_from: setup.clean_from,
             shards,
@@ -92,29 +95,29 @@ impl SimulatedBroker {
             kafka: Some(at(kafka)),
             incarnation: setup.incarnation,
         };
-        let births = Births {
+        let all_inputs = SharedShardInputs {
             shards,
             broker: BrokerId(config.node_id),
-            controller: controller_identity(&config, &bearings),
+            controller: controller_identity(&config, &startup),
             identity: Identity::Member(setup.identity),
             epoch: setup.epoch,
-            cluster_id: bearings.cluster_id.to_string().into(),
+            cluster_id: startup.cluster_id.to_string().into(),
             config: Arc::new(config),
             trail: Arc::default(),
             dev: None,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
-        let entrances = (0..shards.get()).map(|_| Entrance::Simulated { quic, kafka });
-        let (births, inboxes, ready) = births.all(entrances.collect());
+        let entrances = (0..shards.get()).map(|_| ShardListeners::Simulated { quic, kafka });
+        let (all_inputs, inboxes, ready) = all_inputs.all(entrances.collect());
         let shards = Rc::<RefCell<Vec<_>>>::default();
-        let begin = |birth: life::Birth| {
-            let (shard, disk) = (ShardId(birth.id.0.into()), setup.disk.clone());
+        let begin = |inputs: life::ShardInputs| {
+            let (shard, disk) = (ShardId(inputs.id.0.into()), setup.disk.clone());
             let shards = Rc::clone(&shards);
             let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
-            let living = async move { life::run(birth, Some(disk), started).await };
+            let living = async move { life::run(inputs, Some(disk), started).await };
             world.start(process, shard, living)
         };
-        let ends = births.into_iter().map(begin).collect();
+        let ends = all_inputs.into_iter().map(begin).collect();
         Self {
             inboxes,
             ready,

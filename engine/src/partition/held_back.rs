@@ -17,7 +17,7 @@ const GRACE: Duration = Duration::from_secs(5 * 60);
 
 /// The oldest open transaction of a partition, which holds back the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HeldBack {
+pub(crate) struct BlockingTransaction {
     /// The transaction's producer.
     pub(crate) producer: ProducerId,
     /// The producer epoch.
@@ -39,7 +39,7 @@ impl Partition {
     /// Returns the transaction that holds back the last stable offset, if there is one and this
     /// broker is the leader. Logs a warning once if it has been open for longer than `max_timeout`
     /// plus a grace period.
-    pub(crate) async fn held_back(&self, max_timeout: Duration) -> Option<HeldBack> {
+    pub(crate) async fn held_back(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
         let high_watermark = self.high_watermark();
         let stable_end = self.log.last_stable_offset(high_watermark);
         if stable_end >= high_watermark || !self.is_leader() {
@@ -50,7 +50,7 @@ impl Partition {
         let start = producer.transaction_start?;
         let since = self.appended_at(start, &producer).await;
         let longest = i64::try_from((max_timeout + GRACE).as_millis()).unwrap_or(i64::MAX);
-        let held_back = HeldBack {
+        let held_back = BlockingTransaction {
             producer: producer.id,
             epoch: producer.epoch,
             start,

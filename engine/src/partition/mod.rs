@@ -49,7 +49,7 @@ use millrace_wire::Ack;
 
 use crate::budget::Permit;
 use crate::clock;
-use crate::lane::{Place, Settle};
+use crate::lane::{LaneSlot, Settle};
 use crate::metrics::Stage;
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
@@ -59,17 +59,17 @@ use confirmation::Confirmation;
 pub(crate) use damage::{partition_name, reader_id, skip_damage};
 pub(crate) use device::DeviceWatch;
 use frame_memory::FrameMemory;
-pub(crate) use held_back::HeldBack;
+pub(crate) use held_back::BlockingTransaction;
 pub(crate) use journaling::Journaling;
 use journaling::Member;
-pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
+pub(crate) use records::{BatchRefusal, ValidationLevel, ValidationSampler};
 pub(crate) use repair::Remedy;
 use repair::RepairState;
 use report_filter::ReportFilter;
 use role::RoleState;
 pub(crate) use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
-pub(crate) use stats::Taken;
+pub(crate) use stats::ProducedTotals;
 use waiting::{Unsettled, Waiting};
 use writer::WriterState;
 
@@ -99,7 +99,7 @@ pub(crate) struct Partition {
 
 /// A complete record batch as a producer sent it.
 #[derive(Clone, Copy)]
-pub(crate) enum Sent<'a> {
+pub(crate) enum BatchInput<'a> {
     /// The chunks of a frame, with the result of [`Partition::check_frame`].
     Frame(&'a [Bytes], Result<(), ErrorCode>),
     /// A transactional frame; see [`Self::InTransaction`].
@@ -113,7 +113,7 @@ pub(crate) enum Sent<'a> {
     Marker(&'a TransactionMarker, TransactionFlow),
 }
 
-impl Sent<'_> {
+impl BatchInput<'_> {
     fn len(&self) -> usize {
         match self {
             Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => {
@@ -135,7 +135,7 @@ impl Sent<'_> {
 
 /// A produced batch and the destination of its result.
 pub(crate) struct ProducedBatch<'a> {
-    pub(crate) sent: Sent<'a>,
+    pub(crate) sent: BatchInput<'a>,
     /// The batch's memory permit, unless the recipient of the result holds it until settlement.
     pub(crate) memory: Option<Permit>,
     /// Time taken to receive the batch or the request that contains it.
@@ -147,9 +147,9 @@ pub(crate) struct ProducedBatch<'a> {
     /// Additional memory, if the topic stores the batch in a larger form than it was sent.
     pub(crate) growth: Option<Permit>,
     /// The recipient of the result.
-    pub(crate) teller: Rc<dyn Settle>,
+    pub(crate) completion: Rc<dyn Settle>,
     /// The batch's position at the recipient.
-    pub(crate) place: Place,
+    pub(crate) place: LaneSlot,
     /// The replicas that must have the batch before it is acknowledged.
     pub(crate) acks: Acks,
 }
@@ -221,7 +221,7 @@ impl Partition {
     }
 
     /// Returns the totals produced since the partition was opened.
-    pub(crate) fn taken(&self) -> Taken {
+    pub(crate) fn taken(&self) -> ProducedTotals {
         self.stats.produced()
     }
 
@@ -322,12 +322,18 @@ impl Partition {
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
         }
-        let fate = (produced.teller, produced.place, produced.acks);
-        self.wait_for_fate(stored, trace, appended, fate);
+        self.await_result(
+            stored,
+            trace,
+            appended,
+            produced.completion,
+            produced.place,
+            produced.acks,
+        );
         Ok(())
     }
 
-    fn take(&self, sent: Sent<'_>, acks: Acks) -> Result<Appended, Refusal> {
+    fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Refusal> {
         self.settle_taken_back();
         self.check_turn(|| sent.stamp())
             .map_err(|code| Refusal::new(code, "a batch before it was refused"))?;
@@ -340,20 +346,20 @@ impl Partition {
                 keys.map_err(|code| Refusal::new(code, message))
             };
             let appended = match sent {
-                Sent::Frame(chunks, keys) => {
+                BatchInput::Frame(chunks, keys) => {
                     check(keys)?;
                     self.log.append(now, chunks)
                 }
-                Sent::FrameInTransaction(chunks, keys, guard) => {
+                BatchInput::FrameInTransaction(chunks, keys, guard) => {
                     check(keys)?;
                     self.log.append_transactional(now, chunks, guard)
                 }
-                Sent::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
-                Sent::InTransaction(batch, guard) => {
+                BatchInput::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
+                BatchInput::InTransaction(batch, guard) => {
                     let batch = std::slice::from_ref(batch);
                     self.log.append_transactional_batch(now, batch, guard)
                 }
-                Sent::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
+                BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
             };
             let appended = appended.inspect_err(|error| self.count_refused_producer(error));
             match appended.map_err(|error| self.refusal(error.code(), error))? {
@@ -368,7 +374,7 @@ impl Partition {
         taken.inspect_err(|refusal| {
             // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
             // goes back to its producer.
-            let is_kept = matches!(sent, Sent::Batch(_) | Sent::InTransaction(..))
+            let is_kept = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
                 && refusal.code == ErrorCode::ThrottlingQuotaExceeded;
             if !is_kept {
                 self.note_refused(|| sent.stamp(), refusal.code);
@@ -404,12 +410,14 @@ impl Partition {
         }
     }
 
-    fn wait_for_fate(
+    fn await_result(
         self: &Rc<Self>,
         stored: Appended,
         trace: Trace,
         now: Instant,
-        (teller, place, acks): (Rc<dyn Settle>, Place, Acks),
+        completion: Rc<dyn Settle>,
+        place: LaneSlot,
+        acks: Acks,
     ) {
         self.stats.appended(&stored, trace.len);
         let log_start = self.log.log_start();
@@ -417,7 +425,7 @@ impl Partition {
             end: stored.next_offset,
             ack: Ack::appended(stored.base_offset, stored.append_timestamp, log_start),
             producer: stored.producer,
-            teller,
+            completion,
             place,
             trace,
             appended: now,

@@ -8,7 +8,7 @@
 //!   However, errors that a valid CRC does not catch (a wrong codec, count, offset or maximum
 //!   timestamp) are client bugs, which show from the start. So a connection's first batches are
 //!   decompressed, later ones are sampled, and a batch with an inconsistent header is always
-//!   decompressed; see [`Acquaintance`].
+//!   decompressed; see [`ValidationSampler`].
 //! - **Compacted topics** reject records without a key, which compaction could never replace. Every
 //!   batch is inspected.
 //! - **`compression.type`**: a batch in another codec is recompressed.
@@ -108,7 +108,7 @@ impl From<Refusal> for BatchRefusal {
 
 /// The level of validation for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scrutiny {
+pub(crate) enum ValidationLevel {
     /// Always decompress the records.
     Records,
     /// Decompress the records only if the topic or the batch header requires it.
@@ -118,19 +118,19 @@ pub(crate) enum Scrutiny {
 /// Counts a connection's compressed batches to select those that are fully validated: all at first,
 /// then a sample.
 #[derive(Debug, Default)]
-pub(crate) struct Acquaintance(Cell<u32>);
+pub(crate) struct ValidationSampler(Cell<u32>);
 
-impl Acquaintance {
+impl ValidationSampler {
     /// Returns the validation level for the next batch.
-    pub(crate) fn scrutiny(&self, compression: Compression) -> Scrutiny {
+    pub(crate) fn validation(&self, compression: Compression) -> ValidationLevel {
         if compression == Compression::None {
-            return Scrutiny::Header;
+            return ValidationLevel::Header;
         }
         let sent = self.0.get();
         self.0.set(sent.checked_add(1).unwrap_or(FIRST_BATCHES));
         match sent < FIRST_BATCHES || sent.is_multiple_of(ONE_IN) {
-            true => Scrutiny::Records,
-            false => Scrutiny::Header,
+            true => ValidationLevel::Records,
+            false => ValidationLevel::Header,
         }
     }
 
@@ -142,7 +142,7 @@ impl Acquaintance {
 
 /// The result of inspecting a batch.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
+enum Inspection {
     /// Pass the batch to the log, which reports any remaining errors.
     Good,
     /// Store this batch instead.
@@ -159,18 +159,18 @@ impl Partition {
     pub(crate) fn look_at_records(
         &self,
         batch: &mut Bytes,
-        scrutiny: Scrutiny,
+        validation: ValidationLevel,
     ) -> Option<Result<(), BatchRefusal>> {
         let Ok(header) = BatchHeader::parse(batch) else {
             // The log reports the malformed header.
             return Some(Ok(()));
         };
-        let demands = Demands::of(&self.log.settings());
-        let looked = match demands.reason(&header, scrutiny) {
-            None => Look::Good,
-            Some(Reason::Recompress(_)) => Look::TooMuch,
-            Some(Reason::Look) if is_long(&header) => Look::TooMuch,
-            Some(Reason::Look) => demands.look(batch, scrutiny, AT_ONCE),
+        let requirements = TopicRequirements::of(&self.log.settings());
+        let looked = match requirements.reason(&header, validation) {
+            None => Inspection::Good,
+            Some(Reason::Recompress(_)) => Inspection::TooMuch,
+            Some(Reason::Look) if is_long(&header) => Inspection::TooMuch,
+            Some(Reason::Look) => requirements.look(batch, validation, AT_ONCE),
         };
         self.told(looked, batch)
     }
@@ -183,16 +183,16 @@ impl Partition {
     pub(crate) async fn check_records(
         &self,
         batch: &mut Bytes,
-        scrutiny: Scrutiny,
+        validation: ValidationLevel,
         budget: &MemoryBudget,
     ) -> Result<Option<Permit>, BatchRefusal> {
-        if let Some(told) = self.look_at_records(batch, scrutiny) {
+        if let Some(told) = self.look_at_records(batch, validation) {
             return told.map(|()| None);
         }
-        let demands = Demands::of(&self.log.settings());
+        let requirements = TopicRequirements::of(&self.log.settings());
         let looking = {
             let batch = batch.clone();
-            move || demands.look(&batch, scrutiny, FILTER_LIMIT)
+            move || requirements.look(&batch, validation, FILTER_LIMIT)
         };
         let turns = TURNS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
@@ -203,7 +203,7 @@ impl Partition {
             told?;
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
-        if !demands.must_unpack() {
+        if !requirements.must_unpack() {
             // Too large for compaction or a search to read, but this topic does not need the
             // records decompressed.
             return Ok(None);
@@ -220,20 +220,20 @@ impl Partition {
     pub(crate) async fn check_frame(
         &self,
         frame: &mut Vec<Bytes>,
-        client: &Acquaintance,
+        client: &ValidationSampler,
         budget: &MemoryBudget,
     ) -> Result<Option<Permit>, ErrorCode> {
         let Some(header) = header_of_frame(frame) else {
             return Ok(None);
         };
-        let scrutiny = client.scrutiny(header.compression);
-        let demands = Demands::of(&self.log.settings());
-        if demands.reason(&header, scrutiny).is_none() {
+        let validation = client.validation(header.compression);
+        let requirements = TopicRequirements::of(&self.log.settings());
+        if requirements.reason(&header, validation).is_none() {
             return Ok(None);
         }
         let sent = batch_of(frame, header.len);
         let mut batch = sent.clone();
-        let checked = self.check_records(&mut batch, scrutiny, budget).await;
+        let checked = self.check_records(&mut batch, validation, budget).await;
         let growth = checked.map_err(|refused| {
             client.begin_anew();
             refused.refusal.code
@@ -256,7 +256,7 @@ impl Partition {
         );
         let records = match RecordBatch::check(batch) {
             Ok(batch) if is_of_records && batch.bytes().len() <= AT_ONCE => {
-                let rules = Demands::of(&self.log.settings()).rules();
+                let rules = TopicRequirements::of(&self.log.settings()).rules();
                 TOOLS.with_borrow_mut(|tools| {
                     let unpacked = batch.unpack(&mut tools.scratch, AT_ONCE);
                     unpacked.map_or_else(|_| Vec::new(), |all| all.faults(&rules, MAX_NAMED).1)
@@ -267,18 +267,18 @@ impl Partition {
         BatchRefusal { refusal, records }
     }
 
-    fn told(&self, looked: Look, batch: &mut Bytes) -> Option<Result<(), BatchRefusal>> {
+    fn told(&self, looked: Inspection, batch: &mut Bytes) -> Option<Result<(), BatchRefusal>> {
         match looked {
-            Look::Good => Some(Ok(())),
-            Look::Instead(other) => {
+            Inspection::Good => Some(Ok(())),
+            Inspection::Instead(other) => {
                 *batch = other;
                 Some(Ok(()))
             }
-            Look::Refused(refused) => {
+            Inspection::Refused(refused) => {
                 self.stats.refused(refused.refusal.code);
                 Some(Err(refused))
             }
-            Look::TooMuch => None,
+            Inspection::TooMuch => None,
         }
     }
 }
@@ -301,7 +301,7 @@ async fn growth(budget: &MemoryBudget, bytes: usize) -> Option<Permit> {
 
 /// A topic's requirements for a batch.
 #[derive(Clone, Copy, Debug)]
-struct Demands {
+struct TopicRequirements {
     limits: ProduceLimits,
     needs_key: bool,
     codec: CompressionType,
@@ -317,7 +317,7 @@ enum Reason {
     Recompress(Compression),
 }
 
-impl Demands {
+impl TopicRequirements {
     fn of(settings: &TopicSettings) -> Self {
         Self {
             limits: settings.produce_limits(),
@@ -327,7 +327,7 @@ impl Demands {
         }
     }
 
-    fn reason(&self, header: &BatchHeader, scrutiny: Scrutiny) -> Option<Reason> {
+    fn reason(&self, header: &BatchHeader, validation: ValidationLevel) -> Option<Reason> {
         if let CompressionType::Codec(codec) = self.codec
             && codec != header.compression
         {
@@ -335,7 +335,7 @@ impl Demands {
         }
         let is_packed = header.compression != Compression::None;
         let contradicts_itself = header.max_timestamp < header.base_timestamp;
-        let is_suspect = scrutiny == Scrutiny::Records || contradicts_itself;
+        let is_suspect = validation == ValidationLevel::Records || contradicts_itself;
         (self.needs_key || is_packed && is_suspect).then_some(Reason::Look)
     }
 
@@ -353,29 +353,29 @@ impl Demands {
 
     /// Inspects at most `limit` bytes of records. Errors in the batch header or CRC are left to the
     /// log.
-    fn look(&self, batch: &[u8], scrutiny: Scrutiny, limit: usize) -> Look {
+    fn look(&self, batch: &[u8], validation: ValidationLevel, limit: usize) -> Inspection {
         if batch.len() > limit {
-            return Look::TooMuch;
+            return Inspection::TooMuch;
         }
         let Ok(batch) = RecordBatch::check(batch) else {
-            return Look::Good;
+            return Inspection::Good;
         };
-        let Some(reason) = self.reason(batch.header(), scrutiny) else {
-            return Look::Good;
+        let Some(reason) = self.reason(batch.header(), validation) else {
+            return Inspection::Good;
         };
         let looked = TOOLS.with_borrow_mut(|tools| {
             let records = match batch.unpack(&mut tools.scratch, limit) {
                 Ok(records) => records,
                 Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
-                    return Look::TooMuch;
+                    return Inspection::TooMuch;
                 }
-                Err(error) => return Look::Refused(refusal(&error).into()),
+                Err(error) => return Inspection::Refused(refusal(&error).into()),
             };
             let latest = match self.judge(batch.header(), &records) {
                 Ok(latest) => latest,
                 Err(refusal) => {
                     let (_, records) = records.faults(&self.rules(), MAX_NAMED);
-                    return Look::Refused(BatchRefusal { refusal, records });
+                    return Inspection::Refused(BatchRefusal { refusal, records });
                 }
             };
             let stored = match reason {
@@ -385,9 +385,9 @@ impl Demands {
                 Reason::Look => Ok(self.redated(&batch, latest)),
             };
             match stored {
-                Ok(None) => Look::Good,
-                Ok(Some(other)) => Look::Instead(other.into()),
-                Err(error) => Look::Refused(refusal(&error).into()),
+                Ok(None) => Inspection::Good,
+                Ok(Some(other)) => Inspection::Instead(other.into()),
+                Err(error) => Inspection::Refused(refusal(&error).into()),
             }
         });
         // Release a large buffer, because the next batch may not come soon.
@@ -512,13 +512,13 @@ mod tests {
         }
     }
 
-    fn look(settings: &TopicSettings, batch: &[u8], limit: usize) -> Look {
-        Demands::of(settings).look(batch, Scrutiny::Records, limit)
+    fn look(settings: &TopicSettings, batch: &[u8], limit: usize) -> Inspection {
+        TopicRequirements::of(settings).look(batch, ValidationLevel::Records, limit)
     }
 
     fn refused(settings: &TopicSettings, batch: &[u8]) -> BatchRefusal {
         match look(settings, batch, AT_ONCE) {
-            Look::Refused(refused) => refused,
+            Inspection::Refused(refused) => refused,
             other => panic!("{other:?}"),
         }
     }
@@ -533,7 +533,7 @@ mod tests {
             assert_eq!(places, [1, 3], "{compression}");
         }
         let good = batch(&[Some(b"a"), Some(b"")], b"v", Compression::None);
-        assert_eq!(look(&compacted(), &good, AT_ONCE), Look::Good);
+        assert_eq!(look(&compacted(), &good, AT_ONCE), Inspection::Good);
         let many = batch(&[None; 2 * MAX_NAMED], b"", Compression::None);
         assert_eq!(refused(&compacted(), &many).records.len(), MAX_NAMED);
     }
@@ -552,8 +552,8 @@ mod tests {
         for compression in Compression::ALL {
             let batch = batch(&[Some(b"k")], &value, compression);
             let look = |limit| look(&compacted(), &batch, limit);
-            assert_eq!(look(AT_ONCE), Look::TooMuch, "{compression}");
-            assert_eq!(look(3 * AT_ONCE), Look::Good, "{compression}");
+            assert_eq!(look(AT_ONCE), Inspection::TooMuch, "{compression}");
+            assert_eq!(look(3 * AT_ONCE), Inspection::Good, "{compression}");
         }
     }
 
@@ -562,7 +562,7 @@ mod tests {
         let keys: [Option<&[u8]>; 3] = [None; 3];
         for compression in Compression::ALL.into_iter().skip(1) {
             let good = batch(&keys, b"a value with room", compression);
-            assert_eq!(look(&topic(), &good, AT_ONCE), Look::Good);
+            assert_eq!(look(&topic(), &good, AT_ONCE), Inspection::Good);
             // A wrong codec, a wrong record count, and garbage.
             let other = (compression as u16 % 4 + 1).to_be_bytes();
             let more = [
@@ -592,7 +592,10 @@ mod tests {
         let good = batch(&[None; 3], b"value", Compression::Lz4);
         for wrong in [-1, 0, i64::MAX] {
             let wrong = with(&good, 35, &i64::to_be_bytes(wrong));
-            assert_eq!(look(&topic(), &wrong, AT_ONCE), Look::Instead(good.clone()));
+            assert_eq!(
+                look(&topic(), &wrong, AT_ONCE),
+                Inspection::Instead(good.clone())
+            );
         }
     }
 
@@ -606,8 +609,8 @@ mod tests {
             for sent in Compression::ALL {
                 let batch = batch(&[None, Some(b"k")], &[b'x'; 500], sent);
                 let stored = match look(&settings, &batch, AT_ONCE) {
-                    Look::Good => batch.clone(),
-                    Look::Instead(other) => other,
+                    Inspection::Good => batch.clone(),
+                    Inspection::Instead(other) => other,
                     other => panic!("{other:?}"),
                 };
                 assert_eq!(stored == batch, sent == codec);
@@ -641,15 +644,18 @@ mod tests {
 
     #[test]
     fn a_client_is_looked_at_closely_at_first_and_after_an_error() {
-        let client = Acquaintance::default();
+        let client = ValidationSampler::default();
         let closely = |count| {
-            let asked = (0..count).map(|_| client.scrutiny(Compression::Zstd));
-            asked.filter(|one| *one == Scrutiny::Records).count()
+            let asked = (0..count).map(|_| client.validation(Compression::Zstd));
+            asked.filter(|one| *one == ValidationLevel::Records).count()
         };
         assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
         assert_eq!(closely(10 * ONE_IN), 10);
         client.begin_anew();
         assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
-        assert_eq!(client.scrutiny(Compression::None), Scrutiny::Header);
+        assert_eq!(
+            client.validation(Compression::None),
+            ValidationLevel::Header
+        );
     }
 }

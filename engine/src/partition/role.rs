@@ -292,7 +292,8 @@ impl Partition {
     /// Handles a message from a follower's stream.
     pub(crate) fn hear_follower(
         &self,
-        (from, stream): (BrokerId, &Rc<FollowerStream>),
+        from: BrokerId,
+        stream: &Rc<FollowerStream>,
         message: FollowerMessage,
     ) {
         let FollowerMessage::Subscribe { session, .. } = message else {
@@ -325,7 +326,8 @@ impl Partition {
     /// Returns whether this stream should still send frames for this session of a follower.
     pub(crate) fn serves(
         &self,
-        (from, stream): (BrokerId, &Rc<FollowerStream>),
+        from: BrokerId,
+        stream: &Rc<FollowerStream>,
         session: SessionId,
     ) -> bool {
         let followers = self.role.followers.borrow();
@@ -337,7 +339,7 @@ impl Partition {
     }
 
     /// Handles the end of a follower's stream.
-    pub(crate) fn stream_lost(&self, (from, stream): (BrokerId, &Rc<FollowerStream>)) {
+    pub(crate) fn stream_lost(&self, from: BrokerId, stream: &Rc<FollowerStream>) {
         let lost = {
             let mut followers = self.role.followers.borrow_mut();
             let is_this = |(_, serves): &(SessionId, _)| Rc::ptr_eq(serves, stream);
@@ -363,7 +365,8 @@ impl Partition {
     pub(crate) fn store(
         &self,
         session: SessionId,
-        (run, memory): (ReplicaRun, Permit),
+        run: ReplicaRun,
+        memory: Permit,
         watermark: Watermark,
     ) {
         let header = FramesHeader {

@@ -7,7 +7,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
 
 use super::Partition;
-use super::troubles::{News, TroubleKind};
+use super::troubles::{TroubleChange, TroubleKind};
 use super::waiting::Unsettled;
 use crate::budget::Permit;
 use crate::clock;
@@ -58,7 +58,7 @@ impl Partition {
             .troubles
             .note(self.id, trouble.as_ref(), clock::timestamp());
         match (news, trouble) {
-            (News::Begins(TroubleKind::DiskFull), _) => {
+            (TroubleChange::Begins(TroubleKind::DiskFull), _) => {
                 let space = self.context.space();
                 tracing::error!(
                     partition = self.name(),
@@ -68,11 +68,11 @@ impl Partition {
                 // Run retention, which may free space, and check for space afterwards.
                 self.context.wake_for(self.id, clock::timestamp());
             }
-            (News::Ends(TroubleKind::DiskFull), _) => {
+            (TroubleChange::Ends(TroubleKind::DiskFull), _) => {
                 let space = self.context.space();
                 tracing::info!(partition = self.name(), %space, "there is room again: records are taken");
             }
-            (News::Begins(_), Some(trouble)) => {
+            (TroubleChange::Begins(_), Some(trouble)) => {
                 tracing::error!(partition = self.name(), %trouble, "a log is in trouble");
             }
             _ => {}
@@ -96,7 +96,7 @@ impl Partition {
         }
         let (ack, due) = (frame.ack, now);
         let outcome = Outcome { ack, due, trace };
-        frame.teller.settle(frame.place, outcome);
+        frame.completion.settle(frame.place, outcome);
     }
 
     /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
@@ -106,7 +106,7 @@ impl Partition {
             self.note_refused(|| frame.producer, code);
             self.stats.refused(code);
             let outcome = Outcome::refused(code, self.log.log_start());
-            frame.teller.settle(frame.place, outcome);
+            frame.completion.settle(frame.place, outcome);
         }
     }
 

@@ -14,14 +14,14 @@ use crate::trace::Trace;
 pub(super) struct PartitionStats {
     topic: TopicId,
     metrics: ShardMetrics,
-    produced: Cell<Taken>,
+    produced: Cell<ProducedTotals>,
     /// The last observed readable end, and the time at which it was first seen.
     readable: Cell<(Offset, Instant)>,
 }
 
 /// The records and bytes produced to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Taken {
+pub(crate) struct ProducedTotals {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
@@ -53,7 +53,7 @@ impl PartitionStats {
             self.metrics.add(Counter::RecordsIn, records);
             self.metrics.add(Counter::BytesIn, u64::from(len));
             let before = self.produced.get();
-            self.produced.set(Taken {
+            self.produced.set(ProducedTotals {
                 records: before.records + records,
                 bytes: before.bytes + u64::from(len),
             });
@@ -77,7 +77,7 @@ impl PartitionStats {
     }
 
     /// Returns the totals produced since the partition was opened.
-    pub(super) fn produced(&self) -> Taken {
+    pub(super) fn produced(&self) -> ProducedTotals {
         self.produced.get()
     }
 

@@ -60,13 +60,13 @@ pub(crate) struct Trouble {
 /// The current problems of a shard's logs.
 #[derive(Default)]
 pub(crate) struct Troubles {
-    known: RefCell<BTreeMap<LogId, Known>>,
+    known: RefCell<BTreeMap<LogId, TroubleEntry>>,
     /// Whether a log has found the disk full since retention last checked.
     filled: Cell<bool>,
     full_files: FullFiles,
 }
 
-struct Known {
+struct TroubleEntry {
     kind: TroubleKind,
     since: Timestamp,
     what: Arc<str>,
@@ -76,7 +76,7 @@ struct Known {
 
 /// The change that a report caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum TroubleChange {
     /// No change.
     Nothing,
     /// A problem has started, or has replaced one of another kind.
@@ -94,12 +94,17 @@ impl Troubles {
     }
 
     /// Records a log's current problem, or `None` if the log is healthy.
-    pub(crate) fn note(&self, log: LogId, trouble: Option<&LogTrouble>, now: Timestamp) -> News {
+    pub(crate) fn note(
+        &self,
+        log: LogId,
+        trouble: Option<&LogTrouble>,
+        now: Timestamp,
+    ) -> TroubleChange {
         let mut known = self.known.borrow_mut();
         let Some(trouble) = trouble else {
             return match known.remove(&log) {
-                Some(before) => News::Ends(before.kind),
-                None => News::Nothing,
+                Some(before) => TroubleChange::Ends(before.kind),
+                None => TroubleChange::Nothing,
             };
         };
         let (kind, what) = (TroubleKind::of(trouble), trouble.to_string().into());
@@ -108,13 +113,13 @@ impl Troubles {
         let is_full = before.is_none() && kind == TroubleKind::DiskFull;
         self.filled.set(self.filled.get() || is_full);
         let news = match before {
-            Some(_) => News::Nothing,
-            None => News::Begins(kind),
+            Some(_) => TroubleChange::Nothing,
+            None => TroubleChange::Begins(kind),
         };
         let _full = (kind == TroubleKind::DiskFull).then(|| self.full_files.add());
         known.insert(
             log,
-            Known {
+            TroubleEntry {
                 kind,
                 since,
                 what,
@@ -145,7 +150,7 @@ impl Troubles {
     /// Returns all problems with their topic names, ordered by log ID.
     pub(crate) fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<Trouble> {
         let known = self.known.borrow();
-        let trouble = |(log, known): (&LogId, &Known)| Trouble {
+        let trouble = |(log, known): (&LogId, &TroubleEntry)| Trouble {
             log: *log,
             topic: name_of(log.topic),
             partition: log.partition,
@@ -174,13 +179,19 @@ mod tests {
         let full = LogTrouble::Latched(Latch::Full);
         let failed = LogTrouble::Latched(Latch::Failed("EIO".into()));
         let note = |trouble, now| troubles.note(log, trouble, Timestamp(now));
-        assert_eq!(note(None, 1), News::Nothing);
-        assert_eq!(note(Some(&full), 2), News::Begins(TroubleKind::DiskFull));
-        assert_eq!(note(Some(&full), 3), News::Nothing);
+        assert_eq!(note(None, 1), TroubleChange::Nothing);
+        assert_eq!(
+            note(Some(&full), 2),
+            TroubleChange::Begins(TroubleKind::DiskFull)
+        );
+        assert_eq!(note(Some(&full), 3), TroubleChange::Nothing);
         assert_eq!(since(), Some(Timestamp(2)));
-        assert_eq!(note(Some(&failed), 4), News::Begins(TroubleKind::Failed));
+        assert_eq!(
+            note(Some(&failed), 4),
+            TroubleChange::Begins(TroubleKind::Failed)
+        );
         assert_eq!((since(), troubles.has(log)), (Some(Timestamp(4)), true));
-        assert_eq!(note(None, 5), News::Ends(TroubleKind::Failed));
+        assert_eq!(note(None, 5), TroubleChange::Ends(TroubleKind::Failed));
         assert!(!troubles.has(log));
     }
 }

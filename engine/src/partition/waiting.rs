@@ -12,7 +12,7 @@ use millrace_model::{Offset, ProducerStamp};
 use millrace_replication::partition::Acks;
 use millrace_wire::Ack;
 
-use crate::lane::{Place, Settle};
+use crate::lane::{LaneSlot, Settle};
 use crate::trace::Trace;
 
 /// An appended frame whose outcome is not known yet.
@@ -23,8 +23,8 @@ pub(super) struct Unsettled {
     pub(super) ack: Ack,
     /// The producer stamp, if the producer is idempotent.
     pub(super) producer: Option<ProducerStamp>,
-    pub(super) teller: Rc<dyn Settle>,
-    pub(super) place: Place,
+    pub(super) completion: Rc<dyn Settle>,
+    pub(super) place: LaneSlot,
     /// The stage timings up to the append.
     pub(super) trace: Trace,
     pub(super) appended: Instant,

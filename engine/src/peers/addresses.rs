@@ -16,7 +16,7 @@ pub(super) type FirstId = Arc<dyn Fn() -> ConnectionId + Send + Sync>;
 
 /// A candidate address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BrokerAddress {
     /// Host name or address.
     pub(super) host: String,
     pub(super) port: u16,
@@ -24,7 +24,7 @@ pub(super) struct Place {
     shards: Option<ShardCount>,
 }
 
-impl Place {
+impl BrokerAddress {
     /// Returns a generator of connection IDs that are routed to `shard`, or `None` if that shard is
     /// not known to exist.
     pub(super) fn first_id(&self, shard: ShardId) -> Option<FirstId> {
@@ -42,18 +42,18 @@ impl Place {
 #[derive(Debug)]
 pub(super) struct Addresses {
     /// Addresses from broker registrations.
-    registered: BTreeMap<BrokerId, Place>,
+    registered: BTreeMap<BrokerId, BrokerAddress>,
     /// The brokers' Kafka listeners.
     listeners: BTreeMap<BrokerId, (String, u16)>,
     /// Addresses from another broker or an earlier image, kept until an image contains the broker.
-    told: BTreeMap<BrokerId, Place>,
+    told: BTreeMap<BrokerId, BrokerAddress>,
     /// Configured voter addresses, used before the first image and when all voters have moved.
-    voters: BTreeMap<BrokerId, Place>,
+    voters: BTreeMap<BrokerId, BrokerAddress>,
 }
 
 impl Addresses {
     pub(super) fn new(voters: &[Voter]) -> Self {
-        let place = |voter: &Voter| Place {
+        let place = |voter: &Voter| BrokerAddress {
             host: voter.host.clone(),
             port: voter.port,
             shards: None,
@@ -95,7 +95,7 @@ impl Addresses {
     }
 
     /// Returns a broker's registered address.
-    pub(super) fn registered(&self, broker: BrokerId) -> Option<&Place> {
+    pub(super) fn registered(&self, broker: BrokerId) -> Option<&BrokerAddress> {
         self.registered.get(&broker)
     }
 
@@ -105,16 +105,16 @@ impl Addresses {
     }
 
     /// Returns the address for the `nth` consecutive attempt to reach a broker, counted from 0.
-    pub(super) fn of(&self, broker: BrokerId, nth: u32) -> Option<&Place> {
+    pub(super) fn of(&self, broker: BrokerId, nth: u32) -> Option<&BrokerAddress> {
         // A voter that has moved but could not register again is at its configured address. That
         // entry has no shard count, so an identical registered address is preferred.
-        let mut places: Vec<&Place> = Vec::new();
+        let mut places: Vec<&BrokerAddress> = Vec::new();
         for known in [&self.told, &self.registered, &self.voters] {
             let place = known.get(&broker);
-            let is_same = |place: &Place, other: &Place| {
+            let is_same = |place: &BrokerAddress, other: &BrokerAddress| {
                 (&place.host, place.port) == (&other.host, other.port)
             };
-            let is_new = |place: &&Place| !places.iter().any(|other| is_same(place, other));
+            let is_new = |place: &&BrokerAddress| !places.iter().any(|other| is_same(place, other));
             places.extend(place.filter(is_new));
         }
         let turn = (nth as usize).checked_rem(places.len())?;
@@ -124,7 +124,7 @@ impl Addresses {
     /// Merges addresses reported by another broker or found in this broker's log. The latest report
     /// for each broker wins, and brokers that are not mentioned keep their address.
     pub(super) fn meet(&mut self, brokers: &[Acquaintance]) {
-        let place = |it: &Acquaintance| Place {
+        let place = |it: &Acquaintance| BrokerAddress {
             host: it.host.clone(),
             port: it.port,
             shards: ShardCount::new(it.shards),
@@ -132,7 +132,7 @@ impl Addresses {
         self.remember(brokers.iter().map(|it| (it.broker, place(it))));
     }
 
-    fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, Place)>) {
+    fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, BrokerAddress)>) {
         self.told.extend(places);
         while self.told.len() > MAX_ACQUAINTANCES {
             self.told.pop_last();
@@ -140,9 +140,9 @@ impl Addresses {
     }
 }
 
-fn place_of(broker: &Broker) -> Option<Place> {
+fn place_of(broker: &Broker) -> Option<BrokerAddress> {
     let quic = broker.endpoint(QUIC_LISTENER)?;
-    Some(Place {
+    Some(BrokerAddress {
         host: quic.host.clone(),
         port: quic.port,
         shards: ShardCount::new(broker.shards),

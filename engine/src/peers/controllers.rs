@@ -129,14 +129,14 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
             continue;
         };
         match carry(peers, &mut send, claim, peer_queue).await {
-            Carried::Idle => {
+            StreamEnd::Idle => {
                 finish(connection, send).await;
                 return;
             }
             // The next iteration reconnects or gives up.
-            Carried::Lost => {}
-            Carried::Renamed => drop(send.finish()),
-            Carried::Refused(code) => {
+            StreamEnd::Lost => {}
+            StreamEnd::Renamed => drop(send.finish()),
+            StreamEnd::Refused(code) => {
                 match code {
                     // The peer is shutting down and sends this code to all brokers.
                     ErrorCode::NotLeaderOrFollower => {
@@ -155,7 +155,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
 }
 
 /// The reason why a stream ended.
-enum Carried {
+enum StreamEnd {
     /// The idle timeout expired.
     Idle,
     /// The connection broke.
@@ -171,7 +171,7 @@ async fn carry(
     send: &mut SendStream,
     claim: &Cell<FoundingClaim>,
     peer_queue: &PeerQueue,
-) -> Carried {
+) -> StreamEnd {
     let claimed = claim.get();
     let open = QuorumOpen {
         cluster: peers.cluster(),
@@ -186,7 +186,7 @@ async fn carry(
         let more = peer_queue.more.notified();
         loop {
             if claim.get() != claimed {
-                return Carried::Renamed;
+                return StreamEnd::Renamed;
             }
             let Some(batch) = peer_queue.take() else {
                 break;
@@ -201,13 +201,13 @@ async fn carry(
         };
         let idle = async {
             sleep(IDLE_STREAM).await;
-            Some(Carried::Idle)
+            Some(StreamEnd::Idle)
         };
         let stopped = send.stopped();
         let stopped = async {
             Some(match stopped.await {
-                Ok(Some(code)) => Carried::Refused(reset_error(code.into_inner())),
-                _ => Carried::Lost,
+                Ok(Some(code)) => StreamEnd::Refused(reset_error(code.into_inner())),
+                _ => StreamEnd::Lost,
             })
         };
         if let Some(end) = or(more, or(stopped, idle)).await {
@@ -216,10 +216,10 @@ async fn carry(
     }
 }
 
-fn ended(error: quinn::WriteError) -> Carried {
+fn ended(error: quinn::WriteError) -> StreamEnd {
     match error {
-        quinn::WriteError::Stopped(code) => Carried::Refused(reset_error(code.into_inner())),
-        _ => Carried::Lost,
+        quinn::WriteError::Stopped(code) => StreamEnd::Refused(reset_error(code.into_inner())),
+        _ => StreamEnd::Lost,
     }
 }
 

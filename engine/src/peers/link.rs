@@ -79,9 +79,9 @@ struct Live {
 }
 
 /// A guard that marks the attempt as finished, even if the connecting task is cancelled.
-struct Making<'a>(&'a Link);
+struct ConnectGuard<'a>(&'a Link);
 
-impl Drop for Making<'_> {
+impl Drop for ConnectGuard<'_> {
     fn drop(&mut self) {
         self.0.making.set(false);
         self.0.made.notify();
@@ -168,7 +168,7 @@ impl Link {
 
     async fn make(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
         self.making.set(true);
-        let _making = Making(self);
+        let _making = ConnectGuard(self);
         self.pause().await;
         let nth = self.state.borrow().failures;
         let outcome = peers.timely_attempt(self.broker, self.shard, nth).await;

@@ -24,7 +24,7 @@ use crate::device_memory::{self, ReadyChunk};
 use crate::metrics::{Counter, Gauge, thread_time};
 use crate::shard::Shard;
 use crate::shard::mesh::Message;
-use shares::{Order, STEP, Shares, Why};
+use shares::{Order, ReturnReason, STEP, Shares};
 
 /// The share of the extra memory that the read cache may use, as a divisor. The tail uses whatever
 /// the read cache does not.
@@ -51,7 +51,7 @@ enum Event {
 
 /// A shard's base cache sizes, and whether each may grow.
 #[derive(Clone, Copy, Debug)]
-struct Own {
+struct BaseCacheSizes {
     tail: MemorySize,
     cache: MemorySize,
 }
@@ -66,7 +66,7 @@ impl ReaderMemory {
         config: &Config,
         inboxes: &[flume::Sender<Message>],
     ) -> io::Result<Option<Self>> {
-        let own = Own {
+        let own = BaseCacheSizes {
             tail: config.shard_tail_bytes,
             cache: config.shard_cache_bytes,
         };
@@ -119,7 +119,7 @@ fn listen(shard: usize, tell: flume::Sender<Event>) -> Message {
 fn share_out(
     mut shares: Shares,
     kernel: &Kernel,
-    own: Own,
+    own: BaseCacheSizes,
     events: &flume::Receiver<Event>,
     inboxes: &[flume::Sender<Message>],
 ) {
@@ -172,7 +172,7 @@ fn ready(bytes: u64) -> Vec<ReadyChunk> {
 }
 
 /// Returns the message that applies an order on a shard.
-fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: Own) -> Message {
+fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Message {
     Message::Work(Box::new(move |shard: &Rc<Shard>| {
         device_memory::stock(chunks);
         shard.metrics().set(Gauge::ReaderMemory, order.bytes);
@@ -200,7 +200,7 @@ fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: Own) -> Message {
     }))
 }
 
-impl Own {
+impl BaseCacheSizes {
     /// Returns the smallest limits: the explicit sizes, and zero for `auto`.
     fn at_worst(self) -> Limits {
         let set = |own: MemorySize| match own {
@@ -233,12 +233,12 @@ impl Own {
     }
 }
 
-const fn counter(why: Why) -> Counter {
+const fn counter(why: ReturnReason) -> Counter {
     match why {
-        Why::Scarce(Limiter::Machine) => Counter::ReaderMemoryForMachine,
-        Why::Scarce(Limiter::Group) => Counter::ReaderMemoryForGroup,
-        Why::Pressure => Counter::ReaderMemoryForPressure,
-        Why::Idle => Counter::ReaderMemoryIdle,
+        ReturnReason::Scarce(Limiter::Machine) => Counter::ReaderMemoryForMachine,
+        ReturnReason::Scarce(Limiter::Group) => Counter::ReaderMemoryForGroup,
+        ReturnReason::Pressure => Counter::ReaderMemoryForPressure,
+        ReturnReason::Idle => Counter::ReaderMemoryIdle,
     }
 }
 
@@ -252,7 +252,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let set = MemorySize::Bytes(ByteSize(5 << 20));
         let limits = |tail, cache| {
-            let limits = Own { tail, cache }.with(400 << 20);
+            let limits = BaseCacheSizes { tail, cache }.with(400 << 20);
             (limits.tail_bytes / MIB, limits.read_cache_bytes / MIB)
         };
         assert_eq!(limits(MemorySize::Auto, MemorySize::Auto), (432, 132));

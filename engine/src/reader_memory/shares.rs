@@ -61,7 +61,7 @@ const SCARCE_PART: u64 = 4;
 
 /// The reason memory is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum ReturnReason {
     /// Free memory is low.
     Scarce(Limiter),
     /// Processes are stalling on memory.
@@ -76,7 +76,7 @@ pub(super) struct Order {
     pub(super) shard: usize,
     pub(super) bytes: u64,
     /// The number of bytes that the shard returns, and the reason.
-    pub(super) returned: Option<(u64, Why)>,
+    pub(super) returned: Option<(u64, ReturnReason)>,
 }
 
 /// The extra reader memory of each shard, and the state needed to adjust it.
@@ -156,13 +156,13 @@ impl Shares {
         self.free = room.map_or(0, |room| room.free);
         let vanishes = self.vanishes(now, held);
         let (allowed, why) = match room {
-            _ if is_idle => (0, Why::Idle),
-            Some(room) if vanishes => (0, Why::Scarce(room.limiter)),
+            _ if is_idle => (0, ReturnReason::Idle),
+            Some(room) if vanishes => (0, ReturnReason::Scarce(room.limiter)),
             Some(room) if is_pressed && held <= usual => {
-                (allowed(held, &room, true), Why::Pressure)
+                (allowed(held, &room, true), ReturnReason::Pressure)
             }
-            Some(room) => (usual, Why::Scarce(room.limiter)),
-            None => (0, Why::Scarce(Limiter::Machine)),
+            Some(room) => (usual, ReturnReason::Scarce(room.limiter)),
+            None => (0, ReturnReason::Scarce(Limiter::Machine)),
         };
         self.allowed = allowed.min(self.most);
         let mut orders = match held > self.allowed {
@@ -237,7 +237,7 @@ impl Shares {
     }
 
     /// Shrinks all shards proportionally to fit the current limit.
-    fn shrink(&mut self, now: Instant, held: u64, why: Why) -> Vec<Order> {
+    fn shrink(&mut self, now: Instant, held: u64, why: ReturnReason) -> Vec<Order> {
         self.grow_from = Some(now + CAUTION);
         let left = |bytes: u64| {
             let part = u128::from(bytes) * u128::from(self.allowed) / u128::from(held);
@@ -354,7 +354,7 @@ mod tests {
             .iter()
             .filter_map(|order| order.returned)
             .map(|(bytes, why)| {
-                assert_eq!(why, Why::Scarce(Limiter::Machine));
+                assert_eq!(why, ReturnReason::Scarce(Limiter::Machine));
                 bytes
             })
             .sum();
@@ -389,7 +389,10 @@ mod tests {
         let mut shares = grown(now, 6 * GIB, u64::MAX);
         let (held, later) = (shares.held(), now + SECOND);
         let orders = shares.look(later, room(6 * GIB - held), SECOND / 5);
-        assert!(matches!(orders[0].returned, Some((_, Why::Pressure))));
+        assert!(matches!(
+            orders[0].returned,
+            Some((_, ReturnReason::Pressure))
+        ));
         assert!(shares.held() <= GIB * 3 / 2);
         shares.lacks(later, 0, 2);
         assert_eq!(shares.next(later), None);
@@ -449,7 +452,7 @@ mod tests {
         );
         let orders = shares.look(now + IDLE, room(8 * GIB - held), Duration::ZERO);
         assert!(orders.iter().all(|order| order.bytes == 0));
-        assert!(matches!(orders[1].returned, Some((_, Why::Idle))));
+        assert!(matches!(orders[1].returned, Some((_, ReturnReason::Idle))));
         assert_eq!(shares.pause(now + IDLE), None);
     }
 }

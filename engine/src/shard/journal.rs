@@ -128,7 +128,8 @@ pub(crate) async fn drain_others(
 /// Opens a shard's journal if it exists. Must run before any log is opened.
 pub(crate) async fn open(
     storage: &Storage<ShardDisk>,
-    (shard, shards): (ShardId, ShardCount),
+    shard: ShardId,
+    shards: ShardCount,
     epoch: LeaderEpoch,
 ) -> Result<(), JournalError> {
     let plan = plan(epoch, 0);

@@ -36,7 +36,7 @@ const QUESTIONS: u32 = 40;
 
 /// The result of one round of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum LeadershipCheck {
     /// No later leader had started.
     Leads,
     /// Another broker leads, or is about to.
@@ -79,9 +79,9 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
             return true;
         }
         match ask_all(&shard, partition.id(), epoch, rivals).await {
-            Standing::Leads => return partition.leads_in() == Some(epoch),
-            Standing::Replaced => return false,
-            Standing::Unknown => sleep(PAUSE).await,
+            LeadershipCheck::Leads => return partition.leads_in() == Some(epoch),
+            LeadershipCheck::Replaced => return false,
+            LeadershipCheck::Unknown => sleep(PAUSE).await,
         }
     }
     false
@@ -105,7 +105,7 @@ async fn ask_all(
     log: LogId,
     epoch: LeaderEpoch,
     rivals: BTreeSet<BrokerId>,
-) -> Standing {
+) -> LeadershipCheck {
     let (is_replaced, is_unknown) = (Cell::new(false), Cell::new(false));
     let asked = rivals.into_iter().map(|rival| {
         let (is_replaced, is_unknown) = (&is_replaced, &is_unknown);
@@ -119,9 +119,9 @@ async fn ask_all(
     });
     Together::new(asked).await;
     match (is_replaced.get(), is_unknown.get()) {
-        (true, _) => Standing::Replaced,
-        (false, true) => Standing::Unknown,
-        (false, false) => Standing::Leads,
+        (true, _) => LeadershipCheck::Replaced,
+        (false, true) => LeadershipCheck::Unknown,
+        (false, false) => LeadershipCheck::Leads,
     }
 }
 
@@ -132,8 +132,8 @@ async fn ask(shard: &Rc<Shard>, log: LogId, broker: BrokerId) -> Option<LeaderEp
         ShardCount::new(cluster.broker(broker)?.shards)?
     };
     let request = TransactionRequest::LeaderEpoch { log };
-    let to = (broker, log.shard(shards));
-    let asked = async { shard.ask_about_transaction(to, request).await.ok() };
+    let to = log.shard(shards);
+    let asked = async { shard.ask_about_transaction(broker, to, request).await.ok() };
     let late = async {
         sleep(ANSWER_WAIT).await;
         None

@@ -13,7 +13,7 @@ use millrace_storage::disk::DiskError;
 use millrace_storage::{OpenError, RecoveryReport};
 
 use super::access::is_about_access;
-use super::partitions::{Found, RETRY_AFTER};
+use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
 use super::{Shard, dynamic, partition_count};
 use crate::clock;
@@ -60,10 +60,10 @@ impl Shard {
         loop {
             let settings = self.metadata.settings(id)?;
             match self.partitions.find(id) {
-                Found::Open(partition) => return Ok(partition),
-                Found::Failed(refusal) => return Err(refusal),
-                Found::Opening => self.partitions.opened_or_removed(id).await,
-                Found::ToOpen => {
+                Lookup::Open(partition) => return Ok(partition),
+                Lookup::Failed(refusal) => return Err(refusal),
+                Lookup::Opening => self.partitions.opened_or_removed(id).await,
+                Lookup::ToOpen => {
                     // Open in a separate task: this caller may be cancelled while others wait.
                     let opening = open(Rc::clone(self), id, settings);
                     let opening = named(Work::OpenLog.on(id), opening);

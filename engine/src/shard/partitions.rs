@@ -33,7 +33,7 @@ enum Slot {
 }
 
 /// The action that a caller of [`Partitions::find`] must take.
-pub(super) enum Found {
+pub(super) enum Lookup {
     /// Use the partition.
     Open(Rc<Partition>),
     /// Open it, then call [`Partitions::opened`].
@@ -46,24 +46,24 @@ pub(super) enum Found {
 
 impl Partitions {
     /// Looks up a partition. If it has to be opened, the first caller is assigned to open it.
-    pub(super) fn find(&self, id: LogId) -> Found {
+    pub(super) fn find(&self, id: LogId) -> Lookup {
         if self.leaving.borrow().contains(&id) {
             // A partition can be assigned again before its old files are removed.
-            return Found::Opening;
+            return Lookup::Opening;
         }
         let mut slots = self.slots.borrow_mut();
         match slots.get(&id) {
-            Some(Slot::Open(partition)) => return Found::Open(Rc::clone(partition)),
-            Some(Slot::Opening) => return Found::Opening,
+            Some(Slot::Open(partition)) => return Lookup::Open(Rc::clone(partition)),
+            Some(Slot::Opening) => return Lookup::Opening,
             Some(Slot::Failed(refusal, since))
                 if millrace_runtime::elapsed(*since) < RETRY_AFTER =>
             {
-                return Found::Failed(refusal.clone());
+                return Lookup::Failed(refusal.clone());
             }
             Some(Slot::Failed(..)) | None => {}
         }
         slots.insert(id, Slot::Opening);
-        Found::ToOpen
+        Lookup::ToOpen
     }
 
     /// Records the result of an opening. Returns `false` if the partition was removed in the

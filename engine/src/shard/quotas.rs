@@ -21,7 +21,7 @@ use crate::notice::{Notice, Notified};
 const FIRST_SWEEP: usize = 1_000;
 
 /// The user name of unauthenticated clients in quotas, as in Kafka.
-const NOBODY: &str = "ANONYMOUS";
+const ANONYMOUS_USER: &str = "ANONYMOUS";
 
 /// The quota accounts of a broker. The quota determines which clients share an account.
 #[derive(Debug, Default)]
@@ -196,7 +196,7 @@ impl ShardQuotas {
     /// quotas are configured.
     pub(crate) fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
         let all = self.all.borrow().clone()?;
-        let user = user.unwrap_or(NOBODY);
+        let user = user.unwrap_or(ANONYMOUS_USER);
         let limit = |quota| all.of_client(quota, user, client_id);
         let meter = |quota| limit(quota).map(|limit| (self.meter(quota, &limit), limit.amount));
         let mutations = limit(Quota::ControllerMutations);

@@ -36,10 +36,15 @@ impl Shard {
     /// hangs in the meantime.
     pub(crate) async fn ask_about_transaction(
         &self,
-        to: (BrokerId, ShardId),
+        broker: BrokerId,
+        shard: ShardId,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Refusal> {
-        or(self.ask_on_any_route(to, request), self.dropped_out(to.0)).await
+        or(
+            self.ask_on_any_route(broker, shard, request),
+            self.dropped_out(broker),
+        )
+        .await
     }
 
     /// Fails once the broker is fenced or its disk hangs. Such a broker may not know that its
@@ -60,7 +65,8 @@ impl Shard {
 
     async fn ask_on_any_route(
         &self,
-        (broker, shard): (BrokerId, ShardId),
+        broker: BrokerId,
+        shard: ShardId,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Refusal> {
         let peers = self.other_brokers()?;

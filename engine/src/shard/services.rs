@@ -14,7 +14,7 @@ use millrace_replication::cluster::Changed;
 use super::Shard;
 
 /// A boxed future, so that a service can yield while it builds a result.
-pub(crate) type Gathered<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub(crate) type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A component that runs on every shard and has its own state there.
 pub(crate) trait Service: Any {
@@ -42,12 +42,12 @@ pub(crate) trait Service: Any {
     }
 
     /// Called at the end of each minute in which the shard was active.
-    fn minute_over(&self) -> Gathered<'_, ()> {
+    fn minute_over(&self) -> ServiceFuture<'_, ()> {
         Box::pin(async {})
     }
 
     /// Lists the service's connections.
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> Gathered<'a, Vec<Connected>> {
+    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         let _ = shard;
         Box::pin(async { Vec::new() })
     }

@@ -13,7 +13,7 @@ use millrace_replication::cluster::ClusterTopic;
 use super::Shard;
 use crate::clock;
 use crate::metrics::{Counter, Gauge, ShardMetrics, ShardSnapshot, thread_time};
-use crate::partition::HeldBack;
+use crate::partition::BlockingTransaction;
 use crate::partition::troubles::{Trouble, TroubleKind};
 
 /// The size of a journal block.
@@ -90,7 +90,7 @@ impl Shard {
 
     /// Returns this shard's open logs in which an open transaction holds back `read_committed`
     /// consumers.
-    pub(crate) async fn held_back(&self) -> Vec<(LogId, HeldBack)> {
+    pub(crate) async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut all, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {

@@ -77,7 +77,7 @@ pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 's
     let tasks = tasks.expect("a task is started by a shard that runs");
     let mut alive = tasks.alive.borrow_mut();
     let entry = alive.vacant_entry();
-    let ends = Ends(Rc::clone(&tasks), entry.key());
+    let ends = TaskGuard(Rc::clone(&tasks), entry.key());
     let task = async move {
         let _ends = ends;
         task.await
@@ -92,9 +92,9 @@ pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 's
 }
 
 /// Removes a task from `alive` when the task is dropped.
-struct Ends(Rc<Tasks>, usize);
+struct TaskGuard(Rc<Tasks>, usize);
 
-impl Drop for Ends {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         let waker = self.0.alive.borrow_mut().try_remove(self.1);
         drop(waker);

@@ -9,7 +9,7 @@
 //! - **Order**: the seed selects the next ready task, across shards and processes. Task classes are
 //!   ignored, because some seed produces any order that they could.
 //! - **Delays**: some tasks of a process can be delayed ([`World::overload`]), and any task can be
-//!   held at a named fault point ([`World::set_hitch`]).
+//!   held at a named fault point ([`World::set_fault_point`]).
 //! - **Randomness**: each concern has its own generator, so an extra draw for one does not affect
 //!   the others.
 //! - **Verification**: [`World::trace`] is a hash of every poll and timer.
@@ -24,7 +24,7 @@
 mod beside;
 mod clock;
 mod draws;
-mod hitches;
+mod fault_points;
 mod late;
 pub mod network;
 mod ready;
@@ -34,9 +34,9 @@ mod tasks;
 mod trace;
 mod world;
 
-pub use hitches::Hitch;
+pub use fault_points::FaultPointHit;
 pub use late::Overload;
 pub use site::{Place, ProcessId, ShardId, is_here};
-pub(crate) use site::{hitch, is_patience_over, now, place, random, wall};
+pub(crate) use site::{fault_point, is_patience_over, now, place, random, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

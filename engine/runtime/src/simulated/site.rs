@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::beside::Jobs;
 use super::clock::{Clock, Moment};
 use super::draws::Draws;
-use super::hitches::{Hitch, Hitches};
+use super::fault_points::{FaultPointHit, FaultPoints};
 use super::network::Network;
 use super::ready::ReadyTasks;
 use super::trace::{Event, Trace};
@@ -46,7 +46,7 @@ pub(super) struct Shared {
     pub(super) trace: Trace,
     pub(super) ready: Arc<ReadyTasks>,
     pub(super) jobs: Jobs,
-    pub(super) hitches: Hitches,
+    pub(super) fault_points: FaultPoints,
     pub(super) network: Network,
 }
 
@@ -61,7 +61,7 @@ impl Shared {
             trace: Trace::default(),
             ready: Arc::new(ReadyTasks::new()),
             jobs: Jobs::default(),
-            hitches: Hitches::default(),
+            fault_points: FaultPoints::default(),
         }
     }
 
@@ -198,10 +198,12 @@ pub(crate) fn place() -> Option<Place> {
 }
 
 /// Returns the delay for a task that reaches this fault point, if any.
-pub(crate) fn hitch(name: &'static str) -> Option<Duration> {
+pub(crate) fn fault_point(name: &'static str) -> Option<Duration> {
     here(|site| {
         let (shared, process) = (&site.shared, site.place.process);
-        shared.hitches.begin(Hitch { process, name }, &shared.draws)
+        shared
+            .fault_points
+            .begin(FaultPointHit { process, name }, &shared.draws)
     })?
 }
 

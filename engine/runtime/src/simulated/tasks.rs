@@ -21,9 +21,9 @@ pub(crate) struct Tasks {
 }
 
 /// Removes a task from `alive` when the task is dropped.
-struct Ends(Rc<Tasks>, usize);
+struct TaskGuard(Rc<Tasks>, usize);
 
-impl Drop for Ends {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         let waker = self.0.alive.borrow_mut().try_remove(self.1);
         drop(waker);
@@ -44,7 +44,7 @@ impl Tasks {
     ) -> Task<T> {
         let mut alive = self.alive.borrow_mut();
         let entry = alive.vacant_entry();
-        let ends = Ends(Rc::clone(self), entry.key());
+        let ends = TaskGuard(Rc::clone(self), entry.key());
         let task = async move {
             let _ends = ends;
             task.await

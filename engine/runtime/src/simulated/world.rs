@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::clock::{Clock, Moment};
-use super::hitches::Hitch;
+use super::fault_points::FaultPointHit;
 use super::late::{LateTasks, Overload};
 use super::network::Weather;
 use super::ready::Ready;
@@ -173,21 +173,21 @@ impl World {
         self.late.set(&self.shared, process, overload);
     }
 
-    /// Sets the maximum delay at the [`crate::hitch`] with this name, or disables it.
-    pub fn set_hitch(&self, name: &'static str, longest: Option<Duration>) {
-        self.shared.hitches.set(name, longest);
+    /// Sets the maximum delay at the [`crate::fault_point`] with this name, or disables it.
+    pub fn set_fault_point(&self, name: &'static str, longest: Option<Duration>) {
+        self.shared.fault_points.set(name, longest);
     }
 
-    /// Returns whether [`World::take_hitch`] would return an arrival.
+    /// Returns whether [`World::take_fault_point_hit`] would return an arrival.
     #[must_use]
-    pub fn has_hitch(&self) -> bool {
-        self.shared.hitches.has_any()
+    pub fn has_fault_point_hit(&self) -> bool {
+        self.shared.fault_points.has_any()
     }
 
     /// Takes the oldest unreported arrival at a fault point.
     #[must_use]
-    pub fn take_hitch(&self) -> Option<Hitch> {
-        self.shared.hitches.take()
+    pub fn take_fault_point_hit(&self) -> Option<FaultPointHit> {
+        self.shared.fault_points.take()
     }
 
     /// Blocks all traffic from one process to another. Cuts nest: each must be removed separately.

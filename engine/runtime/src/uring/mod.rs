@@ -71,13 +71,13 @@ const COMPLETIONS: u32 = 4096;
 const WORKERS: u32 = 64;
 
 /// The user data of entries whose completion is ignored.
-const NOBODY: u64 = u64::MAX;
+const IGNORED: u64 = u64::MAX;
 
 /// The user data of the poll on the bell.
-const BELL: u64 = NOBODY - 1;
+const BELL: u64 = IGNORED - 1;
 
 /// The user data of the parked driver's timeout.
-const DEADLINE: u64 = NOBODY - 2;
+const DEADLINE: u64 = IGNORED - 2;
 
 /// The shard's own ring.
 pub(crate) struct Ring {
@@ -125,7 +125,7 @@ impl Ring {
 
     pub(crate) fn cancel(&self, key: usize) {
         let cancel = opcode::AsyncCancel::new(key as u64).build();
-        self.push(&cancel.user_data(NOBODY));
+        self.push(&cancel.user_data(IGNORED));
     }
 
     pub(crate) fn close(&self, file: OwnedFd) {
@@ -133,7 +133,7 @@ impl Ring {
             return;
         }
         let close = opcode::Close::new(types::Fd(file.into_raw_fd())).build();
-        self.push(&close.user_data(NOBODY));
+        self.push(&close.user_data(IGNORED));
     }
 
     /// Queues an entry for submission on the driver's next pass.
@@ -164,7 +164,7 @@ impl Ring {
         }
         let mut bell_rang = false;
         let operations = done.drain(..).filter_map(|(mark, result)| match mark {
-            NOBODY | DEADLINE => None,
+            IGNORED | DEADLINE => None,
             BELL => {
                 bell_rang = true;
                 None
@@ -237,7 +237,7 @@ impl Ring {
         self.parked.borrow_mut().take();
         if next.is_some() {
             let remove = opcode::TimeoutRemove::new(DEADLINE);
-            self.push(&remove.build().user_data(NOBODY));
+            self.push(&remove.build().user_data(IGNORED));
         }
     }
 

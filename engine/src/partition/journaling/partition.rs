@@ -12,13 +12,13 @@ use crate::partition::Partition;
 /// A log's journal membership.
 #[derive(Default)]
 pub(in crate::partition) struct Member {
-    standing: Cell<Standing>,
+    standing: Cell<JournalMembership>,
     /// Whether the log is in the destaging queue.
     is_in_line: Cell<bool>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum JournalMembership {
     /// The log writes directly.
     #[default]
     Outside,
@@ -60,15 +60,17 @@ impl Partition {
             return false;
         }
         match self.member.standing.get() {
-            Standing::Inside if self.log.join_journal() => {
+            JournalMembership::Inside if self.log.join_journal() => {
                 journaling.write();
                 true
             }
-            Standing::Outside => {
+            JournalMembership::Outside => {
                 self.become_member();
                 false
             }
-            Standing::Inside | Standing::Joining | Standing::Refused => false,
+            JournalMembership::Inside | JournalMembership::Joining | JournalMembership::Refused => {
+                false
+            }
         }
     }
 
@@ -92,8 +94,8 @@ impl Partition {
             // Meanwhile another task may write the log, or the log may join the journal.
             let standing = self.member.standing.get();
             let is_as_before = || {
-                let has_come = self.member.standing.get() == Standing::Inside;
-                standing == Standing::Inside || !has_come
+                let has_come = self.member.standing.get() == JournalMembership::Inside;
+                standing == JournalMembership::Inside || !has_come
             };
             while self.log.has_volatile() && !self.log.is_latched() && is_as_before() {
                 let changed = self.log.changed();
@@ -110,14 +112,14 @@ impl Partition {
         let Some(partition) = self.me.upgrade() else {
             return;
         };
-        self.member.standing.set(Standing::Joining);
+        self.member.standing.set(JournalMembership::Joining);
         let beginning = async move {
             let turn = partition.context.journaling.joins.acquire(1).await;
             let standing = match partition.log.use_journal().await {
-                Ok(()) => Standing::Inside,
+                Ok(()) => JournalMembership::Inside,
                 Err(error) => {
                     tracing::warn!(partition = partition.name(), %error, "the log goes on without the journal");
-                    Standing::Refused
+                    JournalMembership::Refused
                 }
             };
             drop(turn);

@@ -177,15 +177,13 @@ impl ReplicaContext {
 
     /// Proposes an in-sync set. The response is delivered to the partition.
     pub(crate) fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
-        let from = (partition, log);
-        self.proposals.add(from, proposal);
+        self.proposals.add(partition, log, proposal);
     }
 
     /// Resigns the leadership of a partition in `epoch` because its log has failed.
     pub(crate) fn resign(&self, partition: &Weak<Partition>, log: LogId, epoch: LeaderEpoch) {
-        let from = (partition, log);
         let broker_epoch = self.broker_epoch.get();
-        self.resignations.add(from, epoch, broker_epoch);
+        self.resignations.add(partition, log, epoch, broker_epoch);
     }
 
     /// Sends a follower's message to its leader. If the leader cannot be addressed, the partition
@@ -198,7 +196,7 @@ impl ReplicaContext {
         message: FollowerMessage,
     ) {
         let said = match self.pullers.get() {
-            Some(pullers) => pullers.say(to, (partition, log), message),
+            Some(pullers) => pullers.say(to, partition, log, message),
             None => false,
         };
         if !said && let Some(partition) = partition.upgrade() {

@@ -170,7 +170,7 @@ impl<I: Incoming> Reader<'_, I> {
     async fn hear(&mut self, record: LeaderRecord) -> Result<(), Why> {
         let LeaderRecord { log, session, said } = record;
         if let LeaderSaid::Frames { len, mark } = said {
-            return self.frames((log, session), len as usize, mark).await;
+            return self.frames(log, session, len as usize, mark).await;
         }
         let message = leader_message(said);
         if let (Some(message), Some((partition, session))) =
@@ -185,7 +185,8 @@ impl<I: Incoming> Reader<'_, I> {
     /// Reserves memory for `len` bytes of frames, reads them and passes them to the partition.
     async fn frames(
         &mut self,
-        (log, session): (LogId, u64),
+        log: LogId,
+        session: u64,
         len: usize,
         mark: ReplicaMark,
     ) -> Result<(), Why> {
@@ -208,7 +209,7 @@ impl<I: Incoming> Reader<'_, I> {
             return Ok(());
         };
         match ReplicaRun::check(log, chunks) {
-            Ok(run) => partition.store(session, (run, memory), watermark(mark)),
+            Ok(run) => partition.store(session, run, memory, watermark(mark)),
             Err(error) => {
                 tracing::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "a leader's frames are refused");
                 refuse(&partition, session, memory);

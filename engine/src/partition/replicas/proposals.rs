@@ -18,7 +18,7 @@ use millrace_replication::cluster::{
 use millrace_replication::partition::{
     AlterAnswer, InSyncState, Input, LeaderInput, Proposal, ProposalId,
 };
-use millrace_runtime::{Class, hitch, spawn};
+use millrace_runtime::{Class, fault_point, spawn};
 
 use crate::partition::Partition;
 use crate::planted::{Planted, is_planted};
@@ -26,10 +26,10 @@ use crate::planted::{Planted, is_planted};
 /// Maximum number of partitions in one command, about 100 KiB of the metadata log.
 const PARTITIONS_A_COMMAND: usize = 1000;
 
-/// The [`hitch`] before proposals are sent.
+/// The [`fault_point`] before proposals are sent.
 pub(crate) const PROPOSAL: &str = "proposal";
 
-/// The [`hitch`] before the response is delivered to the partitions.
+/// The [`fault_point`] before the response is delivered to the partitions.
 pub(crate) const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
@@ -80,7 +80,8 @@ impl Proposals {
     /// Queues a proposal. The response is delivered to the partition.
     pub(super) fn add(
         self: &Rc<Self>,
-        (partition, log): (&Weak<Partition>, LogId),
+        partition: &Weak<Partition>,
+        log: LogId,
         proposal: Proposal,
     ) {
         let broker_epoch = proposal.in_sync.get(&self.broker).copied();
@@ -111,9 +112,9 @@ impl Proposals {
                 epoch: first.broker_epoch,
                 partitions: batch.iter().map(alter).collect(),
             };
-            hitch(PROPOSAL).await;
+            fault_point(PROPOSAL).await;
             let answer = (self.propose)(command).await;
-            hitch(ANSWER_TO_PROPOSAL).await;
+            fault_point(ANSWER_TO_PROPOSAL).await;
             let mut outcomes = match answer {
                 Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),

@@ -89,7 +89,8 @@ impl Pullers {
     pub(super) fn say(
         &self,
         leader: BrokerId,
-        (partition, log): (&Weak<Partition>, LogId),
+        partition: &Weak<Partition>,
+        log: LogId,
         message: FollowerMessage,
     ) -> bool {
         let Some(shard) = (self.shard_of)(leader, log) else {

@@ -55,7 +55,8 @@ impl Resignations {
     /// Queues the resignation of a partition's leadership in `epoch`.
     pub(super) fn add(
         self: &Rc<Self>,
-        (partition, log): (&Weak<Partition>, LogId),
+        partition: &Weak<Partition>,
+        log: LogId,
         epoch: LeaderEpoch,
         broker_epoch: BrokerEpoch,
     ) {

@@ -152,7 +152,7 @@ impl FollowerStream {
         self.ready.borrow_mut().take();
         let partitions = std::mem::take(&mut *self.partitions.borrow_mut());
         for partition in partitions.into_values().filter_map(|one| one.upgrade()) {
-            partition.stream_lost((self.follower, self));
+            partition.stream_lost(self.follower, self);
         }
     }
 
@@ -374,7 +374,7 @@ impl FollowerStream {
     }
 
     fn is_wanted(self: &Rc<Self>, job: &Job) -> bool {
-        job.partition.serves((self.follower, self), job.session)
+        job.partition.serves(self.follower, self, job.session)
     }
 
     fn fail(&self, job: &Job, error: &ReadError) {

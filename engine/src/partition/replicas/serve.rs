@@ -47,10 +47,12 @@ pub(crate) trait FindPartition: Clone + 'static {
 /// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
 /// `rest` holds the bytes received after `open`.
 pub(crate) async fn serve_replica_stream(
-    (context, partitions): (Rc<ReplicaContext>, impl FindPartition),
+    context: Rc<ReplicaContext>,
+    partitions: impl FindPartition,
     from: BrokerId,
     open: ReplicaOpen,
-    (mut incoming, mut outgoing): (impl Incoming, impl Outgoing),
+    mut incoming: impl Incoming,
+    mut outgoing: impl Outgoing,
     rest: ChunkQueue,
 ) {
     let opening = match check(&context, from, &open) {
@@ -200,6 +202,6 @@ impl<P: FindPartition> Reader<P> {
         }
         self.stream.concerns(partition);
         let message = follower_message(self.broker_epoch, record);
-        partition.hear_follower((self.from, &self.stream), message);
+        partition.hear_follower(self.from, &self.stream, message);
     }
 }

@@ -112,7 +112,7 @@ struct Parcel {
 }
 
 /// A scheduled network event.
-enum Happening {
+enum NetworkEvent {
     Arrives(Parcel),
     /// An event that fires regardless of cuts.
     Comes(Arrival),
@@ -139,7 +139,7 @@ impl Cuts {
 pub(super) struct Network {
     random: RefCell<Rng>,
     weather: Cell<Weather>,
-    due: RefCell<BTreeMap<(Moment, u64), Happening>>,
+    due: RefCell<BTreeMap<(Moment, u64), NetworkEvent>>,
     cuts: RefCell<BTreeMap<Way, Cuts>>,
     /// Messages that wait on a cut route.
     held: RefCell<BTreeMap<Way, Vec<Parcel>>>,
@@ -173,8 +173,8 @@ impl Network {
         while self.next().is_some_and(|next| next <= shared.now()) {
             let first = self.due.borrow_mut().pop_first();
             match first.map(|(_, happening)| happening) {
-                Some(Happening::Comes(arrival)) => arrival(shared),
-                Some(Happening::Arrives(parcel)) => self.arrive(shared, parcel),
+                Some(NetworkEvent::Comes(arrival)) => arrival(shared),
+                Some(NetworkEvent::Arrives(parcel)) => self.arrive(shared, parcel),
                 None => {}
             }
         }
@@ -205,7 +205,7 @@ impl Network {
 
     fn carry(&self, shared: &Shared, parcel: Parcel) {
         let at = shared.now().after(self.delay());
-        let happening = Happening::Arrives(parcel);
+        let happening = NetworkEvent::Arrives(parcel);
         self.due
             .borrow_mut()
             .insert((at, shared.number()), happening);
@@ -213,7 +213,7 @@ impl Network {
 
     fn after(&self, shared: &Shared, time: Duration, arrival: Arrival) {
         let at = shared.now().after(time);
-        let happening = Happening::Comes(arrival);
+        let happening = NetworkEvent::Comes(arrival);
         self.due
             .borrow_mut()
             .insert((at, shared.number()), happening);

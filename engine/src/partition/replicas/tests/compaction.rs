@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_model::{CleanupPolicy, Decompressor, Frame, Offset, Timestamp, TopicSettings};
 use millrace_replication::partition::Acks;
 
-use super::world::{Broker, Fates, LOG, World, run, until};
+use super::world::{Broker, LOG, Outcomes, World, run, until};
 
 const KEYS: u64 = 7;
 
@@ -17,7 +17,7 @@ const MEANWHILE: u64 = 2_000;
 /// When everything in a log is old enough for whatever is done.
 const LATER: Timestamp = Timestamp(2_000_000);
 
-fn produce(broker: &Broker, fates: &Rc<Fates>, places: std::ops::Range<u64>) {
+fn produce(broker: &Broker, fates: &Rc<Outcomes>, places: std::ops::Range<u64>) {
     for place in places {
         let key = format!("key {}", place % KEYS);
         let record = (Some(&key[..]), "a value");
@@ -71,7 +71,7 @@ fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         compact_by_key(&leader);
         compact_by_key(&follower);
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         produce(&leader, &fates, 0..BEFORE);
         until("all is acknowledged", || fates.len() == BEFORE as usize).await;
         until("the follower has it", || follower.end() == BEFORE * 10).await;
@@ -118,7 +118,7 @@ fn what_is_not_committed_is_not_compacted() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         compact_by_key(&leader);
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         world.lose(2);
         until("the leader knows", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)

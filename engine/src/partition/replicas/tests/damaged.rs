@@ -6,12 +6,12 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
 
-use super::world::{Broker, Fates, World, run, until};
+use super::world::{Broker, Outcomes, World, run, until};
 
 /// Batches of ten records before the damage: more than is kept in memory.
 const BATCHES: u64 = 3_000;
 
-async fn fill(world: &World, leader: &Broker, fates: &Rc<Fates>) {
+async fn fill(world: &World, leader: &Broker, fates: &Rc<Outcomes>) {
     for place in 0..BATCHES {
         leader.produce((fates, place), Acks::All, "one").unwrap();
         if place % 100 == 0 {
@@ -35,7 +35,7 @@ async fn damage(world: &World, n: usize) {
 }
 
 /// Produces until both are in sync again, and compares them.
-async fn comes_back(world: &World, fates: &Rc<Fates>) {
+async fn comes_back(world: &World, fates: &Rc<Outcomes>) {
     let mut place = BATCHES;
     let is_back = || {
         let damaged = |n| world.broker(n).partition.log().has_damage();
@@ -69,7 +69,7 @@ fn a_follower_copies_what_is_damaged_again() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         fill(&world, &leader, &fates).await;
         damage(&world, 2).await;
         comes_back(&world, &fates).await;
@@ -83,7 +83,7 @@ fn a_leader_hands_over_and_copies_what_is_damaged_from_its_successor() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         fill(&world, &leader, &fates).await;
         damage(&world, 1).await;
         until("the other leads", || world.leader() == Some(2)).await;
@@ -97,7 +97,7 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         fill(&world, &leader, &fates).await;
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
@@ -111,7 +111,7 @@ fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
 }
 
 /// Broker 1 takes the batches from `first` on by itself, and then leads in a new epoch.
-async fn leads_again_with_more(world: &World, fates: &Rc<Fates>, first: u64) {
+async fn leads_again_with_more(world: &World, fates: &Rc<Outcomes>, first: u64) {
     let leader = world.broker(1);
     for place in first..BATCHES {
         leader.produce((fates, place), Acks::Leader, "one").unwrap();
@@ -139,7 +139,7 @@ fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_ove
             leader.partition.is_leader() && world.in_sync() == [1, 2]
         })
         .await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || fates.of(0).is_some()).await;
         world.lose(2);
@@ -157,7 +157,7 @@ fn what_the_eligible_replica_lacks_too_is_skipped() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         leads_again_with_more(&world, &fates, 0).await;
         world.damage(1);
         world.find_again(2);
@@ -172,7 +172,7 @@ fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
         let world = World::new(1, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         leader.produce_in_order((&fates, 0), 0).unwrap();
         for place in 1..BATCHES {
             leader.produce((&fates, place), Acks::All, "one").unwrap();

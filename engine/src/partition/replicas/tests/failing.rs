@@ -7,10 +7,10 @@ use millrace_model::ErrorCode;
 use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
 
-use super::world::{Broker, Fates, World, run, until};
+use super::world::{Broker, Outcomes, World, run, until};
 
 /// Produces until it is acknowledged; the place of each attempt is a new one.
-async fn produce(broker: &Broker, (fates, place): (&Rc<Fates>, &mut u64), acks: Acks) {
+async fn produce(broker: &Broker, (fates, place): (&Rc<Outcomes>, &mut u64), acks: Acks) {
     loop {
         *place += 1;
         let at = *place;
@@ -30,7 +30,7 @@ fn it_gives_up_leading_and_another_in_sync_goes_on() {
         let world = World::new(3, 2).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         let mut place = 0;
         for _ in 0..50 {
             produce(&first, (&fates, &mut place), Acks::All).await;
@@ -64,7 +64,7 @@ fn with_nobody_else_in_sync_it_stays_and_refuses_writes() {
         until("broker 1 leads", || first.partition.is_leader()).await;
         world.lose(2);
         until("it is alone in sync", || world.in_sync() == [1]).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         let mut place = 0;
         produce(&first, (&fates, &mut place), Acks::All).await;
         world.fail_disk(1);
@@ -85,7 +85,7 @@ fn what_a_full_disk_takes_back_comes_again_before_what_was_behind_it() {
         let world = World::new(1, 1).await;
         let broker = world.broker(1);
         until("it leads", || broker.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         broker.produce_in_order((&fates, 0), 0).unwrap();
         until("it is stored", || fates.of(0) == Some(ErrorCode::None)).await;
         let full = world.fill_disk(1);

@@ -14,7 +14,7 @@ use millrace_wire::{
     RecordReader, ReplicaMark, ReplicaOpen, ReplicaOpened, ReplicaPosition, StreamKind, encode,
 };
 
-use super::world::{Broker, Fates, LOG, World, run, until};
+use super::world::{Broker, LOG, Outcomes, World, run, until};
 
 fn open_as(broker: u32, broker_epoch: u64) -> ReplicaOpen {
     ReplicaOpen {
@@ -64,7 +64,7 @@ async fn refused(from: &flume::Receiver<Bytes>) {
 async fn leader(world: &Rc<World>) -> Rc<Broker> {
     let leader = world.broker(1);
     until("broker 1 leads", || leader.partition.is_leader()).await;
-    let fates = Rc::<Fates>::default();
+    let fates = Rc::<Outcomes>::default();
     leader.produce((&fates, 0), Acks::Leader, "one").unwrap();
     until("it is there", || fates.of(0).is_some()).await;
     leader
@@ -255,7 +255,7 @@ fn a_leader_that_lies_costs_its_follower_nothing() {
         }
         *world.liar.borrow_mut() = None;
         drop(asked);
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         first.produce((&fates, 1), Acks::All, "two").unwrap();
         until("both have all", || {
             [&first, &follower]

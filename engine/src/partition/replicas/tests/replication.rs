@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicSettings};
 use millrace_replication::partition::Acks;
 
-use super::world::{BUDGET, Fates, World, run, until};
+use super::world::{BUDGET, Outcomes, World, run, until};
 
 /// All replicas have the same log and know how far it is committed.
 async fn same(world: &World, brokers: &[usize], end: u64) {
@@ -32,7 +32,7 @@ fn what_the_leader_appends_is_everywhere_and_then_acknowledged() {
         let world = World::new(3, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..200 {
             leader.produce((&fates, place), Acks::All, "one").unwrap();
         }
@@ -57,7 +57,7 @@ fn who_waits_for_followers_of_a_partition_that_goes_is_told() {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..3 {
             leader.produce((&fates, place), Acks::All, "one").unwrap();
         }
@@ -73,7 +73,7 @@ fn a_follower_is_told_the_watermark_without_frames_too() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..30 {
             leader.produce((&fates, place), Acks::All, "one").unwrap();
             until("it is acknowledged", || fates.of(place).is_some()).await;
@@ -93,7 +93,7 @@ fn a_follower_removes_nothing_that_its_leader_has() {
         let world = World::new(2, 1).await;
         let (leader, follower) = (world.broker(1), world.broker(2));
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..1_000 {
             leader.produce((&fates, place), Acks::All, "one").unwrap();
         }
@@ -125,7 +125,7 @@ fn a_deposed_leader_is_cut_to_its_successors_log() {
         let world = World::new(3, 2).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..20 {
             first.produce((&fates, place), Acks::All, "one").unwrap();
         }
@@ -182,7 +182,7 @@ fn a_replica_that_goes_and_comes_back_is_not_taken_for_the_one_before() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         for place in 0..10 {
             leader.produce((&fates, place), Acks::All, "one").unwrap();
         }
@@ -198,7 +198,7 @@ fn who_was_proposed_and_is_lost_before_the_metadata_heard_of_it_keeps_nobody_wai
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         world.lose(2);
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("the leader is alone in sync", || world.in_sync() == [1]).await;
@@ -221,7 +221,7 @@ fn with_too_few_in_sync_nothing_is_promised() {
         let world = World::new(3, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || fates.of(0).is_some()).await;
         world.lose(3);
@@ -267,7 +267,7 @@ fn a_follower_that_was_away_for_long_starts_anew_or_reads_from_the_device() {
         let world = World::new(3, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        let fates = Rc::<Fates>::default();
+        let fates = Rc::<Outcomes>::default();
         leader.produce((&fates, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || fates.of(0).is_some()).await;
         world.lose(2);
@@ -310,7 +310,7 @@ fn who_lacks_much_is_sent_it_all_while_producers_are_asked_after() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
-        let (fates, value) = (Rc::<Fates>::default(), "much".repeat(25 << 10));
+        let (fates, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
         for place in 0..60 {
             leader.produce((&fates, place), Acks::All, &value).unwrap();
             until("it is acknowledged", || fates.of(place).is_some()).await;

@@ -36,9 +36,9 @@ use super::super::{
 };
 use crate::budget::MemoryBudget;
 use crate::config::JournalUse;
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{LaneSlot, Outcome, Settle};
 use crate::metrics::ShardMetrics;
-use crate::partition::{DeviceWatch, Journaling, Partition, ProducedBatch, Sent};
+use crate::partition::{BatchInput, DeviceWatch, Journaling, Partition, ProducedBatch};
 
 pub(super) const LOG: LogId = LogId {
     topic: TopicId([9; 16]),
@@ -395,8 +395,16 @@ impl World {
         let context = Rc::clone(&to.context);
         let found = Found(Rc::clone(&to.partition));
         let serving = async move {
-            let halves = (at_server, from_server);
-            serve_replica_stream((context, found), from, open, halves, ChunkQueue::default()).await;
+            serve_replica_stream(
+                context,
+                found,
+                from,
+                open,
+                at_server,
+                from_server,
+                ChunkQueue::default(),
+            )
+            .await;
         };
         spawn(Class::Foreground, serving).detach();
         (to_server, here)
@@ -561,7 +569,7 @@ impl Link for Paths {
                 reader.push(chunk);
             };
             let rest = reader.into_rest();
-            serve_replica_stream((context, found), from, open, (incoming, outgoing), rest).await;
+            serve_replica_stream(context, found, from, open, incoming, outgoing, rest).await;
         };
         spawn(Class::Foreground, serving).detach();
         Ok((outgoing, incoming))
@@ -570,16 +578,16 @@ impl Link for Paths {
 
 /// Keeps what became of batches.
 #[derive(Default)]
-pub(super) struct Fates(RefCell<BTreeMap<u64, ErrorCode>>);
+pub(super) struct Outcomes(RefCell<BTreeMap<u64, ErrorCode>>);
 
-impl Settle for Fates {
-    fn settle(&self, place: Place, outcome: Outcome) {
+impl Settle for Outcomes {
+    fn settle(&self, place: LaneSlot, outcome: Outcome) {
         let before = self.0.borrow_mut().insert(place.0, outcome.ack.error());
         assert_eq!(before, None, "a place is settled once");
     }
 }
 
-impl Fates {
+impl Outcomes {
     pub(super) fn of(&self, place: u64) -> Option<ErrorCode> {
         self.0.borrow().get(&place).copied()
     }
@@ -611,7 +619,7 @@ impl Broker {
     /// Appends a batch of ten records, and tells what becomes of it.
     pub(super) fn produce(
         &self,
-        fate: (&Rc<Fates>, u64),
+        fate: (&Rc<Outcomes>, u64),
         acks: Acks,
         value: &str,
     ) -> Result<(), ErrorCode> {
@@ -621,7 +629,7 @@ impl Broker {
     /// The same, all of them with one key.
     pub(super) fn produce_keyed(
         &self,
-        fate: (&Rc<Fates>, u64),
+        fate: (&Rc<Outcomes>, u64),
         acks: Acks,
         record: (Option<&str>, &str),
     ) -> Result<(), ErrorCode> {
@@ -631,7 +639,7 @@ impl Broker {
     /// The same, of an idempotent producer: its batch `n`.
     pub(super) fn produce_in_order(
         &self,
-        fate: (&Rc<Fates>, u64),
+        fate: (&Rc<Outcomes>, u64),
         n: i32,
     ) -> Result<(), ErrorCode> {
         let stamp = ProducerStamp {
@@ -644,7 +652,7 @@ impl Broker {
 
     fn produce_of(
         &self,
-        (fates, place): (&Rc<Fates>, u64),
+        (fates, place): (&Rc<Outcomes>, u64),
         acks: Acks,
         (key, value): (Option<&str>, &str),
         producer: Option<ProducerStamp>,
@@ -665,14 +673,14 @@ impl Broker {
         let batch = Bytes::from(builder.build(&spec).unwrap());
         let now = Instant::now();
         let produced = ProducedBatch {
-            sent: Sent::Batch(&batch),
+            sent: BatchInput::Batch(&batch),
             memory: None,
             growth: None,
             receive_nanos: 0,
             whole: now,
             turn: now,
-            teller: Rc::clone(fates) as _,
-            place: Place(place),
+            completion: Rc::clone(fates) as _,
+            place: LaneSlot(place),
             acks,
         };
         let appended = self.partition.append(produced);

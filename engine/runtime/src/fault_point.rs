@@ -7,9 +7,9 @@
     not(feature = "simulated"),
     allow(unused_variables, clippy::unused_async, reason = "it is nothing then")
 )]
-pub async fn hitch(name: &'static str) {
+pub async fn fault_point(name: &'static str) {
     #[cfg(feature = "simulated")]
-    if let Some(time) = crate::simulated::hitch(name) {
+    if let Some(time) = crate::simulated::fault_point(name) {
         crate::sleep(time).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The fault points ([`crate::hitch`]) at which a simulation delays tasks, and the arrivals at
+//! The fault points ([`crate::fault_point`]) at which a simulation delays tasks, and the arrivals at
 //! them.
 
 use std::cell::RefCell;
@@ -10,7 +10,7 @@ use super::site::ProcessId;
 
 /// A task's arrival at a fault point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hitch {
+pub struct FaultPointHit {
     /// The task's process.
     pub process: ProcessId,
     /// The name of the fault point.
@@ -19,13 +19,13 @@ pub struct Hitch {
 
 /// The enabled fault points, each with its maximum delay.
 #[derive(Default)]
-pub(super) struct Hitches {
+pub(super) struct FaultPoints {
     longest: RefCell<BTreeMap<&'static str, Duration>>,
     /// Arrivals that have not been taken yet.
-    begun: RefCell<VecDeque<Hitch>>,
+    begun: RefCell<VecDeque<FaultPointHit>>,
 }
 
-impl Hitches {
+impl FaultPoints {
     pub(super) fn set(&self, name: &'static str, longest: Option<Duration>) {
         let mut all = self.longest.borrow_mut();
         match longest {
@@ -35,13 +35,13 @@ impl Hitches {
     }
 
     /// Records an arrival and returns its delay, or `None` if the fault point is disabled.
-    pub(super) fn begin(&self, hitch: Hitch, draws: &Draws) -> Option<Duration> {
-        let longest = *self.longest.borrow().get(hitch.name)?;
-        self.begun.borrow_mut().push_back(hitch);
+    pub(super) fn begin(&self, fault_point: FaultPointHit, draws: &Draws) -> Option<Duration> {
+        let longest = *self.longest.borrow().get(fault_point.name)?;
+        self.begun.borrow_mut().push_back(fault_point);
         Some(draws.delay(longest))
     }
 
-    pub(super) fn take(&self) -> Option<Hitch> {
+    pub(super) fn take(&self) -> Option<FaultPointHit> {
         self.begun.borrow_mut().pop_front()
     }
 
