@@ -79,7 +79,7 @@ pub enum StartError {
     Http(BindError),
     /// A shard cannot be started: a resource limit is too low, or io_uring is required but
     /// unavailable.
-    #[error("shard {shard} does not start: {reason}")]
+    #[error("shard {shard} failed to start: {reason}")]
     Executor {
         /// The shard.
         shard: ShardId,
@@ -87,21 +87,20 @@ pub enum StartError {
         reason: String,
     },
     /// The watchdog thread cannot be spawned.
-    #[error("the watchdog has no thread: {0}")]
+    #[error("cannot start the watchdog thread: {0}")]
     Watchdog(std::io::Error),
     /// The thread that distributes reader memory cannot be spawned.
-    #[error("the memory for readers has no thread: {0}")]
+    #[error("cannot start the reader memory thread: {0}")]
     ReaderMemory(std::io::Error),
     /// The audit file's writer thread cannot be spawned.
-    #[error("the audit file has no thread: {0}")]
+    #[error("cannot start the audit file thread: {0}")]
     Audit(std::io::Error),
     /// The CPU affinity of the process cannot be read.
-    #[error("the cores that this process may use are not known: {0}")]
+    #[error("cannot read the CPU affinity of the process: {0}")]
     Cores(std::io::Error),
     /// The file system does not support direct I/O.
     #[error(
-        "the file system of {} has no direct I/O ({source}); for development, disk.mode = \
-         buffered does without", data_dir.display()
+        "the file system of {} has no direct I/O ({source}); for development, set disk.mode = buffered", data_dir.display()
     )]
     NoDirectIo {
         /// The data directory.
@@ -113,7 +112,7 @@ pub enum StartError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The operating system failed to provide random bytes.
-    #[error("the system gives no random bytes: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Random(std::io::Error),
     /// The metadata cannot be read. The cause is a string because the original error cannot leave
     /// its shard.
@@ -270,7 +269,7 @@ impl StartupInfo {
     fn of(data_dir: &DataDir, sockets: &Sockets, shards: ShardCount) -> Result<Self, StartError> {
         let cluster_id = data_dir.cluster_id().parse().map_err(|_| {
             StartError::Metadata(format!(
-                "cluster.id `{}` in {} is not one: 32 hexadecimal digits",
+                "cluster.id `{}` in {} is invalid: expected 32 hexadecimal digits",
                 data_dir.cluster_id(),
                 data_dir.path().display()
             ))
@@ -566,7 +565,7 @@ fn end_process_on_panic_of_a_shard() {
         std::panic::set_hook(Box::new(move |panic| {
             say(panic);
             if let Some(shard) = SHARD.get() {
-                tracing::error!(%shard, "a shard has panicked, the broker ends");
+                tracing::error!(%shard, "a shard has panicked; aborting the broker");
                 std::process::abort();
             }
         }));
@@ -594,7 +593,7 @@ pub struct RunningBroker {
 #[derive(Debug, thiserror::Error)]
 pub enum ShutdownError {
     /// A shard exited abnormally.
-    #[error("a shard did not end in good order: {0}")]
+    #[error("a shard did not shut down cleanly: {0}")]
     Shard(String),
     /// The clean-shutdown marker cannot be written.
     #[error(transparent)]
@@ -735,7 +734,7 @@ impl RunningBroker {
     /// have been rotated.
     pub(crate) fn reopen_audit(&self, config: &Config) {
         if let Err(error) = self.trail.follow(config.audit_file.0.as_deref()) {
-            tracing::error!(%error, "the audit file has no thread");
+            tracing::error!(%error, "cannot start the audit file thread");
         }
     }
 
@@ -799,7 +798,7 @@ impl RunningBroker {
 impl Drop for RunningBroker {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
-            tracing::error!(%error, "the broker was dropped and did not end in good order");
+            tracing::error!(%error, "the broker was dropped and did not shut down cleanly");
         }
     }
 }

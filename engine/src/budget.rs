@@ -347,7 +347,7 @@ mod tests {
         );
         assert!(
             budget.try_acquire(1).unwrap().is_none(),
-            "nobody passes the queue"
+            "no request overtakes the queue"
         );
         drop(held);
         assert_eq!((large_wakes.count(), small_wakes.count()), (1, 0));

@@ -31,8 +31,12 @@ pub(crate) fn ask(pages: SocketAddr) -> io::Result<Readiness> {
     stream.write_all(request.as_bytes())?;
     let mut answer = Vec::new();
     stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
-    understand(&String::from_utf8_lossy(&answer))
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "this is no broker's page"))
+    understand(&String::from_utf8_lossy(&answer)).ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the response is not from a broker",
+        )
+    })
 }
 
 fn understand(answer: &str) -> Option<Readiness> {

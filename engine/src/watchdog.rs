@@ -111,14 +111,14 @@ pub(crate) fn log(sight: StallEvent) {
             task = doing.work.name(),
             log = doing.log.map(field),
             stalled_ms = lasts.as_millis(),
-            "a task does not yield, and its shard does nothing else"
+            "a task does not yield and blocks its shard"
         ),
         StallEvent::WentOn(shard, doing, lasted) => tracing::warn!(
             %shard,
             task = doing.work.name(),
             log = doing.log.map(field),
             stalled_ms = lasted.as_millis(),
-            "the task has yielded, its shard goes on"
+            "the task has yielded and its shard continues"
         ),
     }
 }

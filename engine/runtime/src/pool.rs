@@ -68,7 +68,7 @@ impl Pool {
         if let Err(error) = start_thread(move || shared.work()) {
             state.threads -= 1;
             if state.threads == 0 {
-                tracing::warn!(%error, "no thread can be started beside a shard: it blocks");
+                tracing::warn!(%error, "cannot start a blocking thread; the work runs on the shard");
                 let jobs = std::mem::take(&mut state.jobs);
                 drop(state);
                 jobs.into_iter().for_each(|job| job());
@@ -167,7 +167,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     current().run_beside(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         // The caller may have stopped waiting.
-        let _ = tell.send(outcome.map_err(|_| "what was done beside the shard has panicked"));
+        let _ = tell.send(outcome.map_err(|_| "a blocking task panicked"));
     }));
     let outcome = across(told).await;
     match outcome.expect("what was given to the threads is done") {

@@ -158,7 +158,7 @@ mod tests {
         std::thread::spawn(move || drop(first)).join().unwrap();
         drop((returned, lender));
         std::thread::spawn(move || drop(second)).join().unwrap();
-        assert_eq!(Rc::strong_count(&early), 2, "nobody took it any more");
+        assert_eq!(Rc::strong_count(&early), 2, "the page was not returned");
         assert_eq!(Rc::strong_count(&late), 2, "it came after the end");
     }
 }

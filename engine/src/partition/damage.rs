@@ -33,13 +33,12 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
                     to = lost.to.0 - 1,
                     records = lost.to.0 - lost.from.0,
                     bytes = lost.bytes,
-                    "stored records were damaged and no other replica has them: they are lost, what stands before and \
-                     behind them is served"
+                    "corrupt records are lost because no other replica has them; the records before and after them are served"
                 );
             }
         }
         Err(error) => {
-            tracing::error!(partition = name, %error, "a damaged log is not mended: `millctl log repair` can do more");
+            tracing::error!(partition = name, %error, "cannot repair a corrupt log; try `millctl log repair`");
         }
     }
 }
@@ -120,7 +119,7 @@ impl Partition {
                     "stored records were damaged: this replica copies them from its leader again"
                 ),
                 Err(error) => {
-                    tracing::error!(partition = self.name(), %error, "a damaged log is not cut");
+                    tracing::error!(partition = self.name(), %error, "cannot truncate a corrupt log");
                 }
             },
         }

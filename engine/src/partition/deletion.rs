@@ -21,10 +21,8 @@ impl Partition {
         self.check_leads()?;
         if !self.log.settings().cleanup_policy.deletes() {
             let name = self.name();
-            let message = format!(
-                "records of {name} cannot be deleted: its cleanup.policy is compact, what is there is the latest of \
-                 each key"
-            );
+            let message =
+                format!("records of {name} cannot be deleted: its cleanup.policy is compact");
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
         let high_watermark = self.high_watermark();

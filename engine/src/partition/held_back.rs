@@ -64,8 +64,7 @@ impl Partition {
                 partition = self.name(),
                 producer = producer.id.0,
                 offset = start.0,
-                "a transaction is open for longer than any may be, and readers of committed records wait for its end: \
-                 `millctl transactions hanging` says whose it is"
+                "a transaction has exceeded the maximum timeout and blocks read_committed consumers; `millctl transactions hanging` shows its producer"
             );
         }
         Some(held_back)

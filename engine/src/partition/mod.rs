@@ -168,7 +168,7 @@ pub(crate) fn checked(
 /// Returns the error of a new leader that does not know the high watermark yet; see
 /// [`Partition::visible_end`].
 pub(crate) fn end_unknown() -> Refusal {
-    let message = "the leader is new and does not know yet what is committed";
+    let message = "the new leader does not know the high watermark yet";
     Refusal::new(ErrorCode::OffsetNotAvailable, message)
 }
 
@@ -336,7 +336,7 @@ impl Partition {
     fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Refusal> {
         self.settle_taken_back();
         self.check_turn(|| sent.stamp())
-            .map_err(|code| Refusal::new(code, "a batch before it was refused"))?;
+            .map_err(|code| Refusal::new(code, "an earlier batch was rejected"))?;
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
@@ -365,7 +365,7 @@ impl Partition {
             match appended.map_err(|error| self.refusal(error.code(), error))? {
                 // The producer state still remembers the lost batch.
                 known if known.duplicate && self.is_lost_at(known.base_offset) => {
-                    let why = "the batch was stored, and is lost to damage";
+                    let why = "the batch was stored but has been lost to corruption";
                     Err(self.refusal(ErrorCode::OutOfOrderSequenceNumber, why))
                 }
                 appended => Ok(appended),

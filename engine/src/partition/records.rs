@@ -403,7 +403,8 @@ impl TopicRequirements {
         match self.needs_key && survey.any_keyless {
             false => Ok(survey.latest),
             true => {
-                let message = "it has records without a key, which a compacted topic needs";
+                let message =
+                    "the batch has records without a key, which a compacted topic requires";
                 Err(Refusal::new(ErrorCode::InvalidRecord, message))
             }
         }

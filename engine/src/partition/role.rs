@@ -572,8 +572,7 @@ impl Partition {
             Effect::Resign => {
                 tracing::error!(
                     partition = self.name(),
-                    "the log of a leader does not keep what it promised; \
-                    this broker leads it no longer, until it is started again"
+                    "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
                 );
                 self.context.resign(&self.me, self.id, role.epoch.get());
             }
@@ -600,7 +599,7 @@ impl Partition {
         match self.log.append_replica(clock::timestamp(), &run) {
             Ok(()) => self.memory.hold(run.end(), memory),
             Err(error) => {
-                tracing::warn!(partition = self.name(), %error, "frames of the leader are not stored");
+                tracing::warn!(partition = self.name(), %error, "cannot store frames from the leader");
                 let failed = FollowerInput::AppendFailed(error.code());
                 let mut inputs = self.role.inputs.borrow_mut();
                 inputs.push_back(Input::Follower(failed));
@@ -636,7 +635,7 @@ impl Partition {
                 }
                 // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
-                    tracing::warn!(partition = self.name(), %to, "the leader's log starts where none can");
+                    tracing::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
                     sleep(CUT_AGAIN).await;
                     break;
                 }
@@ -645,7 +644,7 @@ impl Partition {
                         // The partition's files are being deleted anyway.
                         return;
                     }
-                    tracing::warn!(partition = self.name(), %error, "the log is not cut");
+                    tracing::warn!(partition = self.name(), %error, "cannot truncate the log");
                     if !matches!(self.log.latched(), None | Some(Latch::Full)) {
                         self.role.is_cutting.set(false);
                         self.role.failed.set(true);
@@ -655,7 +654,7 @@ impl Partition {
                 }
             }
         }
-        tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "the log is cut");
+        tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
@@ -672,7 +671,7 @@ impl Partition {
         };
         let moving = async move {
             while let Err(error) = partition.log.set_log_start(to).await {
-                tracing::warn!(partition = partition.name(), %error, "the log start stays");
+                tracing::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
                 let is_full = partition.log.latched() == Some(Latch::Full);
                 if !is_full || partition.ended.raised().is_some() {
                     break;

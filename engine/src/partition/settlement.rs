@@ -70,10 +70,10 @@ impl Partition {
             }
             (TroubleChange::Ends(TroubleKind::DiskFull), _) => {
                 let space = self.context.space();
-                tracing::info!(partition = self.name(), %space, "there is room again: records are taken");
+                tracing::info!(partition = self.name(), %space, "there is room again: records are accepted");
             }
             (TroubleChange::Begins(_), Some(trouble)) => {
-                tracing::error!(partition = self.name(), %trouble, "a log is in trouble");
+                tracing::error!(partition = self.name(), %trouble, "a log is corrupt or has failed");
             }
             _ => {}
         }

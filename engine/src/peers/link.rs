@@ -290,7 +290,7 @@ async fn end_when_idle(connection: Connection, users: Weak<()>) {
         // The link itself holds one reference.
         let is_held = users.strong_count() > 1;
         if !is_held && before == Some(passed) {
-            connection.close(VarInt::from_u32(0), b"nobody uses it");
+            connection.close(VarInt::from_u32(0), b"the connection is unused");
             return;
         }
         before = Some(passed);

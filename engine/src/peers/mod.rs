@@ -109,7 +109,7 @@ struct Inner {
 pub enum PeerError {
     /// Neither the cluster image nor the configured voters contain the broker's address.
     #[error(
-        "nobody knows broker {0}: it has not registered and is not among controller.quorum.voters"
+        "broker {0} is unknown: it has not registered and is not among controller.quorum.voters"
     )]
     Unknown(BrokerId),
     /// The broker has fewer shards, or its shard count is not known yet.
@@ -159,7 +159,7 @@ pub enum PeerError {
         reason: String,
     },
     /// The local socket cannot be created.
-    #[error("no socket to reach other brokers with: {0}")]
+    #[error("cannot create a socket for inter-broker connections: {0}")]
     Socket(String),
 }
 

@@ -86,7 +86,7 @@ impl Certificates {
         let read = |path: &Path| {
             let ends = certificate_ends(path);
             ends.unwrap_or_else(|error| {
-                tracing::warn!(%error, "the end of a certificate is not known");
+                tracing::warn!(%error, "cannot read the expiry date of a certificate");
                 Vec::new()
             })
         };

@@ -155,7 +155,7 @@ pub(super) fn configured_defaults(config: &Config) -> TopicSettings {
 fn set_default(defaults: &mut TopicSettings, broker_setting: &str, value: &str) {
     let setting = catalogue::topic_with_default_from(broker_setting);
     if let Some(Err(error)) = setting.map(|setting| defaults.set(setting, value)) {
-        tracing::warn!(%error, "a default of topics is passed over");
+        tracing::warn!(%error, "ignoring an invalid topic default");
     }
 }
 

@@ -58,8 +58,7 @@ const NAMES: u32 = 1000;
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}; the journal may hold acknowledged records that are nowhere else, so the broker does not start without it. Restore the \
-     file, or move it away if it cannot be restored: what only it had is lost then"
+    "{0}; the journal may hold the only copy of acknowledged records, so the broker does not start without it. Restore the file, or move it away and lose those records"
 )]
 pub struct JournalError(String);
 
@@ -103,7 +102,7 @@ pub(crate) async fn drain_others(
         tracing::info!(
             journal,
             logs = drained.logs,
-            "the records of a journal of another number of cores are in their logs"
+            "moved the records of a journal for another core count to their logs"
         );
         if drained.is_damaged {
             tracing::error!(
@@ -143,8 +142,7 @@ pub(crate) async fn open(
     if found.is_damaged {
         tracing::error!(
             journal = name,
-            "the journal is damaged: records that were acknowledged may be missing, and logs that \
-             lack some before others are read-only from there on"
+            "the journal is damaged: acknowledged records may be missing, and logs with a gap are read-only from the gap on"
         );
     } else if found.runs > 0 {
         tracing::info!(
@@ -171,7 +169,10 @@ pub(super) async fn make(shard: Rc<Shard>) {
                 return journaling.opened();
             }
             Err(error) => {
-                tracing::warn!(error, "no journal can be made, each log goes on for itself");
+                tracing::warn!(
+                    error,
+                    "no journal can be created; logs continue to write directly"
+                );
                 sleep(MAKE_AGAIN).await;
                 journaling.not_opened();
             }
@@ -291,7 +292,7 @@ impl Shard {
             Ok(true) => {}
             Ok(false) => tracing::debug!("the journal is not empty"),
             Err(error) => {
-                tracing::warn!(%error, "the journal is not closed, and read at the next start")
+                tracing::warn!(%error, "cannot close the journal; it will be read at the next start")
             }
         }
         self.storage.leave_journal();

@@ -196,7 +196,7 @@ impl Shard {
         let tell = async |other: ShardId| {
             let asked = self.ask(other, |reply| Message::Image(Arc::clone(&published), reply));
             if let Err(refusal) = asked.await {
-                tracing::error!(shard = %other, %refusal, "a shard was not told of a change");
+                tracing::error!(shard = %other, %refusal, "cannot send a metadata change to a shard");
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id());
@@ -230,7 +230,7 @@ impl Shard {
             let log = partition.log();
             log.stop_compaction().await;
             if let Err(error) = log.vouch().await {
-                tracing::error!(partition = partition.name(), %error, "a log was not closed in good order");
+                tracing::error!(partition = partition.name(), %error, "a log was not closed cleanly");
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }

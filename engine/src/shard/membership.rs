@@ -76,7 +76,7 @@ impl Membership {
             (Some(()), Some(outdated)) => outdated.reason(),
             (None, _) => "this broker has not joined its cluster yet",
         };
-        let message = format!("{why}; ask another one, or later");
+        let message = format!("{why}; try another broker or retry later");
         Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
     }
 }

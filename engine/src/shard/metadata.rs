@@ -236,7 +236,10 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
     };
     let missing = || {
         let (name, count) = (&topic.name, topic.partitions.len());
-        let message = format!("`{name}` has {count} partitions, no {}", log.partition);
+        let message = format!(
+            "`{name}` has {count} partitions; partition {} does not exist",
+            log.partition
+        );
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     };
     let partition = usize::try_from(log.partition.0).ok();
@@ -259,7 +262,7 @@ fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Ref
     let (topic, partition) = (&topic.name, log.partition);
     let message = match leader {
         Some(leader) => format!("broker {leader} leads {topic}-{partition}"),
-        None => format!("nobody leads {topic}-{partition} at present"),
+        None => format!("{topic}-{partition} has no leader at present"),
     };
     Refusal::new(ErrorCode::NotLeaderOrFollower, message)
 }
@@ -357,7 +360,7 @@ fn resolve(defaults: &TopicSettings, overrides: &[Override]) -> TopicSettings {
     let settings_of = |entry: &&Override| entry.name != FOUNDING_SETTING;
     for entry in overrides.iter().filter(settings_of) {
         if let Err(error) = settings.set(&entry.name, &entry.value) {
-            tracing::warn!(%error, "a topic's setting is passed over");
+            tracing::warn!(%error, "ignoring an invalid topic setting");
         }
     }
     settings

@@ -214,7 +214,7 @@ impl Shard {
         let found = match self.storage.directories().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "directories of deleted topics were not looked for");
+                tracing::warn!(%error, "cannot list the directories of deleted topics");
                 return;
             }
         };
@@ -235,7 +235,7 @@ impl FindPartition for Rc<Shard> {
         match self.owns(log) {
             true => self.partition(log).await,
             false => {
-                let message = format!("{log} is of another shard");
+                let message = format!("{log} belongs to another shard");
                 Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
             }
         }
@@ -324,7 +324,7 @@ fn tell(name: &str, report: &RecoveryReport) {
         tracing::warn!(
             partition = name,
             bytes,
-            "a torn tail that was never acknowledged is cut"
+            "truncated a torn tail that was never acknowledged"
         );
     }
     for note in &report.notes {

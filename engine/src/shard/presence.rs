@@ -139,7 +139,7 @@ mod tests {
             presence.doubts_resolved().await;
             assert!(
                 presence.doubted_until.borrow().is_empty(),
-                "nobody is doubted for ever"
+                "every doubt expires"
             );
         };
         millrace_runtime::run(Kind::Uring, waits).unwrap();
@@ -190,6 +190,6 @@ mod tests {
         assert!(!told.presence.has_just_gone(ONE), "it is back");
         told.apply(&fence);
         told.apply(&Command::Unregister { broker: ONE });
-        assert!(!told.presence.has_just_gone(ONE), "nobody expects it back");
+        assert!(!told.presence.has_just_gone(ONE), "it is not expected back");
     }
 }

@@ -118,7 +118,7 @@ impl Partition {
             let standing = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
-                    tracing::warn!(partition = partition.name(), %error, "the log goes on without the journal");
+                    tracing::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
                     JournalMembership::Refused
                 }
             };

@@ -142,8 +142,7 @@ impl Resignations {
         if !std::mem::replace(&mut wanted.told, true) {
             tracing::error!(
                 partition = name,
-                "no other replica in sync is there, so nobody can lead instead: writes are refused until one comes \
-                 back, or this broker is started again on a disk that works"
+                "no other in-sync replica can become leader: writes are rejected until one returns or this broker restarts on a working disk"
             );
         }
     }

@@ -99,13 +99,13 @@ pub(crate) async fn serve_replica_stream(
 fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result<(), Refusal> {
     let code = ErrorCode::ClusterAuthorizationFailed;
     if open.cluster != context.cluster {
-        let message = format!("this broker is of cluster {}", context.cluster);
+        let message = format!("this broker belongs to cluster {}", context.cluster);
         return Err(Refusal::new(code, message));
     }
     match open.broker == from {
         true => Ok(()),
         false => {
-            let message = format!("broker {from} speaks for broker {}", open.broker);
+            let message = format!("broker {from} claims to be broker {}", open.broker);
             Err(Refusal::new(code, message))
         }
     }
@@ -146,7 +146,7 @@ impl<P: FindPartition> Reader<P> {
                 }
                 Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
                 Err(error) => {
-                    tracing::warn!(from = %self.from, %error, "a follower is not understood");
+                    tracing::warn!(from = %self.from, %error, "a follower sent an invalid message");
                     return Err(StreamEnded);
                 }
             }

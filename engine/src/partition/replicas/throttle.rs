@@ -293,7 +293,7 @@ mod tests {
             by_follower: None,
         };
         let throttle = Throttle::new(None, None);
-        assert_eq!(taken(&throttle, all), 10_000_000, "nobody has set a rate");
+        assert_eq!(taken(&throttle, all), 10_000_000, "no rate is set");
         throttle.allow(ReplicationRates {
             leader: Some(20_000),
             followers: BTreeMap::from([(follower, 10_000)]),
