@@ -15,20 +15,23 @@ mod confirmation;
 mod damage;
 mod deletion;
 mod device;
+mod frame_memory;
 mod held_back;
 mod journaling;
 mod linger;
 mod other_copies;
 mod records;
+mod repair;
 pub(crate) mod replicas;
+mod report_filter;
 mod role;
 mod sequences;
+mod settlement;
+mod stats;
 pub(crate) mod troubles;
 mod waiting;
+mod writer;
 
-use millrace_runtime::collections::HashSet;
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -38,36 +41,37 @@ use millrace_model::{
     ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, TopicSettings, TransactionFlow,
     TransactionMarker,
 };
-use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Acks, Input};
-use millrace_runtime::{Class, spawn};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{Appended, Guard, Latch, Log, Trouble};
 use millrace_wire::Ack;
 
 use crate::budget::Permit;
 use crate::clock;
-use crate::lane::{Outcome, Place, Settle};
-use crate::metrics::{Counter, ShardMetrics, Stage};
+use crate::lane::{LaneSlot, Settle};
+use crate::metrics::Stage;
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
-use crate::partition::troubles::{News, TroubleKind};
 use crate::planted::{Planted, is_planted};
 use crate::trace::Trace;
 use confirmation::Confirmation;
-pub(crate) use damage::{Remedy, partition_name, reader_id, skip_damage};
+pub(crate) use damage::{partition_name, reader_id, skip_damage};
 pub(crate) use device::DeviceWatch;
-use device::Writes;
-pub(crate) use held_back::HeldBack;
+use frame_memory::FrameMemory;
+pub(crate) use held_back::BlockingTransaction;
 pub(crate) use journaling::Journaling;
-use journaling::{Member, OwnWrite};
-use linger::WriteLinger;
-use other_copies::OtherCopies;
-pub(crate) use records::{Acquaintance, BatchRefusal, Scrutiny};
+use journaling::Member;
+pub(crate) use records::{BatchRefusal, ValidationLevel, ValidationSampler};
+pub(crate) use repair::Remedy;
+use repair::RepairState;
+use report_filter::ReportFilter;
 use role::RoleState;
 pub(crate) use sequences::{stamp_of, stamp_of_frame};
+use stats::PartitionStats;
+pub(crate) use stats::ProducedTotals;
 use waiting::{Unsettled, Waiting};
+use writer::WriterState;
 
 /// The log of a partition on the shard's disk.
 pub(crate) type PartitionLog = Log<ShardDisk>;
@@ -82,47 +86,20 @@ pub(crate) struct Partition {
     me: Weak<Self>,
     role: RoleState,
     waiting: Waiting,
-    held: RefCell<VecDeque<Held>>,
-    /// The last observed readable end, and the time at which it was first seen.
-    readable: Cell<(Offset, Instant)>,
-    writer_runs: Cell<bool>,
-    /// The log problem that was last reported to the shard.
-    trouble: RefCell<Option<Trouble>>,
-    /// The remedy for damage, which depends on the in-sync set.
-    remedy: Cell<Remedy>,
-    /// Whether a repair is in progress.
-    mends: Cell<bool>,
-    other_copies: RefCell<OtherCopies>,
-    /// First offset of the transaction that was last logged as open for too long.
-    late: Cell<Option<Offset>>,
-    /// Loss notifications already sent, as the first lost offset and the reader ID.
-    told_loss: RefCell<HashSet<(Offset, u64)>>,
-    linger: WriteLinger,
+    memory: FrameMemory,
+    writer: WriterState,
+    repair: RepairState,
+    reports: ReportFilter,
     member: Member,
     confirmation: Rc<Confirmation>,
-    /// Totals produced since the partition was opened.
-    taken: Cell<Taken>,
     ended: Signal<ErrorCode>,
-    metrics: ShardMetrics,
+    stats: PartitionStats,
     context: Rc<ReplicaContext>,
-}
-
-/// The records and bytes produced to a partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Taken {
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
-}
-
-/// The memory permit of a frame that has not been written yet.
-struct Held {
-    end: Offset,
-    _memory: Permit,
 }
 
 /// A complete record batch as a producer sent it.
 #[derive(Clone, Copy)]
-pub(crate) enum Sent<'a> {
+pub(crate) enum BatchInput<'a> {
     /// The chunks of a frame, with the result of [`Partition::check_frame`].
     Frame(&'a [Bytes], Result<(), ErrorCode>),
     /// A transactional frame; see [`Self::InTransaction`].
@@ -136,7 +113,7 @@ pub(crate) enum Sent<'a> {
     Marker(&'a TransactionMarker, TransactionFlow),
 }
 
-impl Sent<'_> {
+impl BatchInput<'_> {
     fn len(&self) -> usize {
         match self {
             Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => {
@@ -158,7 +135,7 @@ impl Sent<'_> {
 
 /// A produced batch and the destination of its result.
 pub(crate) struct ProducedBatch<'a> {
-    pub(crate) sent: Sent<'a>,
+    pub(crate) sent: BatchInput<'a>,
     /// The batch's memory permit, unless the recipient of the result holds it until settlement.
     pub(crate) memory: Option<Permit>,
     /// Time taken to receive the batch or the request that contains it.
@@ -170,9 +147,9 @@ pub(crate) struct ProducedBatch<'a> {
     /// Additional memory, if the topic stores the batch in a larger form than it was sent.
     pub(crate) growth: Option<Permit>,
     /// The recipient of the result.
-    pub(crate) teller: Rc<dyn Settle>,
+    pub(crate) completion: Rc<dyn Settle>,
     /// The batch's position at the recipient.
-    pub(crate) place: Place,
+    pub(crate) place: LaneSlot,
     /// The replicas that must have the batch before it is acknowledged.
     pub(crate) acks: Acks,
 }
@@ -191,7 +168,7 @@ pub(crate) fn checked(
 /// Returns the error of a new leader that does not know the high watermark yet; see
 /// [`Partition::visible_end`].
 pub(crate) fn end_unknown() -> Refusal {
-    let message = "the leader is new and does not know yet what is committed";
+    let message = "the new leader does not know the high watermark yet";
     Refusal::new(ErrorCode::OffsetNotAvailable, message)
 }
 
@@ -208,21 +185,14 @@ impl Partition {
             role: RoleState::new(log.log_start()),
             log,
             waiting: Waiting::default(),
-            held: RefCell::default(),
-            readable: Cell::new((readable, millrace_runtime::now())),
-            writer_runs: Cell::new(false),
-            trouble: RefCell::default(),
-            remedy: Cell::new(Remedy::Leave),
-            other_copies: RefCell::default(),
-            mends: Cell::new(false),
-            late: Cell::default(),
-            told_loss: RefCell::default(),
-            linger: WriteLinger::default(),
+            memory: FrameMemory::default(),
+            writer: WriterState::default(),
+            repair: RepairState::new(),
+            reports: ReportFilter::default(),
             member: Member::default(),
             confirmation: Rc::default(),
-            taken: Cell::default(),
             ended: Signal::default(),
-            metrics: context.metrics.clone(),
+            stats: PartitionStats::new(id.topic, context.metrics.clone(), readable),
             context: Rc::clone(context),
         })
     }
@@ -251,8 +221,8 @@ impl Partition {
     }
 
     /// Returns the totals produced since the partition was opened.
-    pub(crate) fn taken(&self) -> Taken {
-        self.taken.get()
+    pub(crate) fn taken(&self) -> ProducedTotals {
+        self.stats.produced()
     }
 
     /// Returns whether recovery found acknowledged data to be damaged.
@@ -284,7 +254,7 @@ impl Partition {
 
     /// Returns the time at which the readable end last changed.
     pub(crate) fn readable_since(&self) -> Instant {
-        self.readable.get().1
+        self.stats.readable_since()
     }
 
     /// Waits until the partition is closed, and returns the reason.
@@ -343,23 +313,30 @@ impl Partition {
     pub(crate) fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
-        self.spent(&mut trace, Stage::Queue, turn - produced.whole);
+        self.stats
+            .spent(&mut trace, Stage::Queue, turn - produced.whole);
         let result = self.take(sent, produced.acks);
         let appended = millrace_runtime::now();
-        self.spent(&mut trace, Stage::Append, appended - turn);
-        let stored = result.inspect_err(|refusal| self.metrics.refused(refusal.code))?;
+        self.stats.spent(&mut trace, Stage::Append, appended - turn);
+        let stored = result.inspect_err(|refusal| self.stats.refused(refusal.code))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
-            self.hold(stored.next_offset, memory);
+            self.memory.hold(stored.next_offset, memory);
         }
-        let fate = (produced.teller, produced.place, produced.acks);
-        self.wait_for_fate(stored, trace, appended, fate);
+        self.await_result(
+            stored,
+            trace,
+            appended,
+            produced.completion,
+            produced.place,
+            produced.acks,
+        );
         Ok(())
     }
 
-    fn take(&self, sent: Sent<'_>, acks: Acks) -> Result<Appended, Refusal> {
+    fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Refusal> {
         self.settle_taken_back();
         self.check_turn(|| sent.stamp())
-            .map_err(|code| Refusal::new(code, "a batch before it was refused"))?;
+            .map_err(|code| Refusal::new(code, "an earlier batch was rejected"))?;
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
@@ -369,26 +346,26 @@ impl Partition {
                 keys.map_err(|code| Refusal::new(code, message))
             };
             let appended = match sent {
-                Sent::Frame(chunks, keys) => {
+                BatchInput::Frame(chunks, keys) => {
                     check(keys)?;
                     self.log.append(now, chunks)
                 }
-                Sent::FrameInTransaction(chunks, keys, guard) => {
+                BatchInput::FrameInTransaction(chunks, keys, guard) => {
                     check(keys)?;
                     self.log.append_transactional(now, chunks, guard)
                 }
-                Sent::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
-                Sent::InTransaction(batch, guard) => {
+                BatchInput::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
+                BatchInput::InTransaction(batch, guard) => {
                     let batch = std::slice::from_ref(batch);
                     self.log.append_transactional_batch(now, batch, guard)
                 }
-                Sent::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
+                BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
             };
             let appended = appended.inspect_err(|error| self.count_refused_producer(error));
             match appended.map_err(|error| self.refusal(error.code(), error))? {
                 // The producer state still remembers the lost batch.
                 known if known.duplicate && self.is_lost_at(known.base_offset) => {
-                    let why = "the batch was stored, and is lost to damage";
+                    let why = "the batch was stored but has been lost to corruption";
                     Err(self.refusal(ErrorCode::OutOfOrderSequenceNumber, why))
                 }
                 appended => Ok(appended),
@@ -397,7 +374,7 @@ impl Partition {
         taken.inspect_err(|refusal| {
             // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
             // goes back to its producer.
-            let is_kept = matches!(sent, Sent::Batch(_) | Sent::InTransaction(..))
+            let is_kept = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
                 && refusal.code == ErrorCode::ThrottlingQuotaExceeded;
             if !is_kept {
                 self.note_refused(|| sent.stamp(), refusal.code);
@@ -407,7 +384,7 @@ impl Partition {
 
     /// Counts a frame that was rejected before it reached the log.
     pub(crate) fn count_refused(&self, code: ErrorCode) {
-        self.metrics.refused(code);
+        self.stats.refused(code);
     }
 
     /// Builds an error whose message names the partition and, if it is full, the disk.
@@ -433,43 +410,22 @@ impl Partition {
         }
     }
 
-    /// Records the time that a batch spent in a stage.
-    fn spent(&self, trace: &mut Trace, stage: Stage, time: Duration) {
-        let nanos = nanos(time);
-        trace.set(stage, nanos);
-        self.metrics.record(stage, self.id.topic, nanos);
-    }
-
-    fn count(&self, appended: &Appended, len: u32) {
-        let records = appended.next_offset.0 - appended.base_offset.0;
-        if appended.duplicate {
-            self.metrics.count(Counter::Duplicates);
-        } else {
-            self.metrics.count(Counter::BatchesIn);
-            self.metrics.add(Counter::RecordsIn, records);
-            self.metrics.add(Counter::BytesIn, u64::from(len));
-            let taken = self.taken.get();
-            self.taken.set(Taken {
-                records: taken.records + records,
-                bytes: taken.bytes + u64::from(len),
-            });
-        }
-    }
-
-    fn wait_for_fate(
+    fn await_result(
         self: &Rc<Self>,
         stored: Appended,
         trace: Trace,
         now: Instant,
-        (teller, place, acks): (Rc<dyn Settle>, Place, Acks),
+        completion: Rc<dyn Settle>,
+        place: LaneSlot,
+        acks: Acks,
     ) {
-        self.count(&stored, trace.len);
+        self.stats.appended(&stored, trace.len);
         let log_start = self.log.log_start();
         let frame = Unsettled {
             end: stored.next_offset,
             ack: Ack::appended(stored.base_offset, stored.append_timestamp, log_start),
             producer: stored.producer,
-            teller,
+            completion,
             place,
             trace,
             appended: now,
@@ -495,233 +451,6 @@ impl Partition {
         self.log.apply_settings(settings);
         self.note_deadline();
         self.hear(Input::MinInSync(min));
-    }
-
-    /// Starts the writer task if there is data to write and the task is not running.
-    pub(crate) fn write(&self) {
-        if self.writer_runs.get() {
-            self.linger.appended(&self.log);
-            return;
-        }
-        if !self.wants_writer() {
-            return;
-        }
-        let Some(partition) = self.me.upgrade() else {
-            return;
-        };
-        self.writer_runs.set(true);
-        let writing = async move { partition.run_writer().await };
-        let writing = named(Work::WriteLog.on(self.id), writing);
-        spawn(Class::Foreground, writing).detach();
-    }
-
-    async fn run_writer(self: Rc<Self>) {
-        while self.wants_writer() {
-            if self.join_journal() {
-                self.journaled().await;
-                continue;
-            }
-            let is_acknowledged = self.log.ack_end() == self.log.accepted_end();
-            if is_acknowledged && self.is_alone() {
-                self.linger.hold(&self.log).await;
-            }
-            let Some(turn) = self.turn().await else {
-                continue;
-            };
-            if turn.was_awaited() && self.join_journal() {
-                // The journal has become usable during the wait for the permit.
-                drop(turn);
-                self.journaled().await;
-                continue;
-            }
-            let own_write = (!is_acknowledged).then(|| self.context.journaling.own_write());
-            match turn.is_for_one_write {
-                true => self.write_to_log(own_write, self.log.write_next()).await,
-                false => self.write_to_log(own_write, self.log.write_pending()).await,
-            }
-        }
-        self.writer_runs.set(false);
-    }
-
-    /// Runs a write to the log's own files and settles frames as it progresses.
-    async fn write_to_log(&self, own_write: Option<OwnWrite>, writing: impl Future<Output = ()>) {
-        let writes = self.context.device.begin(self.log.written_end());
-        let settling = self.settle_on_change(&writes, own_write.as_ref());
-        or(writing, settling).await;
-        self.settle();
-        self.note_written(&writes, own_write.as_ref());
-    }
-
-    fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
-        let is_written = writes.reached(self.log.written_end());
-        if let Some(own_write) = own_write.filter(|_| is_written) {
-            self.metrics.count(Counter::LogWrites);
-            own_write.done(self.log.volatile_bytes());
-        }
-    }
-
-    /// Settles frames whenever data becomes durable. Never returns.
-    async fn settle_on_change(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
-        loop {
-            let changed = self.log.changed();
-            self.settle();
-            self.prepare_space();
-            self.note_written(writes, own_write);
-            if !self.is_settled() {
-                writes.are_awaited(self.log.pending_bytes());
-            }
-            changed.await;
-        }
-    }
-
-    /// Starts a task that preallocates space in the log's file, if needed.
-    fn prepare_space(&self) {
-        if self.log.wants_space()
-            && let Some(partition) = self.me.upgrade()
-        {
-            // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
-            // have two writers.
-            let preparing = async move { partition.log.prepare_space().await };
-            let preparing = named(Work::PrepareSpace.on(self.id), preparing);
-            spawn(Class::Foreground, preparing).detach();
-        }
-    }
-
-    /// Reports the result of every frame whose outcome is known.
-    pub(crate) fn settle(&self) {
-        let high_watermark = self.high_watermark();
-        let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
-        if high_watermark < own_end {
-            self.waiting.note_durable(own_end, now);
-        }
-        let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
-            true => own_end,
-            false => high_watermark,
-        };
-        for (acks, end) in [(Acks::All, everywhere), (Acks::Leader, own_end)] {
-            while let Some(frame) = self.waiting.pop_below(acks, end) {
-                self.stored(frame, acks, now);
-            }
-        }
-        self.note_trouble();
-        if self.log.is_latched() {
-            self.held.borrow_mut().clear();
-            for acks in [Acks::All, Acks::Leader] {
-                self.lose(acks, own_end, ErrorCode::KafkaStorageError);
-            }
-        }
-        self.release(now);
-    }
-
-    /// Reports to the shard when a log problem starts or ends.
-    pub(crate) fn note_trouble(&self) {
-        if self.trouble.borrow().is_none() && !self.log.is_in_trouble() {
-            return;
-        }
-        let trouble = self.log.trouble();
-        if *self.trouble.borrow() == trouble {
-            return;
-        }
-        self.trouble.replace(trouble.clone());
-        let news = self
-            .context
-            .troubles
-            .note(self.id, trouble.as_ref(), clock::timestamp());
-        match (news, trouble) {
-            (News::Begins(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
-                tracing::error!(
-                    partition = self.name(),
-                    %space,
-                    "the disk is full: records are refused until there is room"
-                );
-                // Run retention, which may free space, and check for space afterwards.
-                self.context.wake_for(self.id, clock::timestamp());
-            }
-            (News::Ends(TroubleKind::DiskFull), _) => {
-                let space = self.context.space();
-                tracing::info!(partition = self.name(), %space, "there is room again: records are taken");
-            }
-            (News::Begins(_), Some(trouble)) => {
-                tracing::error!(partition = self.name(), %trouble, "a log is in trouble");
-            }
-            _ => {}
-        }
-    }
-
-    /// Returns whether the log is damaged, has failed or is out of space.
-    pub(crate) fn is_in_trouble(&self) -> bool {
-        self.context.troubles.has(self.id)
-    }
-
-    /// Acknowledges a frame that has reached the required replicas.
-    fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
-        let mut trace = frame.trace;
-        let durable = frame.durable.unwrap_or(now);
-        self.spent(&mut trace, Stage::Device, durable - frame.appended);
-        if acks == Acks::All && !self.is_alone() {
-            self.spent(&mut trace, Stage::Replicate, now - durable);
-        }
-        let (ack, due) = (frame.ack, now);
-        let outcome = Outcome { ack, due, trace };
-        frame.teller.settle(frame.place, outcome);
-    }
-
-    /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
-    /// outcome is unknown.
-    fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
-        for frame in self.waiting.take_above(acks, end) {
-            self.note_refused(|| frame.producer, code);
-            self.metrics.refused(code);
-            let outcome = Outcome::refused(code, self.log.log_start());
-            frame.teller.settle(frame.place, outcome);
-        }
-    }
-
-    /// Keeps the memory of a frame until it is written.
-    fn hold(&self, end: Offset, memory: Permit) {
-        self.held.borrow_mut().push_back(Held {
-            end,
-            _memory: memory,
-        });
-    }
-
-    /// Holds `memory` until everything appended so far is written.
-    pub(crate) fn hold_until_written(&self, memory: Permit) {
-        let end = self.log.accepted_end();
-        // With no write pending, the permit would never be released.
-        if end > self.stored_end() {
-            self.hold(end, memory);
-        }
-    }
-
-    /// Returns the end of the data that is written or journaled. The journal has its own memory
-    /// limit.
-    fn stored_end(&self) -> Offset {
-        self.log.written_end().max(self.log.durable_end())
-    }
-
-    /// Releases the memory of written frames.
-    fn release(&self, now: Instant) {
-        let readable = self.log.readable_end();
-        if readable != self.readable.get().0 {
-            self.readable.set((readable, now));
-        }
-        // With `write.caching`, frames are readable and acknowledged before they are written.
-        let written = self.stored_end();
-        let mut held = self.held.borrow_mut();
-        let count = held.iter().take_while(|frame| frame.end <= written).count();
-        held.drain(..count);
-    }
-
-    /// Returns the number of appended frames that are not settled.
-    pub(crate) fn unsettled(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Returns whether all appended frames are settled.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.waiting.len() == 0
     }
 }
 

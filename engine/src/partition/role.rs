@@ -24,7 +24,7 @@ use millrace_replication::{Refusal, cluster};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch, ReplicaRun};
 
-use super::{Held, Partition, not_admitted};
+use super::{Partition, not_admitted};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::{FollowerStream, Job, image};
@@ -43,11 +43,11 @@ pub(super) struct RoleState {
     /// Whether the input queue is being drained.
     busy: Cell<bool>,
     /// The log's end offsets as last reported to the state machine.
-    pub(super) told: Cell<LogEnds>,
+    told: Cell<LogEnds>,
     /// Whether the state machine has been notified that the log accepts no more writes.
-    pub(super) failed: Cell<bool>,
+    failed: Cell<bool>,
     /// Whether a truncation is in progress.
-    pub(super) is_cutting: Cell<bool>,
+    is_cutting: Cell<bool>,
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leads: Cell<Option<LeaderEpoch>>,
@@ -94,6 +94,15 @@ impl RoleState {
             tick_at: Cell::new(None),
         }
     }
+
+    /// Returns whether the state machine has been notified that the log accepts no more writes.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.get()
+    }
+
+    pub(super) fn is_truncating(&self) -> bool {
+        self.is_cutting.get()
+    }
 }
 
 impl Partition {
@@ -109,7 +118,9 @@ impl Partition {
         self.context.broker_epoch.set(broker_epoch);
         let alone = assignment.replicas.len() == 1;
         self.role.alone.set(alone);
-        self.note_in_sync(&assignment, state);
+        let min_in_sync = self.log.settings().min_insync_replicas as usize;
+        self.repair
+            .assign(self.context.broker, &assignment, state, min_in_sync);
         self.role
             .complete
             .replace([&state.in_sync[..], &state.eligible].concat());
@@ -281,7 +292,8 @@ impl Partition {
     /// Handles a message from a follower's stream.
     pub(crate) fn hear_follower(
         &self,
-        (from, stream): (BrokerId, &Rc<FollowerStream>),
+        from: BrokerId,
+        stream: &Rc<FollowerStream>,
         message: FollowerMessage,
     ) {
         let FollowerMessage::Subscribe { session, .. } = message else {
@@ -314,7 +326,8 @@ impl Partition {
     /// Returns whether this stream should still send frames for this session of a follower.
     pub(crate) fn serves(
         &self,
-        (from, stream): (BrokerId, &Rc<FollowerStream>),
+        from: BrokerId,
+        stream: &Rc<FollowerStream>,
         session: SessionId,
     ) -> bool {
         let followers = self.role.followers.borrow();
@@ -326,7 +339,7 @@ impl Partition {
     }
 
     /// Handles the end of a follower's stream.
-    pub(crate) fn stream_lost(&self, (from, stream): (BrokerId, &Rc<FollowerStream>)) {
+    pub(crate) fn stream_lost(&self, from: BrokerId, stream: &Rc<FollowerStream>) {
         let lost = {
             let mut followers = self.role.followers.borrow_mut();
             let is_this = |(_, serves): &(SessionId, _)| Rc::ptr_eq(serves, stream);
@@ -352,7 +365,8 @@ impl Partition {
     pub(crate) fn store(
         &self,
         session: SessionId,
-        (run, memory): (ReplicaRun, Permit),
+        run: ReplicaRun,
+        memory: Permit,
         watermark: Watermark,
     ) {
         let header = FramesHeader {
@@ -368,8 +382,19 @@ impl Partition {
         self.role.incoming.borrow_mut().take();
     }
 
+    /// Restarts the state machine if it had failed.
+    pub(super) fn repaired(&self) {
+        if self.role.failed.replace(false) {
+            let ends = self.ends();
+            self.role.told.set(ends);
+            let view = LogView::new(ends, self.log.leader_epochs());
+            self.hear(Input::Repaired(view));
+            self.tell_log();
+        }
+    }
+
     /// Returns the log's end offsets in the state machine's terms.
-    pub(super) fn ends(&self) -> LogEnds {
+    fn ends(&self) -> LogEnds {
         let ends = self.log.ends();
         LogEnds {
             stored: ends.stored,
@@ -469,7 +494,7 @@ impl Partition {
 
     /// Configures the log for the current role: whether followers stream it, and what it may
     /// remove.
-    pub(super) fn tell_log(&self) {
+    fn tell_log(&self) {
         self.log.stream_writes(self.is_leader() && !self.is_alone());
         self.bound_cleanup();
     }
@@ -547,8 +572,7 @@ impl Partition {
             Effect::Resign => {
                 tracing::error!(
                     partition = self.name(),
-                    "the log of a leader does not keep what it promised; \
-                    this broker leads it no longer, until it is started again"
+                    "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
                 );
                 self.context.resign(&self.me, self.id, role.epoch.get());
             }
@@ -573,15 +597,9 @@ impl Partition {
         let incoming = self.role.incoming.borrow_mut().take();
         let (run, memory) = incoming.expect("an append is asked for when frames have come");
         match self.log.append_replica(clock::timestamp(), &run) {
-            Ok(()) => {
-                let end = run.end();
-                self.held.borrow_mut().push_back(Held {
-                    end,
-                    _memory: memory,
-                });
-            }
+            Ok(()) => self.memory.hold(run.end(), memory),
             Err(error) => {
-                tracing::warn!(partition = self.name(), %error, "frames of the leader are not stored");
+                tracing::warn!(partition = self.name(), %error, "cannot store frames from the leader");
                 let failed = FollowerInput::AppendFailed(error.code());
                 let mut inputs = self.role.inputs.borrow_mut();
                 inputs.push_back(Input::Follower(failed));
@@ -617,7 +635,7 @@ impl Partition {
                 }
                 // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
-                    tracing::warn!(partition = self.name(), %to, "the leader's log starts where none can");
+                    tracing::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
                     sleep(CUT_AGAIN).await;
                     break;
                 }
@@ -626,7 +644,7 @@ impl Partition {
                         // The partition's files are being deleted anyway.
                         return;
                     }
-                    tracing::warn!(partition = self.name(), %error, "the log is not cut");
+                    tracing::warn!(partition = self.name(), %error, "cannot truncate the log");
                     if !matches!(self.log.latched(), None | Some(Latch::Full)) {
                         self.role.is_cutting.set(false);
                         self.role.failed.set(true);
@@ -636,9 +654,9 @@ impl Partition {
                 }
             }
         }
-        tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "the log is cut");
+        tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
         // No write is pending after a truncation.
-        self.held.borrow_mut().clear();
+        self.memory.release_all();
         let ends = self.ends();
         self.role.told.set(ends);
         self.role.is_cutting.set(false);
@@ -653,7 +671,7 @@ impl Partition {
         };
         let moving = async move {
             while let Err(error) = partition.log.set_log_start(to).await {
-                tracing::warn!(partition = partition.name(), %error, "the log start stays");
+                tracing::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
                 let is_full = partition.log.latched() == Some(Latch::Full);
                 if !is_full || partition.ended.raised().is_some() {
                     break;

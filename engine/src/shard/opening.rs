@@ -13,7 +13,7 @@ use millrace_storage::disk::DiskError;
 use millrace_storage::{OpenError, RecoveryReport};
 
 use super::access::is_about_access;
-use super::partitions::{Found, RETRY_AFTER};
+use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::is_about_quotas;
 use super::{Shard, dynamic, partition_count};
 use crate::clock;
@@ -60,10 +60,10 @@ impl Shard {
         loop {
             let settings = self.metadata.settings(id)?;
             match self.partitions.find(id) {
-                Found::Open(partition) => return Ok(partition),
-                Found::Failed(refusal) => return Err(refusal),
-                Found::Opening => self.partitions.opened_or_removed(id).await,
-                Found::ToOpen => {
+                Lookup::Open(partition) => return Ok(partition),
+                Lookup::Failed(refusal) => return Err(refusal),
+                Lookup::Opening => self.partitions.opened_or_removed(id).await,
+                Lookup::ToOpen => {
                     // Open in a separate task: this caller may be cancelled while others wait.
                     let opening = open(Rc::clone(self), id, settings);
                     let opening = named(Work::OpenLog.on(id), opening);
@@ -93,8 +93,8 @@ impl Shard {
 
     /// Applies a metadata change on this shard.
     pub(crate) fn apply(self: &Rc<Self>, published: &Published) {
-        let begins = self.broker_epoch.replace(published.broker_epoch) != published.broker_epoch;
-        self.presence.learn(
+        let begins = self.membership.set_broker_epoch(published.broker_epoch);
+        self.presence().learn(
             &self.metadata.cluster(),
             &published.cluster,
             &published.changes,
@@ -109,9 +109,11 @@ impl Shard {
         if let Some(peers) = &self.peers {
             peers.learn(&published.cluster);
         }
-        if self.id == ShardId(0) {
-            self.throttle
-                .allow(dynamic::replication_rates(&published.cluster, self.broker));
+        if self.id() == ShardId(0) {
+            self.throttle.allow(dynamic::replication_rates(
+                &published.cluster,
+                self.broker(),
+            ));
         }
         self.note_joined();
         let (mut brokers_changed, mut deleted) = (false, Vec::new());
@@ -165,7 +167,7 @@ impl Shard {
         self.metadata.partition(log).is_ok_and(|state| {
             let is_alone = state.replicas.len() == 1;
             let in_sync = state.in_sync.iter().copied().collect();
-            Remedy::of(self.broker, &in_sync, is_alone) == Remedy::Skip
+            Remedy::of(self.broker(), &in_sync, is_alone) == Remedy::Skip
         })
     }
 
@@ -212,7 +214,7 @@ impl Shard {
         let found = match self.storage.directories().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "directories of deleted topics were not looked for");
+                tracing::warn!(%error, "cannot list the directories of deleted topics");
                 return;
             }
         };
@@ -233,7 +235,7 @@ impl FindPartition for Rc<Shard> {
         match self.owns(log) {
             true => self.partition(log).await,
             false => {
-                let message = format!("{log} is of another shard");
+                let message = format!("{log} belongs to another shard");
                 Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
             }
         }
@@ -305,7 +307,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
         partition.apply_settings(of_log(settings, id));
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
-    shard.deadlines.note(id, clock::timestamp());
+    shard.maintenance.note_deadline(id, clock::timestamp());
 }
 
 fn refuse(name: &str, error: &OpenError) -> Refusal {
@@ -322,7 +324,7 @@ fn tell(name: &str, report: &RecoveryReport) {
         tracing::warn!(
             partition = name,
             bytes,
-            "a torn tail that was never acknowledged is cut"
+            "truncated a torn tail that was never acknowledged"
         );
     }
     for note in &report.notes {

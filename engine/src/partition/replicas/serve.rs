@@ -47,10 +47,12 @@ pub(crate) trait FindPartition: Clone + 'static {
 /// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
 /// `rest` holds the bytes received after `open`.
 pub(crate) async fn serve_replica_stream(
-    (context, partitions): (Rc<ReplicaContext>, impl FindPartition),
+    context: Rc<ReplicaContext>,
+    partitions: impl FindPartition,
     from: BrokerId,
     open: ReplicaOpen,
-    (mut incoming, mut outgoing): (impl Incoming, impl Outgoing),
+    mut incoming: impl Incoming,
+    mut outgoing: impl Outgoing,
     rest: ChunkQueue,
 ) {
     let opening = match check(&context, from, &open) {
@@ -97,13 +99,13 @@ pub(crate) async fn serve_replica_stream(
 fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result<(), Refusal> {
     let code = ErrorCode::ClusterAuthorizationFailed;
     if open.cluster != context.cluster {
-        let message = format!("this broker is of cluster {}", context.cluster);
+        let message = format!("this broker belongs to cluster {}", context.cluster);
         return Err(Refusal::new(code, message));
     }
     match open.broker == from {
         true => Ok(()),
         false => {
-            let message = format!("broker {from} speaks for broker {}", open.broker);
+            let message = format!("broker {from} claims to be broker {}", open.broker);
             Err(Refusal::new(code, message))
         }
     }
@@ -144,7 +146,7 @@ impl<P: FindPartition> Reader<P> {
                 }
                 Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
                 Err(error) => {
-                    tracing::warn!(from = %self.from, %error, "a follower is not understood");
+                    tracing::warn!(from = %self.from, %error, "a follower sent an invalid message");
                     return Err(StreamEnded);
                 }
             }
@@ -200,6 +202,6 @@ impl<P: FindPartition> Reader<P> {
         }
         self.stream.concerns(partition);
         let message = follower_message(self.broker_epoch, record);
-        partition.hear_follower((self.from, &self.stream), message);
+        partition.hear_follower(self.from, &self.stream, message);
     }
 }
