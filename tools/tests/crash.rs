@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use millrace_tools::broker::build_binary;
+use millctl::broker::build_binary;
 use millrace_tools::crash::churn::ChurnTest;
 use millrace_tools::crash::{CrashTest, Failed, Options, Totals};
 

@@ -289,7 +289,7 @@ pub fn build_binary() -> io::Result<PathBuf> {
             "--bin",
             "millrace-bench",
         ])
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     // Remove the package variables that cargo sets for a test, because they would trigger a rebuild
     // of dependencies.
     for (name, _) in std::env::vars_os() {

@@ -1,7 +1,7 @@
-//! `millctl`: see [`millrace_tools::cli`].
+//! `millctl`: see [`millctl::cli`].
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    millrace_tools::cli::main().into()
+    millctl::cli::main().into()
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use millrace_tools::broker::{BrokerCommand, BrokerProcess};
+use millctl::broker::{BrokerCommand, BrokerProcess};
 use serde_json::Value;
 use tempfile::TempDir;
 

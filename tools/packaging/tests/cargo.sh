@@ -11,4 +11,4 @@ install_from() {
     "$work/$1/bin/$1" --version
 }
 install_from millrace millrace-engine
-install_from millctl millrace-tools --no-default-features --bin millctl
+install_from millctl millctl

@@ -27,7 +27,11 @@
 //! directly and through its core's journal, and the number of cores changes ([`journals`]). Bit rot
 //! affects only the journals.
 //!
-//! Replication, the network and real disks are not covered.
+//! Real disks are not covered. [`brokers`] simulates whole clusters, with replication and a network.
+//!
+//! The crate is empty without its feature `simulators`.
+
+#![cfg(feature = "simulators")]
 
 mod admin;
 pub mod brokers;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
-use millrace_tools::sim::brokers::{self, Load};
-use millrace_tools::sim::{self, Failure};
+use millrace_sim::Failure;
+use millrace_sim::brokers::{self, Load};
 
 /// Simulate random crashes and faults and check Millrace's guarantees. Without a subcommand, the
 /// simulation covers the log; with `cluster`, a whole cluster.
@@ -52,8 +52,8 @@ struct Histories {
     /// Plant a fault by its name in a `planted.rs` file, and run on one thread. Available only in
     /// builds with debug assertions.
     #[cfg(debug_assertions)]
-    #[arg(long, value_parser = sim::Planted::named)]
-    plant: Option<sim::Planted>,
+    #[arg(long, value_parser = millrace_sim::Planted::named)]
+    plant: Option<millrace_sim::Planted>,
 }
 
 impl Histories {
@@ -72,10 +72,13 @@ impl Histories {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (command, result) = match &arguments.what {
-        None => ("millrace-sim", run_log(sim::run_history, &arguments.log)),
+        None => (
+            "millrace-sim",
+            run_log(millrace_sim::run_history, &arguments.log),
+        ),
         Some(What::Journal(histories)) => (
             "millrace-sim journal",
-            run_log(sim::run_journaled_history, histories),
+            run_log(millrace_sim::run_journaled_history, histories),
         ),
         Some(What::Cluster(histories)) => (
             "millrace-sim cluster",
@@ -106,13 +109,13 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_log(run: sim::RunHistory, histories: &Histories) -> Result<(), Box<Failure>> {
+fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), Box<Failure>> {
     if histories.are_alone() {
         return traced(histories, |seed| run(seed, true));
     }
     with_bar(histories, |jobs, bar| {
         let seeds = (histories.seed, histories.histories);
-        sim::run_many_of(run, seeds, jobs, || bar.inc(1))
+        millrace_sim::run_many_of(run, seeds, jobs, || bar.inc(1))
     })?;
     eprintln!(
         "{} histories from seed {}: all kept",
@@ -144,7 +147,7 @@ fn run_brokers(load: Load, histories: &Histories) -> Result<(), Box<Failure>> {
 /// Runs the histories sequentially and prints their traces.
 fn traced(
     histories: &Histories,
-    run: impl Fn(u64) -> Result<sim::Report, Box<Failure>>,
+    run: impl Fn(u64) -> Result<millrace_sim::Report, Box<Failure>>,
 ) -> Result<(), Box<Failure>> {
     for seed in histories.seed..histories.seed.saturating_add(histories.histories) {
         let report = run(seed)?;

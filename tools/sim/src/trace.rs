@@ -22,7 +22,7 @@ impl fmt::Display for Violation {
 macro_rules! ensure {
     ($condition:expr, $($why:tt)+) => {
         if !$condition {
-            return Err($crate::sim::trace::Violation(format!($($why)+)));
+            return Err($crate::trace::Violation(format!($($why)+)));
         }
     };
 }

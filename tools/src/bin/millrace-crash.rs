@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
-use millrace_tools::broker;
+use millctl::broker;
 use millrace_tools::crash::churn::ChurnTest;
 use millrace_tools::crash::{CrashTest, Failed, Options, Totals};
 

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use millrace_model::text::{hex, unhex};
 use millrace_tools::fuzz::{Budget, Finding, Target, targets};
-use millrace_tools::hex::{from_hex, to_hex};
 
 /// Number of inputs per target if neither `--runs` nor `--seconds` is given.
 const DEFAULT_RUNS: u64 = 100_000;
@@ -45,7 +45,7 @@ struct Input(Vec<u8>);
 const SHOWN_MESSAGE_LEN: usize = 600;
 
 fn parse_input(text: &str) -> Result<Input, String> {
-    from_hex(text)
+    unhex(text)
         .map(Input)
         .ok_or_else(|| "an input is an even number of hexadecimal digits".into())
 }
@@ -142,5 +142,5 @@ fn feed_one(chosen: &[Target], input: &[u8]) -> ExitCode {
 fn report(finding: &Finding, seed: u64) {
     let Finding { target, input, run } = finding;
     eprintln!("{target} panicked at run {run} of seed {seed}; repeat it with");
-    eprintln!("  millrace-fuzz {target} --input {}", to_hex(input));
+    eprintln!("  millrace-fuzz {target} --input {}", hex(input));
 }

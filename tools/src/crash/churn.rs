@@ -18,6 +18,7 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use millctl::broker::{BrokerCommand, BrokerProcess};
 use millrace_client::{
     Client, ClientError, ConnectOptions, ConsumerOptions, ErrorCode, OffsetSpec, PartitionId,
     ProducerOptions, ProducerRecord, Topic, Trust,
@@ -25,7 +26,6 @@ use millrace_client::{
 use tokio::task::JoinSet;
 
 use super::run::{Failed, Options, Totals};
-use crate::broker::{BrokerCommand, BrokerProcess};
 
 /// Number of topic names that are repeatedly created and deleted.
 const NAMES: usize = 12;

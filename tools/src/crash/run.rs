@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use millctl::broker::{BrokerCommand, BrokerProcess};
 use millrace_client::{Client, ClientError, ConnectOptions, LogId, PartitionId, Topic, Trust};
 use tokio::task::JoinHandle;
 
@@ -18,7 +19,6 @@ use super::follower::Followers;
 use super::plan::{Check, Cycle};
 use super::reader::check_everything;
 use super::writers::{SharedLedger, Writers, WrittenTopic};
-use crate::broker::{BrokerCommand, BrokerProcess};
 
 /// Number of cycles per generation of topics.
 const GENERATION_CYCLES: u64 = 12;

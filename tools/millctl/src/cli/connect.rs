@@ -9,11 +9,11 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use millrace_client::{Client, ClientError, ConnectOptions, Credentials, Trust};
 use millrace_model::ErrorCode;
+use millrace_model::text::{hex, unhex};
 
 use super::exit::{Exit, Failure};
 use super::time::parse_seconds;
 use super::trust::Pins;
-use crate::hex::{from_hex, to_hex};
 
 /// Environment variable that overrides the path of the known brokers file.
 const KNOWN_BROKERS_VARIABLE: &str = "MILLRACE_KNOWN_BROKERS";
@@ -148,7 +148,7 @@ impl BrokerOptions {
             arguments.extend(["--credentials".into(), file.into()]);
         }
         if let Some(Fingerprint(fingerprint)) = &self.fingerprint {
-            arguments.extend(["--fingerprint".into(), to_hex(fingerprint).into()]);
+            arguments.extend(["--fingerprint".into(), hex(fingerprint).into()]);
         }
         arguments
     }
@@ -237,7 +237,7 @@ fn parse_timeout(text: &str) -> Result<u64, String> {
 
 fn parse_fingerprint(text: &str) -> Result<Fingerprint, String> {
     let text = text.strip_prefix("sha256:").unwrap_or(text);
-    from_hex(text)
+    unhex(text)
         .and_then(|bytes| bytes.try_into().ok())
         .map(Fingerprint)
         .ok_or_else(|| "a fingerprint is 64 hexadecimal digits".into())

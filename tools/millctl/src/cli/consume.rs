@@ -14,6 +14,7 @@ use millrace_client::{
     GroupOptions, IsolationLevel, Offset, OffsetReset, OffsetSpec, PartitionId, RecordHeader,
     Topic,
 };
+use millrace_model::text::hex;
 use serde::Serialize;
 
 use super::connect::failure;
@@ -24,7 +25,6 @@ use super::position::parse_from;
 use super::template::{ESCAPES, Template};
 use super::time::parse_milliseconds;
 use super::topic;
-use crate::hex::to_hex;
 
 /// Size of the output buffer. A pipe accepts 64 KiB at once, and a file more.
 const WRITE_LEN: usize = 256 << 10;
@@ -362,7 +362,7 @@ impl<'a> JsonRecord<'a> {
         let key = match record.key.as_deref().map(str::from_utf8) {
             None => JsonKey::Text(None),
             Some(Ok(text)) => JsonKey::Text(Some(text)),
-            Some(Err(_)) => JsonKey::Bytes(to_hex(record.key.as_deref().unwrap_or_default())),
+            Some(Err(_)) => JsonKey::Bytes(hex(record.key.as_deref().unwrap_or_default())),
         };
         Self {
             topic,
@@ -381,7 +381,7 @@ impl<'a> JsonValue<'a> {
         let Some(bytes) = bytes else {
             return Self::Text(None);
         };
-        str::from_utf8(bytes).map_or_else(|_| Self::Bytes(to_hex(bytes)), |t| Self::Text(Some(t)))
+        str::from_utf8(bytes).map_or_else(|_| Self::Bytes(hex(bytes)), |t| Self::Text(Some(t)))
     }
 }
 

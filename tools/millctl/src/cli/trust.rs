@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use millrace_client::{KnownBroker, KnownBrokers, broker_addresses};
+use millrace_model::text::hex;
 use serde::Serialize;
 
 use super::connect::{failure, known_brokers_file};
 use super::exit::Failure;
 use super::output::{Output, note, table};
-use crate::hex::to_hex;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TrustCommand {
@@ -44,7 +44,7 @@ fn list(known: &KnownBrokers, output: &Output) -> Result<(), Failure> {
         .into_iter()
         .map(|known| Row {
             broker: known.broker,
-            sha256: to_hex(&known.fingerprint),
+            sha256: hex(&known.fingerprint),
         })
         .collect();
     output.result(&rows, |rows| {

@@ -1,10 +1,6 @@
 //! Consumer groups of the native protocol against the real broker: `millctl group`, and members that
 //! come, go and crash.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
@@ -15,7 +11,8 @@ use millrace_client::{
     Client, CommitMode, GroupConsumer, GroupOptions, PartitionId, ProducerOptions, ProducerRecord,
 };
 use serde_json::Value;
-use support::TestBroker;
+
+use crate::support::TestBroker;
 
 /// How long a test waits for what must come.
 const TIMEOUT: Duration = Duration::from_secs(60);

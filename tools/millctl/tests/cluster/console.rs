@@ -1,19 +1,10 @@
 //! The console of a cluster: whichever broker is asked, it tells of all of them.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "../../engine/tests/kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of one broker")]
-mod client;
-#[path = "support/kafka_cluster.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod rig;
-mod support;
-
 use std::collections::BTreeSet;
 
-use rig::{Cluster, eventually};
 use serde_json::{Value, json};
+
+use super::rig::{Cluster, eventually};
 
 /// Each partition is on one broker only, so two of three have to be asked for the rest.
 const PARTITIONS: u32 = 6;

@@ -2,28 +2,23 @@
 //! alive, all of them gone. What is wrong is said at once, in the log or by `millctl cluster health`, and
 //! nothing that was acknowledged is lost. `tools/chaos` does such things under load, by chance.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
-
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::{ONE_AT_A_TIME, support};
 
 /// Far above what anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long is looked at what must not happen.
 const WHILE_NOTHING_HAPPENS: Duration = Duration::from_secs(1);
-
-/// Two clusters that choose their ports at the same time may choose the same.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Three brokers, of which nothing runs on after the test.
 struct TestCluster {

@@ -1,21 +1,13 @@
 //! Three real brokers in three racks, as Kafka's clients and the native one meet them: reading from
 //! followers, and the requests by which a cluster is run.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "../../engine/tests/kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of one broker")]
-mod client;
-#[path = "support/kafka_cluster.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod rig;
-mod support;
-
 use std::time::Duration;
 
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
-use rig::{Cluster, eventually};
+use millrace_testkit::client;
+
+use super::rig::{Cluster, eventually};
 
 const TOPIC: &str = "orders";
 

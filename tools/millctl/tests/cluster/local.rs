@@ -1,17 +1,15 @@
 //! `millctl certs` and `millctl cluster`, end to end.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
-
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::{ONE_AT_A_TIME, support};
 
 const CLUSTER: &str = "c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1";
 
@@ -100,11 +98,8 @@ fn certificates_are_made_added_and_renewed() {
 /// A cluster in a directory of its own, of which nothing runs on after the test.
 struct TestCluster {
     dir: TempDir,
-    /// Two that choose their ports at the same time may choose the same.
     _alone: MutexGuard<'static, ()>,
 }
-
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 impl TestCluster {
     fn new() -> Self {

@@ -6,26 +6,23 @@ use std::net::{SocketAddr, TcpStream};
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use millctl::cluster::local::{LocalCluster, Ports};
 use millrace_kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
     DescribeClusterBroker, DescribeClusterRequest, MetadataRequest, MetadataRequestTopic,
     MetadataResponsePartition, Response,
 };
-use millrace_tools::cluster::local::{LocalCluster, Ports};
+use millrace_testkit::client::{Kafka, metadata};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::client::{Kafka, metadata};
-use super::support;
+use crate::{ONE_AT_A_TIME, support};
 
 /// How long a test waits for what must come.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Brokers of two tests at a time would choose ports at the same time.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Runs until this gives something.
 pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {

@@ -1,23 +1,14 @@
 //! Three real brokers where everybody has to log in, and brokers whose authority is exchanged.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "../../engine/tests/kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of one broker")]
-mod client;
-#[path = "support/kafka_cluster.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod rig;
-mod support;
-
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use millctl::cluster::certificates::{Authority, Terms};
 use millrace_kafka::{DescribeClusterRequest, Response};
 use millrace_model::BrokerId;
-use millrace_tools::cluster::certificates::{Authority, Terms};
-use rig::{Cluster, eventually};
+
+use super::rig::{Cluster, eventually};
 
 /// More than strangers have for a login, which must not count for brokers that only keep a connection to each other.
 const IDLE_SECONDS: u64 = 12;

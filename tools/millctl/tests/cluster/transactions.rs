@@ -1,23 +1,13 @@
 //! Transactions on three real brokers, of which some stand still, die or give their partitions away.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "../../engine/tests/kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of one broker")]
-mod client;
-#[path = "../../engine/tests/kafka/transactions/producer.rs"]
-#[allow(dead_code, reason = "shared with the tests of one broker")]
-mod producer;
-#[path = "support/kafka_cluster.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
-mod rig;
-mod support;
-
-use client::Kafka;
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
-use producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, try_seen};
-use rig::{Cluster, eventually};
+use millrace_testkit::client::{self, Kafka};
+use millrace_testkit::transactional_producer::{
+    COMMITTED, Flow, Producer, UNCOMMITTED, end_for, try_seen,
+};
+
+use super::rig::{Cluster, eventually};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

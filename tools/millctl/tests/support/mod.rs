@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 
+use millctl::broker::{BrokerCommand, BrokerProcess, build_binary};
 use millrace_client::{ConnectOptions, Trust};
-use millrace_tools::broker::{BrokerCommand, BrokerProcess, build_binary};
 use tempfile::TempDir;
 
 /// The broker's binary, built once a test program.

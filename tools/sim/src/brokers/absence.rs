@@ -22,7 +22,7 @@ use super::fetched::{FETCH, Question, View, next_batch, partition_of};
 use super::history::History;
 use super::machine::{End, Machine};
 use super::passing::{PRODUCE, batch, create};
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 const TOPIC: &str = "table";
 const PARTITIONS: i32 = 3;

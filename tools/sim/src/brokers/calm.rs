@@ -9,7 +9,7 @@ use millrace_model::ErrorCode;
 use super::client::{Client, Link, pause};
 use super::passing::{PRODUCE, UNANSWERED, batch, create, delete};
 use super::setting::Setting;
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 const DELETE_RECORDS: i16 = 2;
 

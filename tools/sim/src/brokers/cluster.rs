@@ -22,7 +22,7 @@ use super::passing;
 use super::producer::Producer;
 use super::replicas;
 use super::setting::{ALONE, Setting};
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The number of long records in a burst when memory is tight: four times a shard's memory.
 const SURGE: u64 = 80;

@@ -11,7 +11,7 @@ use super::client::{Link, pause};
 use super::fetched::{FETCH, Fetched, Question, View, partition_of};
 use super::setting::Setting;
 use super::watcher::{EARLIEST, offset_at};
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 
 /// The maximum wait of a Fetch request.
 const WAIT: Duration = Duration::from_millis(200);

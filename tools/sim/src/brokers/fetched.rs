@@ -9,7 +9,7 @@ use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, PartitionData, Re
 use millrace_model::{Decompressor, RecordBatch};
 
 use super::ledger::Sent;
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 pub(super) const FETCH: i16 = 11;
 

@@ -13,7 +13,7 @@ use millrace_replication::cluster::Partition;
 
 use super::machine::Machine;
 use super::setting::Setting;
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The newest state of each partition that any broker has had. No leader has acted on a later one.
 #[derive(Default)]

@@ -30,9 +30,9 @@ use super::told::Told;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
 use super::watcher::Watcher;
-use crate::sim::Failure;
-use crate::sim::runner::message;
-use crate::sim::trace::{Violation, ensure};
+use crate::Failure;
+use crate::runner::message;
+use crate::trace::{Violation, ensure};
 
 /// The timeout for the cluster to start and create its topic.
 const SETUP: Duration = Duration::from_secs(30);

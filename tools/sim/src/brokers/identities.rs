@@ -4,10 +4,9 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
+use millctl::cluster::certificates::{Authority, Terms};
 use millrace_model::{BrokerId, ClusterId};
 use millrace_net::{PeerFiles, PeerIdentity};
-
-use crate::cluster::certificates::{Authority, Terms};
 
 /// The maximum number of brokers.
 pub(super) const MOST: u32 = 6;

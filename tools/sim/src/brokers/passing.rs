@@ -19,7 +19,7 @@ use super::client::{Client, NoAnswer, pause, within};
 use super::machine::Machine;
 use super::native::{Leader, Opened, READ_LEN};
 use super::setting::Setting;
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 pub(super) const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;

@@ -18,7 +18,7 @@ use millrace_runtime::{random, sleep, wall};
 use super::client::{Link, pause};
 use super::ledger::Sent;
 use super::setting::Setting;
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 
 const PRODUCE: i16 = 9;
 const INIT_PRODUCER_ID: i16 = 4;

@@ -9,7 +9,7 @@ use millrace_runtime::{random, sleep};
 use super::client::{Link, pause};
 use super::fetched::{FETCH, Fetched, Question, View, partition_of};
 use super::setting::Setting;
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 
 /// Reads from random replicas at random offsets, forever.
 pub(super) async fn sample(setting: Setting, partitions: i32) {

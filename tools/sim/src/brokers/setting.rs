@@ -11,7 +11,7 @@ use super::groups::Groups;
 use super::ledger::Ledger;
 use super::quorum::Wishes;
 use super::transactions::Transactions;
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 
 /// The topic that clients use.
 pub(super) const TOPIC: &str = "orders";

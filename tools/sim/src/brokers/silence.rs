@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_runtime::simulated::ProcessId;
 
 use super::history::{CLIENTS, History};
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The time for work in progress to finish after the last client stops.
 const SETTLES: Duration = Duration::from_secs(2);

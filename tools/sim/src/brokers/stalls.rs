@@ -21,7 +21,7 @@ use super::machine::Machine;
 use super::passing::{PRODUCE, batch};
 use super::setting::Setting;
 use super::steady_transactions;
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The fault-free time before the fault and after the cluster has recovered.
 const HEALTHY: Duration = Duration::from_secs(2);

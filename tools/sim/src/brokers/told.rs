@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_kafka::MetadataResponse;
 use millrace_wire::{ClusterDescription, MetadataCopy};
 
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The checker for what brokers report about the cluster.
 #[derive(Default)]

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Mutex;
 
 use super::history::{Load, Summary, run_history};
-use crate::sim::Failure;
-use crate::sim::runner::each_seed;
+use crate::Failure;
+use crate::runner::each_seed;
 
 /// The combined results of many histories.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fetched::{Fetched, Taken, View};
 use super::ledger::{Ledger, Sent};
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The first producer number for transactional producers.
 pub(super) const FIRST_PRODUCER: u32 = 100;

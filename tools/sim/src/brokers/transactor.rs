@@ -22,7 +22,7 @@ use super::producer::request;
 use super::sending::{Batch, Sending, Terms};
 use super::setting::{Setting, TOPIC};
 use super::transactions::Name;
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 
 const INIT_PRODUCER_ID: i16 = 4;
 const ADD_PARTITIONS: i16 = 3;

@@ -16,9 +16,9 @@ use millrace_storage::{AppendError, ChangeError, Latch, Log, ReadError};
 use super::ID;
 use super::ledger::{Batch, Ledger};
 use super::records;
-use crate::sim::frames::batch_of;
-use crate::sim::trace::{Violation, ensure};
-use crate::sim::world::{Allowed, World, trace};
+use crate::frames::batch_of;
+use crate::trace::{Violation, ensure};
+use crate::world::{Allowed, World, trace};
 
 /// The number of distinct keys.
 const KEYS: u64 = 12;

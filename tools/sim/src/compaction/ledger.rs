@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use millrace_model::LogId;
 
 use super::records::{self, Record};
-use crate::sim::frames::RawFrame;
-use crate::sim::trace::{Violation, ensure};
+use crate::frames::RawFrame;
+use crate::trace::{Violation, ensure};
 
 /// An accepted batch.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! The checker's independent parser for uncompressed Kafka v2 record batches.
 
-use crate::sim::trace::{Violation, ensure};
+use crate::trace::{Violation, ensure};
 
 /// The size of a batch header in bytes.
 const BATCH_HEADER: usize = 61;

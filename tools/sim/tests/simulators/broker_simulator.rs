@@ -1,9 +1,7 @@
 //! The simulator of whole brokers: nothing is lost and all heals, and the same seed is the same history. That brokers which are broken on
 //! purpose are caught is `planted_broker_faults.rs`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-use millrace_tools::sim::brokers::{self, Fault, Load};
+use millrace_sim::brokers::{self, Fault, Load};
 
 /// As many as run in some seconds without optimisation. The release binary runs thousands.
 const HISTORIES: u64 = 4;

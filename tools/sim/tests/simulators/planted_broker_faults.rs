@@ -2,7 +2,7 @@
 //!
 //! Each test begins at a seed that has shown its fault, and searches on from there, for a change of the product changes the histories.
 //! What shows in one history of a few is looked for with all tests, the rest when it is asked for:
-//! `cargo test -p millrace-tools --test planted_broker_faults -- --ignored`.
+//! `cargo test -p millrace-sim planted_broker_faults -- --ignored`.
 //!
 //! Whole brokers do not show every fault. These are noticed in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
@@ -10,16 +10,14 @@
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
-#![cfg(debug_assertions)]
-
 use std::sync::{Mutex, PoisonError};
 
 use millrace_engine::planted as engine;
 use millrace_groups::planted as groups;
 use millrace_replication::partition::planted as replicas;
 use millrace_replication::planted as metadata;
+use millrace_sim::brokers::{self, Load};
 use millrace_storage::planted as storage;
-use millrace_tools::sim::brokers::{self, Load};
 use millrace_transactions::planted as transactions;
 
 /// A planted fault shows within this many histories.

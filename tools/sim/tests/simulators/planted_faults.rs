@@ -1,20 +1,17 @@
 //! The checkers of the simulator notice a log that is broken on purpose.
 
-#![cfg(debug_assertions)]
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
+use millrace_sim::Failure;
 use millrace_storage::planted::{Planted, plant};
-use millrace_tools::sim::{self, Failure};
 
 /// A planted fault shows within this many histories.
 const UNTIL_CAUGHT: u64 = 3_000;
 
 /// The first failure with this fault planted.
 fn caught(fault: Planted) -> Box<Failure> {
-    caught_in(sim::run_history, fault)
+    caught_in(millrace_sim::run_history, fault)
 }
 
-fn caught_in(run: sim::RunHistory, fault: Planted) -> Box<Failure> {
+fn caught_in(run: millrace_sim::RunHistory, fault: Planted) -> Box<Failure> {
     plant(Some(fault));
     let failure = (0..UNTIL_CAUGHT).find_map(|seed| run(seed, false).err());
     plant(None);
@@ -110,7 +107,7 @@ fn a_journal_that_is_broken_is_caught() {
         Planted::JournalKeepsStuck,
         Planted::JournalLifeRepeats,
     ] {
-        caught_in(sim::run_journaled_history, fault);
+        caught_in(millrace_sim::run_journaled_history, fault);
     }
 }
 
@@ -122,6 +119,6 @@ fn a_journal_that_seldom_fails_is_caught() {
         Planted::JournalReleasedUnsynced,
         Planted::StartAboveLog,
     ] {
-        caught_in(sim::run_journaled_history, fault);
+        caught_in(millrace_sim::run_journaled_history, fault);
     }
 }

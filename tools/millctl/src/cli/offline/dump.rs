@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 
+use millrace_model::text::hex;
 use millrace_model::{Decompressor, Frame, MAX_FRAME_LEN, Offset, Record};
 use millrace_storage::read_only::Found;
 use millrace_storage::{FrameSummary, Item};
@@ -13,7 +14,6 @@ use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::directories::{LogDirectory, Logs};
 use super::look;
-use crate::hex::to_hex;
 
 /// Maximum number of characters of a value in text output.
 const SHOWN_VALUE_LEN: usize = 60;
@@ -326,14 +326,14 @@ fn record_text(record: &Record<'_>) -> String {
 fn record_json(record: &Record<'_>) -> String {
     let headers: Vec<Value> = record
         .headers()
-        .map(|header| json!({ "key_hex": to_hex(header.key), "value_hex": header.value.map(to_hex) }))
+        .map(|header| json!({ "key_hex": hex(header.key), "value_hex": header.value.map(hex) }))
         .collect();
     json!({
         "kind": "record",
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,
-        "key_hex": record.key.map(to_hex),
-        "value_hex": record.value.map(to_hex),
+        "key_hex": record.key.map(hex),
+        "value_hex": record.value.map(hex),
         "headers": headers,
     })
     .to_string()

@@ -13,7 +13,7 @@ use millrace_model::ErrorCode;
 use millrace_runtime::random;
 
 use super::{Beat, Member, REBALANCE_MS, SESSION_MS};
-use crate::sim::brokers::client::{Link, pause};
+use crate::brokers::client::{Link, pause};
 
 const JOIN_GROUP: i16 = 7;
 const SYNC_GROUP: i16 = 5;

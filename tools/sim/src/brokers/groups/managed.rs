@@ -9,7 +9,7 @@ use millrace_model::{ErrorCode, TopicId};
 use millrace_runtime::random;
 
 use super::{Beat, Member, REBALANCE_MS};
-use crate::sim::brokers::client::{Link, pause};
+use crate::brokers::client::{Link, pause};
 
 const HEARTBEAT: i16 = 1;
 

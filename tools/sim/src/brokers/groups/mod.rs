@@ -16,7 +16,7 @@ use super::client::{OFFSETS, pause};
 use super::faults::Fault;
 use super::setting::Setting;
 use super::told::Told;
-use crate::sim::trace::Violation;
+use crate::trace::Violation;
 use classic::Classic;
 use managed::Managed;
 use offsets::Offsets;

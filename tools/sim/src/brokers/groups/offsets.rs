@@ -11,8 +11,8 @@ use millrace_kafka::{
 use millrace_runtime::random;
 
 use super::Member;
-use crate::sim::brokers::client::Link;
-use crate::sim::trace::{Violation, ensure};
+use crate::brokers::client::Link;
+use crate::trace::{Violation, ensure};
 
 const OFFSET_COMMIT: i16 = 9;
 const OFFSET_FETCH: i16 = 7;

@@ -9,27 +9,27 @@ use millrace_model::{Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offse
 use millrace_wire::{ConsumeOpen, ConsumeOpened, FrameReader, OffsetSpec, StreamKind};
 
 use super::{Leader, NativeLink, Opened, READ_LEN};
-use crate::sim::brokers::client::pause;
-use crate::sim::brokers::consumer::Position;
-use crate::sim::brokers::ledger::Sent;
-use crate::sim::brokers::setting::Setting;
-use crate::sim::trace::{Violation, ensure};
+use crate::brokers::client::pause;
+use crate::brokers::consumer::Position;
+use crate::brokers::ledger::Sent;
+use crate::brokers::setting::Setting;
+use crate::trace::{Violation, ensure};
 
 /// The decompression limit in bytes.
 const MAX_UNPACKED: usize = 16 << 20;
 
 /// A native consumer that reports its records to the ledger.
-pub(in crate::sim::brokers) struct NativeConsumer {
-    pub(in crate::sim::brokers) setting: Setting,
-    pub(in crate::sim::brokers) partition: i32,
+pub(in crate::brokers) struct NativeConsumer {
+    pub(in crate::brokers) setting: Setting,
+    pub(in crate::brokers) partition: i32,
     /// The consumer's progress. It learns the high watermark when a stream opens and from the
     /// frames that arrive.
-    pub(in crate::sim::brokers) position: Rc<Cell<Position>>,
+    pub(in crate::brokers) position: Rc<Cell<Position>>,
 }
 
 impl NativeConsumer {
     /// Reads forever.
-    pub(in crate::sim::brokers) async fn run(self) {
+    pub(in crate::brokers) async fn run(self) {
         let mut newest = 0;
         loop {
             let client = &self.setting.client;

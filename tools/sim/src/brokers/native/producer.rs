@@ -12,12 +12,12 @@ use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Response, StreamKind};
 
 use super::{Leader, NativeLink, Opened, READ_LEN};
-use crate::sim::brokers::client::{NoAnswer, pause, within};
-use crate::sim::brokers::climate::LONGEST_LAG_MS;
-use crate::sim::brokers::ledger::Sent;
-use crate::sim::brokers::producer::batch_of;
-use crate::sim::brokers::setting::Setting;
-use crate::sim::trace::Violation;
+use crate::brokers::client::{NoAnswer, pause, within};
+use crate::brokers::climate::LONGEST_LAG_MS;
+use crate::brokers::ledger::Sent;
+use crate::brokers::producer::batch_of;
+use crate::brokers::setting::Setting;
+use crate::trace::Violation;
 
 /// The maximum number of frames in flight.
 const UNDER_WAY: usize = 5;
@@ -37,15 +37,15 @@ struct Batch {
 }
 
 /// An idempotent native producer for one partition.
-pub(in crate::sim::brokers) struct NativeProducer {
-    pub(in crate::sim::brokers) setting: Setting,
-    pub(in crate::sim::brokers) number: u32,
-    pub(in crate::sim::brokers) partition: i32,
+pub(in crate::brokers) struct NativeProducer {
+    pub(in crate::brokers) setting: Setting,
+    pub(in crate::brokers) number: u32,
+    pub(in crate::brokers) partition: i32,
 }
 
 impl NativeProducer {
     /// Produces until the quiet phase has begun and all records are acknowledged.
-    pub(in crate::sim::brokers) async fn run(self) {
+    pub(in crate::brokers) async fn run(self) {
         let stamp = self.introduce().await;
         let (mut waiting, mut next, mut newest) = (VecDeque::new(), 0, 0);
         while !self.setting.is_quiet.get() || !waiting.is_empty() {

@@ -1,0 +1,21 @@
+//! Local clusters of three real brokers, started by `millctl cluster up`.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod support;
+
+mod cluster {
+    mod console;
+    mod faults;
+    mod kafka;
+    mod local;
+    mod rig;
+    mod security;
+    mod transactions;
+}
+
+use std::sync::Mutex;
+
+/// Held while a cluster runs. Two clusters could choose the same ports, and brokers that compete
+/// for processor time lose their sessions.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

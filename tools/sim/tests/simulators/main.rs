@@ -1,0 +1,11 @@
+//! Tests of the simulators. A planted fault affects only its own thread, so the tests can run in
+//! parallel.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod broker_simulator;
+mod log_simulator;
+#[cfg(debug_assertions)]
+mod planted_broker_faults;
+#[cfg(debug_assertions)]
+mod planted_faults;
