@@ -82,12 +82,9 @@ impl BrokerCommand {
             .stderr(log)
             .spawn()
             .map_err(|error| {
-                io::Error::other(format!("{} cannot be started: {error}", self.bin.display()))
+                io::Error::other(format!("cannot start {}: {error}", self.bin.display()))
             })?;
-        let stdout = child
-            .stdout
-            .take()
-            .expect("standard output is a pipe, as asked for");
+        let stdout = child.stdout.take().expect("standard output is piped");
         let ready = Some(await_ready_line(stdout)?);
         Ok(BrokerProcess {
             child,
@@ -116,7 +113,7 @@ impl BrokerProcess {
         let ready = self
             .ready
             .take()
-            .ok_or_else(|| io::Error::other("asked for twice"))?;
+            .ok_or_else(|| io::Error::other("`ready` was called twice"))?;
         match tokio::time::timeout(READY_TIMEOUT, ready).await {
             Ok(Ok(Ok(ready))) => Ok(ready.quic),
             Ok(Ok(Err(error))) => Err(self.explained(&error.to_string())),
@@ -137,13 +134,13 @@ impl BrokerProcess {
     /// The process had already exited.
     pub fn kill(mut self) -> io::Result<()> {
         if let Some(status) = self.child.try_wait()? {
-            return Err(self.explained(&format!("it ended by itself with {status}")));
+            return Err(self.explained(&format!("it exited unexpectedly with {status}")));
         }
         self.child.kill()?;
         let status = self.child.wait()?;
         match status.signal() {
             Some(9) => Ok(()),
-            _ => Err(self.explained(&format!("it ended by itself with {status}"))),
+            _ => Err(self.explained(&format!("it exited unexpectedly with {status}"))),
         }
     }
 
@@ -174,7 +171,7 @@ impl BrokerProcess {
         if status.success() {
             return Ok(());
         }
-        Err(self.explained(&format!("it ended with {status}")))
+        Err(self.explained(&format!("it exited with {status}")))
     }
 
     fn explained(&self, what: &str) -> io::Error {
@@ -223,9 +220,14 @@ pub(crate) fn await_ready_line(
 /// Parses `ready quic=ADDR kafka=ADDR http=ADDR`. The last two addresses are optional.
 fn parse_ready(line: &str) -> io::Result<Ready> {
     if line.is_empty() {
-        return Err(io::Error::other("it ended before it was ready"));
+        return Err(io::Error::other("it exited before it was ready"));
     }
-    let strange = || io::Error::other(format!("'{}' is no ready line", line.trim_end()));
+    let strange = || {
+        io::Error::other(format!(
+            "expected the ready line, got '{}'",
+            line.trim_end()
+        ))
+    };
     let mut words = line.split_whitespace();
     if words.next() != Some("ready") {
         return Err(strange());

@@ -30,7 +30,7 @@ pub(super) struct RawFrame<'a> {
 impl<'a> RawFrame<'a> {
     /// Parses and validates the frame at the start of `bytes` for the log `id`.
     pub(super) fn read(bytes: &'a [u8], id: LogId) -> Result<Self, Violation> {
-        ensure!(bytes.len() >= HEADER, "{} bytes are no frame", bytes.len());
+        ensure!(bytes.len() >= HEADER, "no frame in {} bytes", bytes.len());
         let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
         ensure!(
@@ -39,10 +39,7 @@ impl<'a> RawFrame<'a> {
             &bytes[..16]
         );
         let sum = crc32c::crc32c_append(seed(id), &bytes[8..HEADER]);
-        ensure!(
-            u32_at(4) == sum,
-            "the checksum of a frame header does not hold"
-        );
+        ensure!(u32_at(4) == sum, "a frame header has a checksum mismatch");
         let (len, batch_len) = (u32_at(8) as usize, u32_at(12) as usize);
         ensure!(
             len <= bytes.len(),

@@ -148,7 +148,7 @@ impl Kept {
                 disk.flip(&rot.path, rot.byte, rot.bit)
                     .expect("the file was just read");
                 self.ledger.borrow_mut().healed();
-                trace!(world, "{} the bit is turned back", self.name);
+                trace!(world, "{} the bit is restored", self.name);
             }
             return;
         }
@@ -169,7 +169,7 @@ impl Kept {
         let value = disk.content(path).expect("the file was just listed")[byte as usize];
         trace!(
             world,
-            "{} bit {bit} of byte {byte} in {} turns",
+            "{} bit {bit} of byte {byte} in {} is flipped",
             self.name,
             path.display()
         );

@@ -93,13 +93,13 @@ impl Journals {
                 trace!(life.world, "journal {name}: {report:?}");
                 ensure!(
                     !report.is_damaged || self.rots.get(),
-                    "the journal calls itself damaged, and nothing was harmed"
+                    "the journal reports corruption, but none was injected"
                 );
                 Ok(true)
             }
             Err(error) => {
-                trace!(life.world, "journal {name} is not opened: {error}");
-                ensure!(life.is_excused(&error), "a journal is not opened: {error}");
+                trace!(life.world, "cannot open journal {name}: {error}");
+                ensure!(life.is_excused(&error), "cannot open a journal: {error}");
                 Ok(false)
             }
         }
@@ -119,19 +119,22 @@ impl Journals {
                 return Ok(true);
             }
             Ok(false) => {
-                ensure!(self.rots.get(), "logs are damaged, and nothing was harmed");
+                ensure!(
+                    self.rots.get(),
+                    "logs report corruption, but none was injected"
+                );
                 return Ok(true);
             }
             Err(error) => error,
         };
-        trace!(life.world, "the journals are not drained: {error}");
+        trace!(life.world, "cannot drain the journals: {error}");
         let fine = match &error {
             ChangeError::Disk(error) => life.is_excused(error),
             ChangeError::Latched(Latch::Full) => life.allowed.full,
             ChangeError::Latched(Latch::Failed(_)) => life.allowed.errors,
             _ => false,
         };
-        ensure!(fine, "the journals are not drained: {error}");
+        ensure!(fine, "cannot drain the journals: {error}");
         Ok(false)
     }
 
@@ -179,7 +182,7 @@ impl Journals {
             .expect("the file was just listed");
         trace!(
             world,
-            "bit {bit} of byte {byte} in {} turns",
+            "bit {bit} of byte {byte} in {} is flipped",
             path.display()
         );
         for log in logs {
@@ -232,7 +235,7 @@ impl Journals {
             }
         }
         Err(Violation(format!(
-            "the journal does not go round: {before:?}, then {:?}",
+            "the journal does not wrap around: {before:?}, then {:?}",
             stats()
         )))
     }

@@ -213,7 +213,7 @@ impl Ledger {
         if base < self.end() {
             ensure!(
                 may_drop,
-                "offset {base} is given again, below the end {}",
+                "offset {base} is assigned again, below the end {}",
                 self.end()
             );
             self.drop_from(base)?;
@@ -256,7 +256,7 @@ impl Ledger {
         );
         ensure!(
             start <= self.start_limit,
-            "log start {start}, though nothing asked for more than {}",
+            "log start {start}, although deletion was requested only up to {}",
             self.start_limit
         );
         self.start = start;
@@ -354,12 +354,12 @@ impl Ledger {
     pub(super) fn drop_from(&mut self, end: u64) -> Result<(), Violation> {
         ensure!(
             end >= self.kept,
-            "gave up {end}, though {} is durable",
+            "discarded data from {end}, although {} is durable",
             self.kept
         );
         ensure!(
             end >= self.shown,
-            "gave up {end}, though {} was acknowledged",
+            "discarded data from {end}, although {} was acknowledged",
             self.shown
         );
         self.cut(end)
@@ -367,7 +367,7 @@ impl Ledger {
 
     fn cut(&mut self, end: u64) -> Result<(), Violation> {
         let dropped = self.entries.split_off(&end);
-        ensure!(self.end() == end, "the end {end} stands inside of a batch");
+        ensure!(self.end() == end, "the end {end} is inside a batch");
         self.cuts += u64::from(!dropped.is_empty());
         self.ghosts.extend(dropped);
         Ok(())
@@ -386,7 +386,7 @@ impl Ledger {
     ) -> Result<Option<u64>, Violation> {
         ensure!(
             !damaged || self.rotten,
-            "calls itself damaged at {end}, and nothing was harmed"
+            "the log reports corruption at {end}, but none was injected"
         );
         self.shown = 0;
         if damaged {
@@ -401,7 +401,7 @@ impl Ledger {
         });
         ensure!(
             end >= least,
-            "lost what was kept: ends at {end}, must reach {least}"
+            "lost durable data: ends at {end}, must reach {least}"
         );
         let open = self
             .batch_with(start)
@@ -434,7 +434,7 @@ impl Ledger {
             });
             let Some((base, entry)) = known.cloned() else {
                 return Err(Violation(format!(
-                    "what stands at {at} was never accepted there"
+                    "the batch at {at} was never accepted there"
                 )));
             };
             self.entries.insert(base, entry);
@@ -447,7 +447,7 @@ impl Ledger {
     pub(super) fn adopted(&mut self) -> Result<(), Violation> {
         ensure!(
             self.end() == self.kept,
-            "holds {}, said to end at {}",
+            "holds {}, but reports its end at {}",
             self.end(),
             self.kept
         );
@@ -473,7 +473,7 @@ impl Ledger {
                 frame.base
             );
             let Some(entry) = self.entries.get(&at) else {
-                return Err(Violation(format!("offset {at} was never given")));
+                return Err(Violation(format!("offset {at} was never assigned")));
             };
             ensure!(
                 frame.next == entry.next,
@@ -482,7 +482,7 @@ impl Ledger {
             );
             ensure!(
                 frame.epoch == entry.epoch,
-                "frame {at} is of epoch {}",
+                "frame {at} has epoch {}",
                 frame.epoch
             );
             ensure!(
@@ -493,7 +493,10 @@ impl Ledger {
             frames += 1;
             bytes = &bytes[frame.len..];
         }
-        ensure!(at == next, "frames end at {at}, said to end at {next}");
+        ensure!(
+            at == next,
+            "frames end at {at}, but the reported end is {next}"
+        );
         Ok(frames)
     }
 
@@ -524,7 +527,7 @@ impl Ledger {
             let earlier = seen.insert((stamp.id, stamp.epoch, stamp.first), *base);
             ensure!(
                 earlier.is_none(),
-                "{stamp:?} stands at {base} and at {earlier:?}"
+                "{stamp:?} is at both {base} and {earlier:?}"
             );
         }
         Ok(())

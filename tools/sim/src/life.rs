@@ -67,7 +67,7 @@ impl Life {
         match lived {
             Ok(result) => result,
             Err(_) if self.disk.is_crashed() => Ok(()),
-            Err(stalled) => Err(Violation(format!("everything waits for ever: {stalled}"))),
+            Err(stalled) => Err(Violation(format!("deadlock: {stalled}"))),
         }
     }
 
@@ -99,7 +99,7 @@ impl Life {
             self.world,
             "{}",
             if power {
-                "the power goes"
+                "power failure"
             } else {
                 "the process ends"
             }
@@ -192,10 +192,10 @@ impl Life {
         let (log, report) = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                trace!(self.world, "{} is not opened: {error}", plan.name);
+                trace!(self.world, "cannot open {}: {error}", plan.name);
                 let OpenError::Disk(disk) = &error;
                 let fine = self.is_excused(disk);
-                ensure!(fine, "{} is not opened: {error}", plan.name);
+                ensure!(fine, "cannot open {}: {error}", plan.name);
                 return Ok(None);
             }
         };
@@ -247,7 +247,7 @@ impl Life {
             trace!(self.world, "{} is removed", plan.name);
             plan.ledger.borrow_mut().begin_removal();
             let removed = storage.remove_log(plan.id).await;
-            removed.map_err(|error| Violation(format!("a log is not removed: {error}")))?;
+            removed.map_err(|error| Violation(format!("cannot remove a log: {error}")))?;
             plan.ledger.replace(Ledger::new(plan.id));
         }
         Ok(true)
@@ -291,7 +291,7 @@ impl Life {
                 for _ in 0..world.below(40) {
                     world.pause().await;
                 }
-                trace!(world, "there is room again");
+                trace!(world, "disk space is available again");
                 disk.set_capacity(None);
             }));
         }
@@ -368,7 +368,7 @@ impl Life {
             subject.kick();
         }
         Err(Violation(format!(
-            "{} takes no appends: {:?}",
+            "{} rejects appends: {:?}",
             subject.name,
             subject.log.latched()
         )))

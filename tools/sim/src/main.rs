@@ -101,7 +101,7 @@ fn main() -> ExitCode {
         Err(failure) => {
             eprintln!("{failure}");
             eprintln!(
-                "again: {command} --histories 1 --trace --seed {}",
+                "reproduce with: {command} --histories 1 --trace --seed {}",
                 failure.seed
             );
             ExitCode::FAILURE
@@ -118,7 +118,7 @@ fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), B
         millrace_sim::run_many_of(run, seeds, jobs, || bar.inc(1))
     })?;
     eprintln!(
-        "{} histories from seed {}: all kept",
+        "{} histories from seed {}: all passed",
         histories.histories, histories.seed
     );
     Ok(())
@@ -140,7 +140,7 @@ fn run_brokers(load: Load, histories: &Histories) -> Result<(), Box<Failure>> {
             bar.inc(1);
         })
     })?;
-    eprintln!("from seed {}: all kept; {total}", histories.seed);
+    eprintln!("from seed {}: all passed; {total}", histories.seed);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ macro_rules! places {
     ($($variant:ident: $place:ident,)+) => {
         /// A fault in any crate. Faults are planted per thread, at most one in each crate.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "they are named like the crates")]
+        #[allow(missing_docs, reason = "the variants are named after the crates")]
         pub enum Planted {
             $($variant($place::Planted),)+
         }
@@ -30,7 +30,7 @@ macro_rules! places {
                     }
                     names.push(known);
                 })+
-                Err(format!("there are {}", names.join(", ")))
+                Err(format!("expected one of {}", names.join(", ")))
             }
 
             /// Plants the fault in the current thread.

@@ -172,7 +172,7 @@ impl Producer {
             let sending = state
                 .in_flight
                 .pop_front()
-                .expect("only this producer takes it away");
+                .expect("only this producer removes the batch");
             state.done.push_back(sending);
             if state.done.len() > MAX_IN_FLIGHT {
                 state.done.pop_front();
@@ -295,7 +295,7 @@ fn damaged_append(subject: &Subject, sending: &Sending) -> Result<Option<Offset>
     let answer = subject.log.append(subject.world.now(), &[frame.into()]);
     let violation = |why: String| Err(AppendFailure::Violation(Violation(why)));
     match answer {
-        Ok(_) => violation(format!("took a frame with a bit turned in byte {at}")),
+        Ok(_) => violation(format!("accepted a frame with a flipped bit in byte {at}")),
         Err(_) if subject.log.accepted_end() != end => {
             violation("a refused frame moved the end".to_owned())
         }

@@ -124,7 +124,7 @@ async fn piece(
     ensure!(at <= below.0, "read up to {at}, only {below} was allowed");
     ensure!(
         bytes <= max_bytes || frames == 1,
-        "{bytes} bytes in {frames} frames: over {max_bytes}"
+        "{bytes} bytes in {frames} frames exceed {max_bytes}"
     );
     drop(ledger);
     if !subject.cached.get() {
@@ -211,7 +211,7 @@ async fn timestamps(subject: &Subject) -> Result<(), Violation> {
         }
         _ => ensure!(
             found == expected,
-            "timestamp {timestamp} is found at {found:?}, stands at {expected:?}"
+            "timestamp {timestamp} is found at {found:?}, expected {expected:?}"
         ),
     }
     Ok(())

@@ -170,7 +170,7 @@ impl Subject {
             }
             Some(Latch::Full) => ensure!(self.allowed.full, "full without a fault"),
             Some(Latch::Damaged { offset, .. }) => {
-                ensure!(ledger.is_rotten(), "damaged at {offset} without rot");
+                ensure!(ledger.is_rotten(), "corruption at {offset} without bit rot");
             }
             None => {}
         }
@@ -285,7 +285,7 @@ impl Subject {
         let log = &self.log;
         trace!(
             self.world,
-            "{} stands: start {}, durable {}, acknowledged {}, readable {}, accepted {}, {:?}, \
+            "{} state: start {}, durable {}, acknowledged {}, readable {}, accepted {}, {:?}, \
              wants a writer: {}",
             self.name,
             log.log_start(),

@@ -47,7 +47,7 @@ const SHOWN_MESSAGE_LEN: usize = 600;
 fn parse_input(text: &str) -> Result<Input, String> {
     unhex(text)
         .map(Input)
-        .ok_or_else(|| "an input is an even number of hexadecimal digits".into())
+        .ok_or_else(|| "expected an even number of hexadecimal digits".into())
 }
 
 fn main() -> ExitCode {
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     let chosen = match choose(&fuzz.targets) {
         Ok(chosen) => chosen,
         Err(unknown) => {
-            eprintln!("error: there is no target '{unknown}'; --list shows those that exist");
+            eprintln!("error: there is no target '{unknown}'; --list shows the targets");
             return ExitCode::from(2);
         }
     };

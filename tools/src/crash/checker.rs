@@ -102,29 +102,25 @@ impl fmt::Display for Violation {
         let named = |id: &RecordId| format!("record {} of lane {}", id.number, id.lane);
         match self {
             Self::NotDense { expected, found } => {
-                write!(f, "offset {found} follows where {expected} was due")
+                write!(f, "found offset {found}, expected {expected}")
             }
-            Self::Foreign { offset } => write!(f, "nobody sent the record at offset {offset}"),
+            Self::Foreign { offset } => write!(f, "the record at offset {offset} was never sent"),
             Self::Altered { id, offset } => {
                 write!(
                     f,
-                    "{} at offset {offset} has another value than was sent",
+                    "{} at offset {offset} differs from the value that was sent",
                     named(id)
                 )
             }
             Self::Twice { id, first, second } => {
                 write!(
                     f,
-                    "{} stands at offset {first} and again at {second}",
+                    "{} is at offset {first} and again at {second}",
                     named(id)
                 )
             }
             Self::OutOfOrder { id, offset, after } => {
-                write!(
-                    f,
-                    "{} at offset {offset} stands after record {after}",
-                    named(id)
-                )
+                write!(f, "{} at offset {offset} follows record {after}", named(id))
             }
             Self::Lost {
                 id,
@@ -143,7 +139,7 @@ impl fmt::Display for Violation {
                 found,
             } => write!(
                 f,
-                "{} was acknowledged at offset {acked_at} and stands at {found}",
+                "{} was acknowledged at offset {acked_at} but is at {found}",
                 named(id)
             ),
         }

@@ -168,7 +168,7 @@ impl ChurnTest {
         }
         for topic in &metadata.topics {
             let whole = is_whole(client, topic).await;
-            whole.map_err(|error| format!("topic {} is not whole: {error}", topic.name))?;
+            whole.map_err(|error| format!("topic {} is incomplete: {error}", topic.name))?;
             self.totals.acknowledged += u64::from(topic.partitions());
         }
         self.totals.checks += 1;
@@ -221,7 +221,7 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
             )),
             Err(ClientError::Broker { code, message }) => {
                 return Err(format!(
-                    "{name} existed: {existed}, and yet {code}: {message}"
+                    "unexpected {code} for {name} (existed: {existed}): {message}"
                 ));
             }
             Err(_) => return Ok(()),
@@ -258,7 +258,7 @@ async fn is_whole(client: &Client, topic: &Topic) -> Result<(), ClientError> {
         let read = consumer.next_before_end().await?;
         if read.and_then(|record| record.value).as_deref() != Some(b"whole") {
             return Err(ClientError::Protocol(format!(
-                "partition {partition} gave nothing back"
+                "partition {partition} returned no records"
             )));
         }
     }

@@ -53,7 +53,7 @@ impl Followers {
             let sent = follower.topic.records_in(&ledger);
             let seen = follower.wait_for(sent).await?;
             check_topic(&follower.topic, &ledger, &ledger, &seen)
-                .map_err(|what| format!("as the follower saw it, {what}"))?;
+                .map_err(|what| format!("in the records that the follower read, {what}"))?;
         }
         Ok(())
     }

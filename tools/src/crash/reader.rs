@@ -62,7 +62,7 @@ pub(super) fn check_topic(
             .map(|v| format!("  {v}"))
             .collect();
         return Err(format!(
-            "partition {number} of topic {}, {} records, has {} violations, the first of them:\n{}",
+            "partition {number} of topic {} ({} records) has {} violations, starting with:\n{}",
             topic.name,
             records.len(),
             violations.len(),

@@ -302,7 +302,7 @@ impl CrashTest {
         self.totals.records_checked += read;
         if read != sent {
             return Err(format!(
-                "{sent} records were acknowledged and {read} are there"
+                "{sent} records were acknowledged and {read} were read"
             ));
         }
         for topic in topics {
@@ -368,7 +368,7 @@ impl Generation {
         while self.ledger.with(|ledger| ledger.acknowledged()) == before {
             self.writers.failure().await?;
             if Instant::now() > deadline {
-                return Err("nothing is acknowledged any more".into());
+                return Err("acknowledgements have stopped".into());
             }
             tokio::time::sleep(WRITE_POLL).await;
         }

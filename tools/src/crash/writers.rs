@@ -132,7 +132,7 @@ impl Writers {
         };
         Err(match ended.await {
             Ok(Err(error)) => format!("a writer failed: {error}"),
-            Ok(Ok(())) => "a writer ended before its time".into(),
+            Ok(Ok(())) => "a writer exited early".into(),
             Err(panic) => format!("a writer panicked: {panic}"),
         })
     }

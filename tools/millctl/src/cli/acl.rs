@@ -153,7 +153,7 @@ pub(super) async fn run(
             match removed.is_empty() {
                 false => show("removed", &removed, output),
                 true => Err(Failure::not_found(
-                    "there is no such rule; `millctl acl list` shows those that there are",
+                    "no matching ACL exists; run `millctl acl list` to see the ACLs",
                 )),
             }
         }
@@ -199,10 +199,10 @@ async fn explain(
         let may = if told.allowed { "may" } else { "may not" };
         let mut text = format!("{user} {may} {what}: {}\n", told.reason);
         for command in &told.commands {
-            text += &format!("to change that: {command}\n");
+            text += &format!("to change this, run: {command}\n");
         }
         if !told.rules_hold {
-            text += "no rule holds, for nobody has to log in\n";
+            text += "ACLs are not enforced because the broker does not require authentication\n";
         }
         text
     })
@@ -210,13 +210,13 @@ async fn explain(
 
 fn reason(explained: &Explained) -> String {
     match &explained.decided_by {
-        DecidedBy::SuperUsers => "super.users has this user".to_owned(),
-        DecidedBy::Rule(rule) => format!("the rule `{}` decides", Written(rule)),
-        DecidedBy::NoRuleAllows => "no rule allows it".to_owned(),
+        DecidedBy::SuperUsers => "the user is listed in super.users".to_owned(),
+        DecidedBy::Rule(rule) => format!("the ACL `{}` applies", Written(rule)),
+        DecidedBy::NoRuleAllows => "no ACL allows it".to_owned(),
         DecidedBy::NoRules if explained.is_allowed => {
-            "no rule is about it, and allow.everyone.if.no.acl.found = true".to_owned()
+            "the resource has no ACLs, and allow.everyone.if.no.acl.found = true".to_owned()
         }
-        DecidedBy::NoRules => "no rule is about it".to_owned(),
+        DecidedBy::NoRules => "the resource has no ACLs".to_owned(),
     }
 }
 
@@ -433,7 +433,7 @@ fn parse_operations(text: &str) -> Result<Operations, String> {
         .filter(|name| !name.is_empty());
     let operations: Vec<_> = operations.map(parse_operation).collect::<Result<_, _>>()?;
     match operations.is_empty() {
-        true => Err("it names no operation".to_owned()),
+        true => Err("expected at least one operation".to_owned()),
         false => Ok(Operations(operations)),
     }
 }
@@ -444,7 +444,7 @@ fn parse_operation(text: &str) -> Result<Operation, String> {
     all.find(|operation| plain(operation.name()) == plain(text))
         .ok_or_else(|| {
             let all = Operation::ALL.iter().copied().map(spelled);
-            format!("it is one of {}", all.collect::<Vec<_>>().join(", "))
+            format!("expected one of {}", all.collect::<Vec<_>>().join(", "))
         })
 }
 
@@ -463,9 +463,7 @@ fn parse_resource(text: &str) -> Result<Resource, String> {
     let parts = text.split_once(':').filter(|(_, name)| !name.is_empty());
     let parts = parts.and_then(|(named, name)| Some((kind(named)?, name)));
     let Some((kind, name)) = parts.filter(|(kind, _)| *kind != ResourceType::Cluster) else {
-        return Err(
-            "it is written topic:NAME, group:NAME, transactional-id:NAME or cluster".to_owned(),
-        );
+        return Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster".to_owned());
     };
     let (name, pattern) = match name.strip_suffix(ALL) {
         Some(start) if !start.is_empty() => (start, PatternType::Prefixed),

@@ -57,13 +57,13 @@ impl FromStr for Host {
             Some((node, host)) => {
                 let node = node
                     .parse()
-                    .map_err(|_| format!("`{node}` is no node.id"))?;
+                    .map_err(|_| format!("`{node}` is not a valid node.id"))?;
                 (Some(node), host)
             }
         };
         let host = host.to_owned();
         match host.is_empty() {
-            true => Err("a host has a name".to_owned()),
+            true => Err("the host name is empty".to_owned()),
             false => Ok(Self { node, host }),
         }
     }
@@ -103,7 +103,7 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
         .find(|node| !nodes.contains(node))
     {
         return Err(Failure::usage(format!(
-            "--host names broker {stray}, which --nodes does not"
+            "--host names broker {stray}, which is not in --nodes"
         )));
     }
     let joins = match (Authority::exists(&certs.dir), certs.cluster_id) {
@@ -174,9 +174,10 @@ impl Joins {
         match self {
             Self::Nobody => "",
             Self::First => {
-                "   # on all alike: the broker that is there already, and none that is still to come, for those would found another cluster"
+                "   # the same on all brokers: list only the existing broker, because listing \
+                 new brokers would create a second cluster"
             }
-            Self::Known => "   # of one or more brokers that are in the cluster already",
+            Self::Known => "   # one or more brokers that are already in the cluster",
         }
     }
 }
@@ -214,7 +215,7 @@ fn text(made: &Made, joins: Joins) -> String {
     let (voters, whose) = (&made.voters, joins.explanation());
     let settings = made.brokers.first().map_or_else(String::new, |first| {
         format!(
-            "\nSettings of broker {}, and likewise of the others:\n\
+            "\nSettings for broker {} (the other brokers are similar):\n\
              \x20 node.id = {}\n\
              \x20 cluster.id = \"{}\"\n\
              \x20 controller.quorum.voters = \"{}\"{whose}\n\
@@ -231,7 +232,8 @@ fn text(made: &Made, joins: Joins) -> String {
         )
     });
     format!(
-        "cluster {}\n{}\nThe authority is {}. Keep its key {} apart: who has it can make brokers, and no broker needs it.\n{settings}",
+        "cluster {}\n{}\nThe CA certificate is {}. Store its key {} separately: brokers do not \
+         need it, and anyone who has it can issue broker certificates.\n{settings}",
         made.cluster_id,
         table(&rows),
         made.authority.certificate.display(),

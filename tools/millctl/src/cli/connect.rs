@@ -28,7 +28,7 @@ const CA_VARIABLE: &str = "MILLRACE_CA";
 const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Ports that are often mistaken for the native protocol's, with their descriptions.
-const OTHER_PORTS: [(u16, &str); 2] = [(9092, "Kafka's port"), (9645, "the port of metrics")];
+const OTHER_PORTS: [(u16, &str); 2] = [(9092, "the Kafka port"), (9645, "the HTTP port")];
 
 /// Options for connecting to a broker and verifying it.
 #[derive(Clone, Debug, Args)]
@@ -108,8 +108,8 @@ impl BrokerOptions {
     pub async fn connect(&self) -> Result<Client, Failure> {
         if self.source == Source::Environment && self.broker.trim().is_empty() {
             return Err(Failure::usage(format!(
-                "{BROKER_VARIABLE} is set and empty, so it is not known which broker is meant: name it there, as \
-                 host:port, or unset the variable for the one on this machine"
+                "{BROKER_VARIABLE} is set but empty: set it to host:port, or unset it to use the \
+                 broker on this machine"
             )));
         }
         let mut options = ConnectOptions::trusting(self.trust()?);
@@ -181,11 +181,12 @@ impl BrokerOptions {
         let port = match other {
             Some((port, what)) => {
                 let native = SocketAddr::new(broker.ip(), millrace_wire::DEFAULT_PORT);
-                format!(" {port} is {what}; the native one is 9644, as in --broker {native}.")
+                format!(" {port} is {what}; the native port is 9644, as in --broker {native}.")
             }
             None if TcpStream::connect_timeout(broker, TCP_PROBE_TIMEOUT).is_ok() => {
-                " Something listens there over TCP, as a broker does for Kafka's clients and for metrics: its native address \
-                 is the one after `quic=` in the line that it prints at its start."
+                " That port accepts TCP connections, so it may be a broker's Kafka or HTTP port. \
+                 Use the native address, which follows `quic=` in the line that the broker \
+                 prints at startup."
                     .to_owned()
             }
             None => String::new(),
@@ -193,12 +194,13 @@ impl BrokerOptions {
         let source = match self.source {
             Source::Environment => {
                 format!(
-                    " The address comes from {BROKER_VARIABLE}: change or unset that, or use --broker."
+                    " The address comes from {BROKER_VARIABLE}: change or unset it, or use --broker."
                 )
             }
             Source::Nobody => {
                 format!(
-                    " `millrace` starts a broker there; --broker and {BROKER_VARIABLE} name another."
+                    " Run `millrace` to start a broker there, or select another with --broker or \
+                     {BROKER_VARIABLE}."
                 )
             }
             Source::Option => String::new(),
@@ -224,8 +226,8 @@ pub(super) fn known_brokers_file() -> Result<PathBuf, Failure> {
         .or_else(|| in_folder("HOME", ".config/millrace/known_brokers"))
         .ok_or_else(|| {
             Failure::usage(format!(
-                "neither HOME nor {KNOWN_BROKERS_VARIABLE} is set, so there is no file to \
-                 remember the broker's certificate in; set one, or use --ca or --fingerprint"
+                "neither HOME nor {KNOWN_BROKERS_VARIABLE} is set, so the broker's certificate \
+                 cannot be saved; set one of them, or use --ca or --fingerprint"
             ))
         })
 }
@@ -240,7 +242,7 @@ fn parse_fingerprint(text: &str) -> Result<Fingerprint, String> {
     unhex(text)
         .and_then(|bytes| bytes.try_into().ok())
         .map(Fingerprint)
-        .ok_or_else(|| "a fingerprint is 64 hexadecimal digits".into())
+        .ok_or_else(|| "expected a fingerprint of 64 hexadecimal digits".into())
 }
 
 /// Converts a client error to an exit code and a message with a hint.
@@ -255,12 +257,14 @@ pub(super) fn failure(error: &ClientError) -> Failure {
         ClientError::Disconnected { .. } => (Exit::Connection, "; try again"),
         ClientError::TimedOut { .. } => (
             Exit::Connection,
-            "; whether the broker did it is not known; look, or try again with a larger --timeout",
+            "; the request may or may not have taken effect; check the result, or try again with \
+             a larger --timeout",
         ),
         ClientError::CertificateChanged(change) => {
             let message = format!(
-                "{error} `millctl trust forget {}` does that. Where an authority signs the brokers' certificates, \
-                 --ca or {CA_VARIABLE} with its file needs none of this.",
+                "{error} To trust the new certificate, run `millctl trust forget {}`. If a CA \
+                 signs the brokers' certificates, pass its certificate with --ca or \
+                 {CA_VARIABLE} instead.",
                 change.broker
             );
             return Failure::new(Exit::Connection, message);
@@ -271,7 +275,8 @@ pub(super) fn failure(error: &ClientError) -> Failure {
         ),
         ClientError::Broker { code, message } if is_strangers(*code, message) => (
             Exit::Refused,
-            "; say who you are: --credentials, MILLRACE_CREDENTIALS, or MILLRACE_USER and MILLRACE_PASSWORD",
+            "; authenticate with --credentials, MILLRACE_CREDENTIALS, or MILLRACE_USER and \
+             MILLRACE_PASSWORD",
         ),
         ClientError::Broker { code, .. } | ClientError::Refused { code, .. } => refusal(*code),
         ClientError::Options { .. } => (Exit::Usage, ""),
@@ -297,26 +302,31 @@ pub(super) fn is_about_rights(code: ErrorCode) -> bool {
 
 fn refusal(code: ErrorCode) -> (Exit, &'static str) {
     match code {
-        ErrorCode::ResourceNotFound => (Exit::NotFound, "; `millctl user list` shows who there is"),
+        ErrorCode::ResourceNotFound => (
+            Exit::NotFound,
+            "; `millctl user list` shows the existing users",
+        ),
         code if is_about_rights(code) => (
             Exit::Refused,
-            "; `millctl acl explain USER OPERATION RESOURCE` says what would change that",
+            "; `millctl acl explain USER OPERATION RESOURCE` shows how to grant access",
         ),
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
-            (Exit::NotFound, "; `millctl topic list` shows what there is")
-        }
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => (
+            Exit::NotFound,
+            "; `millctl topic list` shows the existing topics",
+        ),
         ErrorCode::OffsetOutOfRange => (
             Exit::NotFound,
             "; `millctl offsets TOPIC` shows the offsets that exist",
         ),
         // The message already describes the disk problem.
         ErrorCode::KafkaStorageError => (Exit::Refused, ""),
-        ErrorCode::GroupIdNotFound => {
-            (Exit::NotFound, "; `millctl group list` shows what there is")
-        }
+        ErrorCode::GroupIdNotFound => (
+            Exit::NotFound,
+            "; `millctl group list` shows the existing groups",
+        ),
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => (
             Exit::Refused,
-            "; stop its members first, `millctl group describe GROUP --members` shows them",
+            "; stop its members first (`millctl group describe GROUP --members` lists them)",
         ),
         code if code.is_retriable() => (Exit::Refused, "; a retry may succeed"),
         _ => (Exit::Refused, ""),
@@ -327,8 +337,8 @@ fn refusal(code: ErrorCode) -> (Exit, &'static str) {
 #[must_use]
 pub(super) fn unknown_topic(name: &str) -> Failure {
     Failure::not_found(format!(
-        "there is no topic '{name}'; `millctl topic list` shows those that exist and \
-         `millctl topic create {name}` makes it"
+        "there is no topic '{name}'; `millctl topic list` shows the existing topics, and \
+         `millctl topic create {name}` creates it"
     ))
 }
 
@@ -349,7 +359,7 @@ mod tests {
     fn who_named_an_address_that_does_not_answer_is_told() {
         let error = |port| ClientError::Connect {
             broker: SocketAddr::from(([127, 0, 0, 1], port)),
-            reason: "nobody listens at this port".into(),
+            reason: "no process listens at this port".into(),
         };
         let mut options = options(&["--broker", "x"]);
         options.source = Source::Environment;
@@ -363,7 +373,7 @@ mod tests {
         assert!(message.ends_with("at this port."), "{message}");
         let message = options.not_connected(&error(9092)).message;
         assert!(
-            message.contains("9092 is Kafka's port; the native one is 9644"),
+            message.contains("9092 is the Kafka port; the native port is 9644"),
             "{message}"
         );
     }
@@ -373,11 +383,11 @@ mod tests {
         let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let broker = other.local_addr().expect("it is bound");
         let options = options(&["--broker", "x"]);
-        let reason = "nobody listens at this port".into();
+        let reason = "no process listens at this port".into();
         let message = options.not_connected(&ClientError::Connect { broker, reason });
         let message = message.message;
         assert!(
-            message.contains("over TCP") && message.contains("quic="),
+            message.contains("accepts TCP") && message.contains("quic="),
             "{message}"
         );
     }

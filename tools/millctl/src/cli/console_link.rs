@@ -29,7 +29,7 @@ fn parse_page(text: &str) -> Result<Page, String> {
         Some(("record", place)) => record(place),
         _ => None,
     };
-    let expected = "a page is topic:NAME, group:NAME or record:TOPIC/PARTITION@OFFSET";
+    let expected = "expected topic:NAME, group:NAME or record:TOPIC/PARTITION@OFFSET";
     page.map(Page).ok_or_else(|| expected.to_owned())
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn run(
     let address: SocketAddr = address
         .trim()
         .parse()
-        .map_err(|_| Failure::new(Exit::Other, format!("`{address}` is no address")))?;
+        .map_err(|_| Failure::new(Exit::Other, format!("`{address}` is not a valid address")))?;
     let metadata = client.metadata(Some(&[])).await;
     let metadata = metadata.map_err(|error| failure(&error))?;
     let mut brokers = metadata.brokers.into_iter();
@@ -77,7 +77,8 @@ pub(super) async fn run(
     let is_here = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) || host == "localhost";
     if address.ip().is_loopback() && !is_here {
         note(&format!(
-            "it answers on the broker's own machine only; `ssh -L {port}:{address} {host}` brings it here",
+            "the console listens only on the broker's loopback address; forward it with `ssh -L \
+             {port}:{address} {host}`",
             port = address.port()
         ));
     }

@@ -61,7 +61,7 @@ pub(super) struct Consume {
     rack: Option<String>,
     /// read_committed, or read_uncommitted to include records of open and aborted transactions.
     #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = parse_isolation_level)]
-    #[allow(clippy::doc_markdown, reason = "it is the text of --help")]
+    #[allow(clippy::doc_markdown, reason = "the comment is the help text")]
     isolation_level: IsolationLevel,
     /// Read as a member of this consumer group, sharing the partitions with other members.
     ///
@@ -189,7 +189,7 @@ fn parse_isolation_level(text: &str) -> Result<IsolationLevel, String> {
     match text.trim().to_lowercase().replace('-', "_").as_str() {
         "read_committed" => Ok(IsolationLevel::ReadCommitted),
         "read_uncommitted" => Ok(IsolationLevel::ReadUncommitted),
-        _ => Err("it is read_committed or read_uncommitted".to_owned()),
+        _ => Err("expected read_committed or read_uncommitted".to_owned()),
     }
 }
 
@@ -204,7 +204,7 @@ async fn open(client: &Client, consume: &Consume, topic: &Topic) -> Result<Consu
     let opened = client.consumer(options).await;
     opened.map_err(|error| match consume.from {
         OffsetSpec::At(offset) if offset >= OLDEST_TIME => {
-            let hint = format!("; a time in milliseconds is written @{offset}");
+            let hint = format!("; for a timestamp in milliseconds, use @{offset}");
             let failure = failure(&error);
             Failure::new(failure.exit, failure.message + &hint)
         }
@@ -218,8 +218,8 @@ async fn join(client: &Client, consume: &Consume, group: &str) -> Result<GroupCo
         OffsetSpec::Latest => OffsetReset::Latest,
         OffsetSpec::At(_) | OffsetSpec::Timestamp(_) => {
             return Err(Failure::usage(
-                "a group starts where it has left off, else at --from earliest or latest; \
-                 `millctl group reset-offsets` sends it elsewhere",
+                "a group resumes from its committed offsets, or else starts at --from earliest \
+                 or latest; use `millctl group reset-offsets` for other positions",
             ));
         }
     };
@@ -387,7 +387,7 @@ impl<'a> JsonValue<'a> {
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
     match parse_milliseconds(text)? {
-        Duration::ZERO => Err("at least a millisecond".to_owned()),
+        Duration::ZERO => Err("expected at least 1 ms".to_owned()),
         interval => Ok(interval),
     }
 }

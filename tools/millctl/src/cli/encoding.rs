@@ -77,13 +77,16 @@ impl fmt::Display for EncodingError {
                 };
                 write!(
                     f,
-                    "it looks like UTF-16 without a byte order mark; --encoding {name} reads it so, and --binary \
-                     sends the bytes as they are"
+                    "the input looks like UTF-16 without a byte order mark; use --encoding \
+                     {name} to decode it, or --binary to send the bytes unchanged"
                 )
             }
-            Self::Utf32 => f.write_str("it is UTF-32; save it as UTF-8, or send the bytes with --binary"),
+            Self::Utf32 => f.write_str(
+                "the input is UTF-32; convert it to UTF-8, or send the bytes with --binary",
+            ),
             Self::Half => f.write_str(
-                "there is half a character of UTF-16; the text is damaged, or has another encoding (--encoding, --binary)",
+                "incomplete UTF-16 character; the input is corrupt or has another encoding (see \
+                 --encoding and --binary)",
             ),
         }
     }

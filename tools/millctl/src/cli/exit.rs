@@ -90,7 +90,7 @@ impl Failure {
         }
         Self::new(
             Exit::Other,
-            format!("standard output cannot be written: {error}"),
+            format!("cannot write to standard output: {error}"),
         )
     }
 }

@@ -117,7 +117,7 @@ pub(super) async fn hist(client: &Client, hist: &Hist, output: &Output) -> Resul
         Some(file) => std::fs::write(file, text).map_err(|error| {
             Failure::new(
                 Exit::Other,
-                format!("{} cannot be written: {error}", file.display()),
+                format!("cannot write {}: {error}", file.display()),
             )
         }),
     }

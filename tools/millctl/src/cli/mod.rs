@@ -234,7 +234,9 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Connections(wanted) => connections::run(client, &wanted, output).await,
         Command::Clients(wanted) => clients::run(client, &wanted, output).await,
         Command::ConsoleLink(wanted) => console_link::run(client, &wanted, output).await,
-        Command::Top(_) | Command::Support(_) => unreachable!("connects by itself"),
+        Command::Top(_) | Command::Support(_) => {
+            unreachable!("the command opens its own connection")
+        }
         Command::Log(_)
         | Command::Certs(_)
         | Command::Trust(_)

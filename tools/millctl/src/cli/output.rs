@@ -63,7 +63,7 @@ impl Output {
 /// # Panics
 /// If serialization fails. It cannot for this crate's types, whose maps have string keys.
 pub fn json<T: Serialize>(value: &T) -> String {
-    serde_json::to_string(value).expect("results have text as keys and no failing part")
+    serde_json::to_string(value).expect("results serialize to JSON")
 }
 
 /// Formats a table whose first row is the heading. Each column is as wide as its widest cell.

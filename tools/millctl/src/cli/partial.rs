@@ -13,7 +13,8 @@ pub(super) async fn hint(client: &Client, is_empty: bool) {
     if client.is_logged_in() {
         if is_empty {
             note(
-                "none, or none that this user may see; `millctl acl explain USER describe RESOURCE` tells",
+                "no results, or none that this user may see; check with `millctl acl explain \
+                 USER describe RESOURCE`",
             );
         }
         return;
@@ -23,7 +24,7 @@ pub(super) async fn hint(client: &Client, is_empty: bool) {
         && is_about_rights(code)
     {
         note(
-            "this is only what everybody may see, for nobody has logged in; say who you are: --credentials, \
+            "showing only what anonymous clients may see; authenticate with --credentials, \
              MILLRACE_CREDENTIALS, or MILLRACE_USER and MILLRACE_PASSWORD",
         );
     }

@@ -21,9 +21,12 @@ pub(super) fn parse_from(text: &str) -> Result<OffsetSpec, String> {
     let is_time = |text: &str| text.chars().any(|c| c.is_ascii_alphanumeric());
     match parse_timestamp(text) {
         Ok(time) => Ok(OffsetSpec::Timestamp(time)),
-        Err(why) if is_time(text) => Err(format!("{why}; or earliest, latest or an offset")),
+        Err(why) if is_time(text) => Err(format!(
+            "{why}; earliest, latest and offsets are also accepted"
+        )),
         _ => Err(format!(
-            "'{text}' is none of earliest, latest, an offset and a time, as in '2 hours ago' or 2026-11-22T13:29:15Z"
+            "'{text}' is not earliest, latest, an offset, or a time such as '2 hours ago' or \
+             2026-11-22T13:29:15Z"
         )),
     }
 }

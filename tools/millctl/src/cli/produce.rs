@@ -382,10 +382,9 @@ fn line_failure(error: &LineError, max_line_len: usize) -> Failure {
         LineError::Encoding { line, error } => {
             Failure::new(Exit::Other, format!("line {line}: {error}"))
         }
-        LineError::Read(error) => Failure::new(
-            Exit::Other,
-            format!("standard input cannot be read: {error}"),
-        ),
+        LineError::Read(error) => {
+            Failure::new(Exit::Other, format!("cannot read standard input: {error}"))
+        }
         LineError::TooLong { line } => Failure::new(
             Exit::Refused,
             format!(
@@ -416,19 +415,19 @@ fn progress() -> ProgressBar {
         ),
     };
     let style = ProgressStyle::with_template(template);
-    bar.with_style(style.expect("the template is a constant and has been tried"))
+    bar.with_style(style.expect("the template is valid"))
 }
 
 fn parse_header(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
     parts
         .map(|(key, value)| (key.into(), value.into()))
-        .ok_or_else(|| "a header is written KEY=VALUE".into())
+        .ok_or_else(|| "expected KEY=VALUE".into())
 }
 
 fn parse_bytes(text: &str) -> Result<usize, String> {
     let bytes = spelling::bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
-    bytes.ok_or_else(|| format!("'{text}' is no number of bytes, as in 65536 or 64KiB"))
+    bytes.ok_or_else(|| format!("'{text}' is not a size such as 65536 or 64KiB"))
 }
 
 fn parse_acks(text: &str) -> Result<Acks, String> {
@@ -436,7 +435,7 @@ fn parse_acks(text: &str) -> Result<Acks, String> {
         "0" | "none" => Ok(Acks::None),
         "1" | "leader" => Ok(Acks::Leader),
         "all" | "-1" => Ok(Acks::All),
-        _ => Err("acks are 0, 1 or all".into()),
+        _ => Err("expected 0, 1 or all".into()),
     }
 }
 

@@ -111,7 +111,7 @@ pub(super) async fn run(
     }
     let file = support.output.clone().unwrap_or_else(file_name);
     let bytes = parts.write(&file).map_err(|error| {
-        let message = format!("{} cannot be written: {error}", file.display());
+        let message = format!("cannot write {}: {error}", file.display());
         Failure::new(Exit::Other, message)
     })?;
     let report = Report {
@@ -178,7 +178,7 @@ async fn of_cluster(
                 folder,
                 address: format!("{host}:{port}"),
             }),
-            None => parts.add(&folder, Err("it has no address for clients".to_owned())),
+            None => parts.add(&folder, Err("the broker has no client address".to_owned())),
         }
     }
     (versions, targets)
@@ -238,7 +238,8 @@ async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, Stri
     for topic in &metadata.topics {
         for partition in 0..topic.partitions() {
             if begun.elapsed() > SIZES_TIME {
-                "There was no time for the others.\n".clone_into(&mut rest);
+                "The remaining partitions were skipped because of the time limit.\n"
+                    .clone_into(&mut rest);
                 break;
             }
             let log = topic::log_of(topic, partition).map_err(|failure| failure.message)?;

@@ -81,7 +81,7 @@ impl Template {
 
 fn push_number(number: impl std::fmt::Display, out: &mut Vec<u8>) {
     use std::io::Write as _;
-    write!(out, "{number}").expect("a vector takes every byte");
+    write!(out, "{number}").expect("writing to a vector cannot fail");
 }
 
 fn push_headers(headers: &[RecordHeader], out: &mut Vec<u8>) {
@@ -121,7 +121,7 @@ fn escaped_byte(bytes: &mut impl Iterator<Item = u8>) -> Result<u8, String> {
             let mut digit = || char::from(bytes.next()?).to_digit(16);
             let value = digit().zip(digit()).map(|(high, low)| high * 16 + low);
             let value = value.ok_or("\\x needs two hexadecimal digits, as in \\x1f")?;
-            u8::try_from(value).expect("two hexadecimal digits are a byte")
+            u8::try_from(value).expect("two hexadecimal digits fit in a byte")
         }
         Some(other) => return Err(unknown('\\', other)),
         None => return Err("the format ends in the middle of a \\ escape".into()),
@@ -130,7 +130,7 @@ fn escaped_byte(bytes: &mut impl Iterator<Item = u8>) -> Result<u8, String> {
 
 fn unknown(lead: char, byte: u8) -> String {
     format!(
-        "{lead}{} is no escape; there are {ESCAPES}",
+        "{lead}{} is not a valid escape; the escapes are {ESCAPES}",
         char::from(byte)
     )
 }

@@ -51,8 +51,8 @@ impl TextLines {
         }
         let is_one_line = block.first_line == 1 && !block.bytes.contains(&b'\n');
         if is_one_line && !keeps_returns && text_of(block.bytes.clone()).contains(&b'\r') {
-            let what = "there are carriage returns in it, and no newline at all; `tr '\\r' '\\n'` before this command \
-                        makes lines of them, --keep-cr sends one record";
+            let what = "the input has carriage returns but no newline; pipe it through `tr '\\r' '\\n'` to \
+                 split it into lines, or use --keep-cr to send one record";
             return Err(at_line(1, Failure::new(Exit::Other, what)));
         }
         if self.has_warned || str::from_utf8(&block.bytes).is_ok() {
@@ -64,8 +64,8 @@ impl TextLines {
             .find(|(_, line)| str::from_utf8(line).is_err());
         let line = odd.map_or(block.first_line, |(line, _)| line);
         Ok(Some(format!(
-            "line {line} is no UTF-8, and is sent as it is; --encoding windows-1252, or `iconv` before this command, \
-             converts text, and --binary says that bytes are meant"
+            "line {line} is not valid UTF-8 and is sent unchanged; convert text with --encoding \
+             windows-1252 or `iconv`, or use --binary for binary data"
         )))
     }
 
@@ -100,9 +100,9 @@ fn split_key(line: &Bytes, separator: &[u8]) -> Option<(Bytes, Bytes)> {
 }
 
 fn without_key(line: u64, separator: &str, bytes: &[u8]) -> Failure {
-    let mut what = format!("it has no key separator '{separator}'");
+    let mut what = format!("the line has no key separator '{separator}'");
     if separator == "\\t" && bytes.contains(&b'\t') {
-        what += ", which is a backslash and a t; a tab is written $'\\t' in most shells";
+        what += ", which is a backslash followed by t; in most shells, write a tab as $'\\t'";
     }
     at_line(line, Failure::new(Exit::Other, what))
 }

@@ -49,15 +49,15 @@ fn timestamp_at(text: &str, now: i64) -> Result<Timestamp, String> {
     };
     Err(match day {
         Some(day) => format!(
-            "'{text}' is a whole day; write {day}T00:00:00Z for its beginning in UTC, or how long ago, as in \
-             '24 hours ago'"
+            "'{text}' is a whole day; write {day}T00:00:00Z for its start in UTC, or a relative \
+             time such as '24 hours ago'"
         ),
         None if rfc3339(&format!("{text}Z")).is_some() => {
             format!("'{text}' has no time zone; write {text}Z for UTC, or {text}+02:00")
         }
         None => format!(
-            "'{text}' is no point in time; write it as in 2026-11-22T13:29:15Z or '2 hours ago', or in \
-             milliseconds since 1970"
+            "'{text}' is not a valid time; use a form such as 2026-11-22T13:29:15Z or '2 hours \
+             ago', or milliseconds since 1970"
         ),
     })
 }
@@ -81,11 +81,11 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
         false => format!("{text}s"),
     };
     let time = spelling::period(&with_unit).ok_or_else(|| {
-        format!("'{text}' is no length of time; write seconds, or a unit as in 500ms, 30s or 5m")
+        format!("'{text}' is not a valid duration; use seconds, or a unit as in 500ms, 30s or 5m")
     })?;
     match time >= Duration::from_millis(1) && time <= LONGEST {
         true => Ok(time),
-        false => Err("a time from 1ms to 1d".to_owned()),
+        false => Err("expected a duration from 1ms to 1d".to_owned()),
     }
 }
 
@@ -95,7 +95,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
 /// A message that describes the problem.
 pub fn parse_milliseconds(text: &str) -> Result<Duration, String> {
     spelling::period(text).filter(|time| *time <= LONGEST).ok_or_else(|| {
-        format!("'{text}' is no length of time up to a day; write milliseconds, or a unit as in 500ms or 5s")
+        format!("'{text}' is not a duration of at most one day; use milliseconds, or a unit as in 500ms or 5s")
     })
 }
 
@@ -124,7 +124,9 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
         .and_then(|seconds| seconds.checked_mul(SECOND_MS))
         .or_else(spelled)
         .ok_or_else(|| {
-            format!("'{text}' is no length of time; write it as in 90s, 15m, 1d12h or PT1H30M")
+            format!(
+                "'{text}' is not a valid duration; use a form such as 90s, 15m, 1d12h or PT1H30M"
+            )
         })
 }
 

@@ -357,7 +357,7 @@ async fn run_delete_records(
 fn parse_setting(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().into(), value.into())),
-        _ => Err("a setting is written NAME=VALUE".into()),
+        _ => Err("expected NAME=VALUE".into()),
     }
 }
 
@@ -367,7 +367,7 @@ fn parse_before(text: &str) -> Result<Before, String> {
     }
     text.parse()
         .map(|offset| Before(Some(offset)))
-        .map_err(|_| "an offset is a number, or 'latest'".into())
+        .map_err(|_| "expected an offset or 'latest'".into())
 }
 
 #[cfg(test)]

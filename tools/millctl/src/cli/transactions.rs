@@ -159,7 +159,8 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
         let id = visible(&it.transactional_id, SHOWN);
         match it.aborted {
             true => format!(
-                "aborted the transaction of {id}, which was open in {}; its producer has to begin anew",
+                "aborted the transaction of {id}, which was open in {}; its producer must be \
+                 initialized again",
                 places(&it.partitions)
             ),
             false => format!("{id} has no open transaction"),
@@ -172,7 +173,7 @@ async fn find(client: &Client, id: &str) -> Result<TransactionInfo, Failure> {
     let described = client.describe_transaction(id).await;
     described.map_err(|error| match error.code() {
         ErrorCode::TransactionalIdNotFound => Failure::not_found(format!(
-            "there is no transactional id '{}'; `millctl transactions list` shows those that exist",
+            "there is no transactional id '{}'; `millctl transactions list` shows the existing ids",
             visible(id, SHOWN)
         )),
         _ => failure(&error),
@@ -220,7 +221,7 @@ async fn run_hanging(
         .collect();
     output.result(&held, |held| {
         if held.is_empty() {
-            return "no reader waits for the end of a transaction".to_owned();
+            return "no open transaction is blocking consumers".to_owned();
         }
         said(held, now_ms())
     })
@@ -242,11 +243,11 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
         let told = tokio::time::timeout(ANSWER_TIMEOUT, telling).await;
         let told = told.unwrap_or_else(late).map_err(|error| {
             let Failure { exit, message } = failure(&error);
-            let message = format!("broker {} does not tell: {message}", broker.id);
+            let message = format!("broker {} returned an error: {message}", broker.id);
             Failure::new(exit, message)
         })?;
         let document: HeldBackDocument = serde_json::from_str(&told).map_err(|error| {
-            let message = format!("the answer of broker {} cannot be read: {error}", broker.id);
+            let message = format!("cannot parse the response of broker {}: {error}", broker.id);
             Failure::new(Exit::Other, message)
         })?;
         entries.extend(document.partitions);
@@ -290,8 +291,9 @@ fn said(held: &[Held], now: i64) -> String {
     let lost = held.iter().filter(|it| it.transactional_id.is_none());
     for Held { entry, .. } in lost {
         text += &format!(
-            "\nno coordinator knows the transaction in {}-{}. If it stays so, this ends it:\n\
-             kafka-transactions.sh --bootstrap-server HOST:9092 abort --topic {} --partition {} --start-offset {}\n",
+            "\nno coordinator knows the transaction in {}-{}. If this persists, abort it \
+             with:\nkafka-transactions.sh --bootstrap-server HOST:9092 abort --topic {} \
+             --partition {} --start-offset {}\n",
             entry.topic, entry.partition, entry.topic, entry.partition, entry.start_offset
         );
     }

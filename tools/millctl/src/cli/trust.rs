@@ -78,7 +78,7 @@ async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<
     let forgotten = known.forget(&named).map_err(|error| failure(&error))?;
     if forgotten == 0 {
         return Err(Failure::not_found(format!(
-            "no certificate of {} is remembered in {}; `millctl trust list` shows which are",
+            "no certificate of {} is saved in {}; `millctl trust list` shows the saved certificates",
             addresses.join(", "),
             file.display()
         )));
@@ -112,7 +112,7 @@ impl Pins {
             };
             if self.before.iter().any(is_changed) {
                 note(&format!(
-                    "{} is a broker of yours on this machine and has a new certificate, which is trusted from now on",
+                    "{} is your own broker on this machine; its new certificate is now trusted",
                     now.broker
                 ));
             }

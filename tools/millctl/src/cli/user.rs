@@ -132,10 +132,11 @@ async fn tell_consequences(client: &Client, name: &str, is_first: bool) {
     // The note is optional; the user has been created even if this request fails.
     match client.explain_access(ask).await {
         Ok(explained) if !explained.rules_hold => {
-            note("nobody is asked for a password, for the broker has security = open");
+            note("passwords are not checked because the broker has security = open");
         }
         Ok(explained) if is_first && explained.is_allowed => note(
-            "the cluster has its first user, who may do everything; clients have to log in from now on, unless security = optional",
+            "created the cluster's first user, with full access; clients must now authenticate, \
+             unless security = optional",
         ),
         _ => {}
     }
@@ -193,7 +194,7 @@ async fn delete(client: &Client, name: &str, output: &Output) -> Result<(), Fail
     if rules.await.is_ok_and(|rules| !rules.is_empty()) {
         let name = super::acl::word(name);
         note(&format!(
-            "access rules for this name stay; `millctl acl remove {name} --all` removes them"
+            "the ACLs of this user remain; remove them with `millctl acl remove {name} --all`"
         ));
     }
     output.result(&Deleted { deleted: name }, |_| format!("deleted {name}"))
@@ -211,11 +212,11 @@ pub(super) fn reset(
     let file = data_dir.join(RESET_FILE);
     let left = leave(&file, data_dir, &new.line());
     left.map_err(|error| {
-        let text = format!("{} cannot be written: {error}", file.display());
+        let text = format!("cannot write {}: {error}", file.display());
         Failure::new(Exit::Other, text)
     })?;
     new.hand_out(Ok(()), output)?;
-    note("it counts when the broker has started again");
+    note("the reset takes effect when the broker starts");
     Ok(())
 }
 
@@ -223,7 +224,7 @@ pub(super) fn reset(
 fn lock(data_dir: &Path) -> Result<File, Failure> {
     let lock = File::open(data_dir.join(LOCK)).map_err(|error| {
         let text = format!(
-            "{} is no data directory of a broker: {error}",
+            "{} is not a broker's data directory: {error}",
             data_dir.display()
         );
         Failure::not_found(text)
@@ -232,11 +233,14 @@ fn lock(data_dir: &Path) -> Result<File, Failure> {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(Failure::new(
             Exit::Other,
-            format!("a broker runs on {}; stop it first", data_dir.display()),
+            format!(
+                "a broker is running on {}; stop it first",
+                data_dir.display()
+            ),
         )),
         Err(TryLockError::Error(error)) => Err(Failure::new(
             Exit::Other,
-            format!("{} cannot be locked: {error}", data_dir.display()),
+            format!("cannot lock {}: {error}", data_dir.display()),
         )),
     }
 }
@@ -273,8 +277,8 @@ struct NewPassword<'a> {
 impl<'a> NewPassword<'a> {
     fn of(name: &'a str, options: &'a PasswordOptions) -> Result<Self, Failure> {
         if name.contains([':', '\n']) {
-            let text =
-                "a user's name has no colon and one line, for files and HTTP write name:password";
+            let text = "a user name must not contain a colon or a line break, because credential files \
+                 and HTTP use name:password";
             return Err(Failure::usage(text));
         }
         let password = match &options.password_file {
@@ -283,7 +287,7 @@ impl<'a> NewPassword<'a> {
         };
         let file = options.save.as_deref().map(|path| {
             let file = private_file(path).map_err(|error| {
-                let text = format!("{} cannot be made: {error}", path.display());
+                let text = format!("cannot create {}: {error}", path.display());
                 Failure::new(Exit::Other, text)
             })?;
             Ok((path, file))
@@ -302,7 +306,8 @@ impl<'a> NewPassword<'a> {
         let [Ok(one), Ok(other)] = salts else {
             return Err(no_random_bytes(&io::ErrorKind::Other.into()));
         };
-        let rounds = NonZeroU32::new(DEFAULT_ITERATIONS).expect("there are some");
+        let rounds =
+            NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
         let changes = for_every_mechanism(&self.password, [one, other], rounds);
         Ok(told_passwords(changes))
     }
@@ -332,7 +337,7 @@ impl<'a> NewPassword<'a> {
             }
             let written = file.write_all(line.expose());
             written.map_err(|error| {
-                let text = format!("{} cannot be written: {error}", path.display());
+                let text = format!("cannot write {}: {error}", path.display());
                 Failure::new(Exit::Other, text)
             })?;
         } else {
@@ -351,7 +356,7 @@ impl<'a> NewPassword<'a> {
 
 fn read_password(file: &Path) -> Result<Secret, Failure> {
     let unreadable = |error: io::Error| {
-        let text = format!("{} cannot be read: {error}", file.display());
+        let text = format!("cannot read {}: {error}", file.display());
         Failure::new(Exit::Other, text)
     };
     let mut line = String::new();
@@ -361,7 +366,7 @@ fn read_password(file: &Path) -> Result<Secret, Failure> {
             .read_line(&mut line)
             .map_err(unreadable)?;
     } else if io::stdin().is_terminal() {
-        note("the password, which is not shown:");
+        note("password (not echoed):");
         line = Term::stderr().read_secure_line().map_err(unreadable)?;
     } else {
         io::stdin()
@@ -373,7 +378,7 @@ fn read_password(file: &Path) -> Result<Secret, Failure> {
     match line.is_empty() {
         false => Ok(Secret::from(line)),
         true => Err(Failure::usage(
-            "the first line is empty, and a password is not",
+            "the first line is empty; the password must not be empty",
         )),
     }
 }
@@ -402,7 +407,7 @@ fn random<const LEN: usize>() -> io::Result<[u8; LEN]> {
 fn no_random_bytes(error: &io::Error) -> Failure {
     Failure::new(
         Exit::Other,
-        format!("the system gives no random bytes: {error}"),
+        format!("cannot get random bytes from the system: {error}"),
     )
 }
 

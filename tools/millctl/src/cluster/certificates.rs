@@ -68,11 +68,12 @@ impl std::fmt::Display for CertificateError {
             Self::Io { path, source } => write!(f, "{}: {source}", path.display()),
             Self::Exists(path) => write!(
                 f,
-                "{} exists and is not overwritten; --renew makes a new certificate for the same key",
+                "{} exists and is not overwritten; use --renew to issue a new certificate for \
+                 the same key",
                 path.display()
             ),
             Self::Unfit(what) => f.write_str(what),
-            Self::Generate(error) => write!(f, "no certificate could be made: {error}"),
+            Self::Generate(error) => write!(f, "cannot create a certificate: {error}"),
         }
     }
 }
@@ -182,8 +183,8 @@ impl Authority {
         let files = self.files(broker);
         if !files.key.exists() {
             return Err(CertificateError::Unfit(format!(
-                "broker {broker} has no key that a certificate could be renewed for ({} is not there); make both without --renew: \
-                 --nodes {broker}",
+                "broker {broker} has no key to renew a certificate for ({} does not exist); \
+                 create both without --renew: --nodes {broker}",
                 files.key.display()
             )));
         }
@@ -233,7 +234,7 @@ impl Authority {
         let certificate = dir.join(AUTHORITY);
         if certificate.exists() {
             return Err(CertificateError::Unfit(format!(
-                "{} is there without its key {AUTHORITY_KEY}: bring the key, or name another --dir",
+                "{} exists without its key {AUTHORITY_KEY}: restore the key, or use another --dir",
                 certificate.display()
             )));
         }
@@ -262,7 +263,7 @@ impl Authority {
             .map_err(|error| CertificateError::Unfit(format!("{}: {error}", id.display())))?;
         if let Some(wanted) = wanted.filter(|wanted| *wanted != cluster) {
             return Err(CertificateError::Unfit(format!(
-                "{} has the certificates of cluster {cluster}, not of {wanted}; name another --dir",
+                "{} has the certificates of cluster {cluster}, not of {wanted}; use another --dir",
                 dir.display()
             )));
         }
@@ -296,7 +297,7 @@ impl Authority {
             .iter()
             .any(|host| host.parse::<PeerName>().is_ok())
         {
-            let message = "a host cannot be called like a broker of a cluster".to_owned();
+            let message = "a host name must not have the form of a broker identity".to_owned();
             return Err(CertificateError::Unfit(message));
         }
         let mut params = CertificateParams::new(names)?;
@@ -381,9 +382,10 @@ fn read_key(path: &Path) -> Result<KeyPair, CertificateError> {
         let path = path.display();
         CertificateError::Unfit(match text.contains("ENCRYPTED") {
             true => format!(
-                "{path} is encrypted, and nobody is there to type its password: `openssl pkey -in {path} -out KEY` decrypts it"
+                "{path} is encrypted, which is not supported; decrypt it with `openssl pkey -in \
+                 {path} -out KEY`"
             ),
-            false => format!("{path} is no private key: {error}"),
+            false => format!("{path} is not a private key: {error}"),
         })
     })
 }

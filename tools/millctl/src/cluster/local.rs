@@ -100,7 +100,7 @@ impl LocalCluster {
         match nodes.filter(|nodes| nodes.get() as usize != there) {
             None => Ok(cluster),
             Some(_) => Err(io::Error::other(format!(
-                "{} has a cluster of {there} brokers; name another --dir, or leave --nodes away",
+                "{} has a cluster of {there} brokers; use another --dir, or omit --nodes",
                 dir.display()
             ))),
         }
@@ -208,8 +208,8 @@ impl LocalCluster {
             ),
         ];
         let mut text = format!(
-            "# Broker {} of a cluster on this machine, made by `millctl cluster up`.\n\
-             # Settings may be added; `millrace config` lists all. The ports are where the others find it.\n",
+            "# Broker {} of a local cluster, created by `millctl cluster up`.\n# You can add \
+             settings; `millrace config` lists them all. The other brokers rely on these ports.\n",
             node.id
         );
         let rack = rack.map(|rack| ("broker.rack", quoted(rack)));
@@ -238,8 +238,8 @@ fn local(port: u16) -> SocketAddr {
 
 /// A bound socket that keeps its port from being chosen twice.
 enum Held {
-    Tcp(#[allow(dead_code, reason = "held, not used")] TcpListener),
-    Udp(#[allow(dead_code, reason = "held, not used")] UdpSocket),
+    Tcp(#[allow(dead_code, reason = "the socket only reserves its port")] TcpListener),
+    Udp(#[allow(dead_code, reason = "the socket only reserves its port")] UdpSocket),
 }
 
 fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
@@ -261,7 +261,7 @@ fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
         let (quic, kafka, http) = USUAL;
         for held in [udp(local(quic)), tcp(local(kafka)), tcp(local(http))] {
             let taken =
-                |error| io::Error::other(format!("one of the usual ports is taken: {error}"));
+                |error| io::Error::other(format!("one of the default ports is in use: {error}"));
             held.map_err(taken)?;
         }
         let id = 1;
@@ -293,7 +293,7 @@ fn explained(path: &Path, error: io::Error) -> io::Error {
 /// A message that describes the expected format.
 pub fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     text.parse()
-        .map_err(|_| "the identity of a cluster is 32 hexadecimal digits".to_owned())
+        .map_err(|_| "expected a cluster id of 32 hexadecimal digits".to_owned())
 }
 
 #[cfg(test)]

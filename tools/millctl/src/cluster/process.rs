@@ -65,7 +65,7 @@ impl NodeProcess {
     pub fn start(bin: &Path, cluster: &LocalCluster, node: &Node) -> io::Result<Self> {
         if let Some(pid) = running(cluster, node.id) {
             return Err(io::Error::other(format!(
-                "broker {} runs already, as process {pid}; `millctl cluster down` stops it",
+                "broker {} is already running as process {pid}; `millctl cluster down` stops it",
                 node.id
             )));
         }
@@ -88,12 +88,9 @@ impl NodeProcess {
             command.env_remove(name);
         }
         let mut child = command.spawn().map_err(|error| {
-            io::Error::other(format!("{} cannot be started: {error}", bin.display()))
+            io::Error::other(format!("cannot start {}: {error}", bin.display()))
         })?;
-        let stdout = child
-            .stdout
-            .take()
-            .expect("standard output is a pipe, as asked for");
+        let stdout = child.stdout.take().expect("standard output is piped");
         let ready = Some(await_ready_line(stdout)?);
         fs::write(&files.pid, child.id().to_string())?;
         Ok(Self {
@@ -112,7 +109,7 @@ impl NodeProcess {
         let ready = self
             .ready
             .take()
-            .ok_or_else(|| io::Error::other("asked for twice"))?;
+            .ok_or_else(|| io::Error::other("`ready` was called twice"))?;
         match tokio::time::timeout(READY_TIMEOUT, ready).await {
             Ok(Ok(Ok(ready))) => Ok(ready),
             Ok(Ok(Err(error))) => Err(self.explained(&error.to_string())),
@@ -160,7 +157,7 @@ impl NodeProcess {
         loop {
             match self.ended()? {
                 Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(self.explained(&format!("it ended with {status}"))),
+                Some(status) => return Err(self.explained(&format!("it exited with {status}"))),
                 None if Instant::now() < deadline => tokio::time::sleep(POLL).await,
                 None => return Err(self.explained("it did not stop in time")),
             }
@@ -247,7 +244,7 @@ pub fn find_installed() -> io::Result<PathBuf> {
         .find(|candidate| candidate.is_file())
         .ok_or_else(|| {
             io::Error::other(format!(
-                "no broker `millrace` beside millctl or in the path; {BIN_VARIABLE} may name one"
+                "cannot find `millrace` next to millctl or in PATH; set {BIN_VARIABLE} to its path"
             ))
         })
 }

@@ -52,14 +52,14 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     let why = as_admin(&explain);
     let command = why
         .lines()
-        .find_map(|line| line.strip_prefix("to change that: millctl "));
+        .find_map(|line| line.strip_prefix("to change this, run: millctl "));
     let command: Vec<&str> = command.unwrap().split(' ').collect();
     assert_eq!(command, ["acl", "add", "alice", "write", "topic:orders"]);
     broker.ok(&command, b"");
     broker.ok(&produce, b"x\n");
     assert!(
         as_admin(&explain).starts_with(
-            "alice may write topic:orders: the rule `alice write topic:orders` decides"
+            "alice may write topic:orders: the ACL `alice write topic:orders` applies"
         )
     );
     assert!(as_admin(&["acl", "list", "--user", "alice"]).contains("topic:orders"));

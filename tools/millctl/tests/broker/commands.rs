@@ -131,17 +131,17 @@ fn text_is_sent_as_it_is_meant() {
     broker.ok(&keyed, b"k:a\n\n \r\n");
     let error = broker.fails(1, &keyed, b"k:b\n\nk:c\n");
     assert!(
-        error.contains("line 2: it has no key") && error.contains("1 record was"),
+        error.contains("line 2: the line has no key") && error.contains("1 record was"),
         "{error}"
     );
     let legacy = broker.run(&["produce", "t"], b"a\nGr\xf6\xdfe\n");
     assert!(legacy.status.success());
     let said = text(legacy.stderr);
-    assert!(said.contains("line 2 is no UTF-8"), "{said}");
+    assert!(said.contains("line 2 is not valid UTF-8"), "{said}");
 
     let unmarked = broker.fails(1, &keyed, &utf16[2..]);
     assert!(
-        unmarked.contains("line 1: it looks like UTF-16"),
+        unmarked.contains("line 1: the input looks like UTF-16"),
         "{unmarked}"
     );
     assert!(unmarked.contains("nothing was stored"), "{unmarked}");
@@ -528,7 +528,11 @@ fn the_files_of_a_stopped_broker_are_dumped_and_verified_and_damage_is_found() {
     let log = format!("{}-0", topic["id"].as_str().unwrap());
     let dir = broker.data_dir().to_str().unwrap().to_owned();
     let verify = ["log", "verify", dir.as_str(), "--json"];
-    assert!(broker.fails(1, &verify, b"").contains("a broker runs on"));
+    assert!(
+        broker
+            .fails(1, &verify, b"")
+            .contains("a broker is running on")
+    );
     broker.kill();
 
     let verified = json(&broker.ok(&verify, b""));

@@ -345,7 +345,7 @@ fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back(
     cluster.kill(3);
     cluster.until_health("it is named", |_, text| {
         text.contains("broker 3 is fenced")
-            && text.contains("orders-0 has fewer replicas in sync than min.insync.replicas")
+            && text.contains("orders-0 has fewer in-sync replicas than min.insync.replicas")
     });
     let mut waiting = cluster.begin_to_produce("orders", "meanwhile\n");
     std::thread::sleep(WHILE_NOTHING_HAPPENS);
@@ -379,7 +379,7 @@ fn when_all_were_gone_and_come_back_in_the_wrong_order_a_reader_goes_on() {
     let mut back = vec![cluster.start(1)];
     // In what it remembers all is well.
     cluster.until_health("the first says that it has not joined", |healthy, text| {
-        !healthy && text.contains("broker 1, which says this")
+        !healthy && text.contains("the responding broker 1 ")
     });
     std::thread::sleep(WHILE_NOTHING_HAPPENS);
     back.extend([2, 3].map(|broker| cluster.start(broker)));

@@ -144,7 +144,7 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
     }
     assert_eq!(ok(&up, cluster.dir()), first, "who runs is told of again");
     let error = fails(&["cluster", "up", "--json"], cluster.dir());
-    assert!(error.contains("run already"), "{error}");
+    assert!(error.contains("already running"), "{error}");
     let error = fails(&[&up[..], &["--nodes", "2"]].concat(), cluster.dir());
     assert!(error.contains("3 brokers"), "{error}");
 

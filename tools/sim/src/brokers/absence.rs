@@ -52,7 +52,7 @@ impl History {
         away: &Machine,
         random: &mut fastrand::Rng,
     ) -> Result<u64, Violation> {
-        self.step("the keys are not written", |client| async move {
+        self.step("the keys were not written", |client| async move {
             while !create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await {
                 pause().await;
             }
@@ -60,7 +60,7 @@ impl History {
         })?;
         away.end(&self.world, End::Kill, random);
         self.setting.faults.borrow_mut().add(Fault::LongAbsence);
-        self.step("the keys are not deleted", |client| async move {
+        self.step("the keys were not deleted", |client| async move {
             write(&client, DELETED, None).await;
             for _ in 0..FILLERS {
                 write(&client, FILLER, Some(b"a value")).await;
@@ -100,7 +100,7 @@ async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
         let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
         builder
             .append(Some(key), value, headers, now)
-            .expect("one record is no large batch");
+            .expect("one record fits in a batch");
         let records = builder
             .build(&BatchSpec::default())
             .expect("there is a record");
@@ -129,14 +129,14 @@ async fn live_keys(broker: SocketAddr, partition: i32) -> Vec<Bytes> {
             continue;
         };
         while let Some(bytes) = next_batch(&mut rest) {
-            let batch = RecordBatch::check(&bytes).expect("a broker gives sound batches");
+            let batch = RecordBatch::check(&bytes).expect("the broker returns valid batches");
             from = batch.header().base_offset.0 + u64::from(batch.header().last_offset_delta) + 1;
             let mut scratch = Decompressor::new();
             for record in batch
                 .records(&mut scratch, 1 << 20)
-                .expect("they are not compressed")
+                .expect("the batches are not compressed")
             {
-                let record = record.expect("a broker gives sound records");
+                let record = record.expect("the broker returns valid records");
                 let key = Bytes::copy_from_slice(record.key.unwrap_or_default());
                 has_value.insert(key, record.value.is_some());
             }

@@ -79,7 +79,7 @@ async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
         let sent = link.send(PRODUCE, &request).await;
         ensure!(
             sent.is_some(),
-            "all is well, and {} reads no more",
+            "the cluster is healthy, but {} has stopped reading",
             link.to()
         );
     }
@@ -88,7 +88,7 @@ async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
         let code = answer.as_ref().map(code_of);
         ensure!(
             code == Ok(ErrorCode::None),
-            "all is well, and who sends much to {} hears {code:?}",
+            "the cluster is healthy, but a producer that sends large batches to {} gets {code:?}",
             link.to()
         );
     }
@@ -110,7 +110,7 @@ async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link
 
 pub(super) fn code_of(answer: &Response) -> ErrorCode {
     let Response::Produce(answer) = answer else {
-        panic!("a batch was sent, {answer:?} came");
+        panic!("expected a Produce response, got {answer:?}");
     };
     ErrorCode::from_i16(answer.responses[0].partition_responses[0].error_code)
 }

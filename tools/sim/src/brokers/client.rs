@@ -96,7 +96,7 @@ impl Link {
         };
         self.next += 1;
         let frame = encode_request_contiguous(&header, request)
-            .expect("a client says what its version can");
+            .expect("the request can be encoded in its version");
         within(PATIENCE, async { self.send.write(&frame).await.ok() }).await
     }
 
@@ -115,7 +115,7 @@ impl Link {
         self.is_given_up = frame.is_none();
         let frame = frame.ok_or(NoAnswer::Silence)??;
         let decoded = decode_response(api, version, frame);
-        Ok(decoded.expect("a broker says what can be understood").1)
+        Ok(decoded.expect("the response can be decoded").1)
     }
 
     async fn frame(&mut self) -> Option<Bytes> {
@@ -225,7 +225,7 @@ impl Client {
                 self.told.metadata(&response);
                 Some(response)
             }
-            other => panic!("metadata was asked for, {other:?} came"),
+            other => panic!("expected a Metadata response, got {other:?}"),
         }
     }
 
@@ -234,7 +234,7 @@ impl Client {
     pub(super) async fn leader(&self, topic: &str, partition: i32) -> Option<(Link, i32)> {
         let metadata = self.metadata(topic).await?;
         let partitions = &metadata.topics.first()?.partitions;
-        tracing::trace!(?metadata, "the cluster, as one broker has it");
+        tracing::trace!(?metadata, "received metadata");
         let partition = partitions
             .iter()
             .find(|known| known.partition_index == partition)?;
@@ -272,7 +272,7 @@ impl Client {
     }
 
     async fn at(&self, host: &str, port: i32) -> Option<Link> {
-        let address = host.parse().expect("brokers are known by their addresses");
+        let address = host.parse().expect("advertised hosts are IP addresses");
         let port = u16::try_from(port).expect("a port");
         Link::connect(SocketAddr::new(address, port), &self.name).await
     }

@@ -15,7 +15,10 @@ pub(super) const LONG: usize = 25_000;
 
 /// The features and fault rates of one history.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "each flag is chosen independently"
+)]
 pub(super) struct Climate {
     /// Whether shards have little memory, which producers sometimes exceed.
     pub(super) is_tight: bool,

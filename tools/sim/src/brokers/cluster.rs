@@ -61,7 +61,7 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
-        tracing::debug!(?climate, "a history begins");
+        tracing::debug!(?climate, "starting a history");
         self.prepare(climate, nemesis)?;
         let mut working = self.produce(random);
         working.extend(self.produce_natively());
@@ -186,7 +186,7 @@ impl History {
                 }
             }
         });
-        let topics = self.wait_for(&asked, end, "nobody names the topics")?;
+        let topics = self.wait_for(&asked, end, "the topic ids were not reported")?;
         Ok(topics.iter().map(|it| it.topic_id.to_string()).collect())
     }
 
@@ -275,7 +275,7 @@ impl History {
                     Some("a broker has not stopped".to_owned())
                 }
                 Some(cluster) => setting.wishes.missing(&cluster),
-                None => Some("nobody describes the cluster".to_owned()),
+                None => Some("no broker describes the cluster".to_owned()),
             };
             let in_groups = || {
                 setting
@@ -297,7 +297,7 @@ impl History {
             nemesis.mend_due(&self.world);
             ensure!(
                 self.world.age() < end,
-                "a replica does not hand out all that is committed"
+                "a replica does not serve all committed records"
             );
             self.pass(LOOK)?;
             // A scheduled disk failure can occur this late.

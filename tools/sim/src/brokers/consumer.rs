@@ -66,7 +66,7 @@ impl Consumer {
                 wait: WAIT,
             };
             let Some(response) = link.ask_for(FETCH, question.request(), WAIT).await else {
-                tracing::debug!(partition = self.partition, "a consumer hears nothing");
+                tracing::debug!(partition = self.partition, "a fetch got no response");
                 return;
             };
             let Some(data) = partition_of(response) else {
@@ -74,14 +74,14 @@ impl Consumer {
             };
             let code = ErrorCode::from_i16(data.error_code);
             if code != ErrorCode::None {
-                tracing::debug!(partition = self.partition, ?code, "a consumer is refused");
+                tracing::debug!(partition = self.partition, ?code, "a fetch was rejected");
                 if code == ErrorCode::OffsetOutOfRange {
                     return self.skip_deleted(link, leader_epoch).await;
                 }
                 if !code.is_retriable() {
                     let next = self.position.get().next;
                     self.setting.ledger.note(Err(Violation(format!(
-                        "a consumer of partition {} at {next} was told {code:?}",
+                        "a consumer of partition {} at {next} got {code:?}",
                         self.partition
                     ))));
                 }
@@ -113,7 +113,8 @@ impl Consumer {
         if start <= position.next {
             let next = position.next;
             return setting.ledger.note(Err(Violation(format!(
-                "a consumer of partition {partition} cannot go on at {next}, and the log starts at {start}"
+                "a consumer of partition {partition} cannot continue at {next}, although the log \
+                 starts at {start}"
             ))));
         }
         setting.ledger.starts(partition, start);

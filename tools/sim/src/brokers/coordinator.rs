@@ -40,7 +40,12 @@ impl Coordinator {
         loop {
             let answer = self.try_ask(version, &request).await;
             let code = answer.as_ref().map(code_of);
-            tracing::trace!(key = self.key, ?request, ?code, "a coordinator was asked");
+            tracing::trace!(
+                key = self.key,
+                ?request,
+                ?code,
+                "sent a request to a coordinator"
+            );
             match (answer, code) {
                 (Some(answer), Some(code)) if !code.is_retriable() => return (answer, code),
                 (_, Some(code)) if is_there(code) => {}
@@ -119,7 +124,7 @@ fn code_of(response: &Response) -> ErrorCode {
             let codes = partitions.map(|it| it.error_code);
             first(Box::new(std::iter::once(it.error_code).chain(codes))).unwrap_or(0)
         }
-        other => panic!("a coordinator answers {other:?}"),
+        other => panic!("unexpected response from a coordinator: {other:?}"),
     };
     ErrorCode::from_i16(code)
 }

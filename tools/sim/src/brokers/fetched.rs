@@ -69,7 +69,7 @@ impl Question {
 /// Extracts the single requested partition from a Fetch response.
 pub(super) fn partition_of(response: Response) -> Option<PartitionData> {
     let Response::Fetch(response) = response else {
-        panic!("records were asked for, {response:?} came");
+        panic!("expected a Fetch response, got {response:?}");
     };
     let topic = response.responses.into_iter().next()?;
     topic.partitions.into_iter().next()
@@ -109,7 +109,7 @@ impl Fetched {
             next: from,
         };
         while let Some(bytes) = next_batch(&mut rest) {
-            let batch = RecordBatch::check(&bytes).expect("a broker gives sound batches");
+            let batch = RecordBatch::check(&bytes).expect("the broker returns valid batches");
             let header = *batch.header();
             let (base, producer_id) = (header.base_offset.0, header.producer_id.0);
             let end = base + u64::from(header.last_offset_delta) + 1;
@@ -122,9 +122,9 @@ impl Fetched {
             dropping.reach(end);
             let records = batch
                 .records(&mut scratch, MAX_UNPACKED)
-                .expect("they can be unpacked");
+                .expect("the batch can be decompressed");
             for record in records {
-                let record = record.expect("a broker gives sound records");
+                let record = record.expect("the broker returns valid records");
                 if header.attributes.is_control() {
                     fetched.markers.push((base, producer_id));
                     dropping.end(producer_id, record.key);
@@ -137,7 +137,7 @@ impl Fetched {
                 let sent = record.value.and_then(Sent::parse);
                 fetched.records.push(Taken {
                     offset: record.offset.0,
-                    sent: sent.expect("what producers have sent"),
+                    sent: sent.expect("the record was sent by a simulated producer"),
                     producer_id,
                 });
             }
@@ -158,7 +158,7 @@ impl Dropping {
         let listed = data.aborted_transactions.as_ref();
         ensure!(
             listed.is_some() == (view == View::Committed),
-            "a consumer of {view:?} is told of aborted transactions: {listed:?}"
+            "a consumer at {view:?} received a list of aborted transactions: {listed:?}"
         );
         let listed = listed.into_iter().flatten();
         let ahead: VecDeque<(u64, i64)> = listed

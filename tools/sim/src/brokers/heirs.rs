@@ -49,7 +49,8 @@ impl Heirs {
             let may_lead = state.in_sync.contains(&broker) || state.eligible.contains(&broker);
             ensure!(
                 end >= committed || !may_lead,
-                "broker {broker} may be elected and has partition {partition} up to {end}, and {committed} is committed: {state:?}"
+                "broker {broker} is electable with partition {partition} up to {end}, but \
+                 {committed} is committed: {state:?}"
             );
         }
         Ok(())

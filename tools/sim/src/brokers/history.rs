@@ -309,7 +309,8 @@ impl History {
             }
             ensure!(
                 self.world.age() < end,
-                "{heal:?} after the last fault {at_work} clients have not ended, and these are behind: {behind:?}"
+                "{heal:?} after the last fault, {at_work} clients have not finished, and these \
+                 are lagging: {behind:?}"
             );
             self.pass(LOOK)?;
             if self.world.age() + heal / 2 > end {
@@ -483,7 +484,7 @@ impl History {
             nemesis.mend_due(&self.world);
             ensure!(
                 self.world.age() < end,
-                "a replica does not hand out all that is committed"
+                "a replica does not serve all committed records"
             );
             self.pass(LOOK)?;
         }
@@ -531,7 +532,7 @@ impl History {
             self.restart_failed(nemesis)?;
             ensure!(
                 self.world.age() < end,
-                "replicas of the partitions {missing:?} do not come back"
+                "replicas of partitions {missing:?} did not recover"
             );
         }
     }

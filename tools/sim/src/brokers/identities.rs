@@ -29,7 +29,7 @@ pub(super) fn of(broker: BrokerId) -> PeerIdentity {
 
 fn make(dir: &Path) -> Vec<PeerIdentity> {
     let authority = Authority::open(dir, Some(CLUSTER))
-        .expect("certificates are made in the directory for passing files");
+        .expect("the CA can be created in the temporary directory");
     let terms = Terms {
         hosts: Vec::new(),
         days: 30,
@@ -37,14 +37,14 @@ fn make(dir: &Path) -> Vec<PeerIdentity> {
     let identity = |id| {
         let broker = authority
             .issue(BrokerId(id), &terms)
-            .expect("as the authority was");
+            .expect("a certificate can be created next to the CA");
         let authority = authority.file();
         let files = PeerFiles {
             certificate: &broker.certificate,
             key: &broker.key,
             authority: &authority,
         };
-        PeerIdentity::from_files(files, broker.name).expect("they were just made")
+        PeerIdentity::from_files(files, broker.name).expect("the new certificates are valid")
     };
     (1..=MOST).map(identity).collect()
 }

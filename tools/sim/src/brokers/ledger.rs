@@ -119,7 +119,8 @@ impl Ledger {
         let least = self.of(partition, |known| known.begun.get(&epoch).copied());
         self.note(match least {
             Some(least) if end < least => Err(Violation(format!(
-                "partition {partition} ends at {end} by its leader in epoch {epoch}, and {least} was acknowledged before"
+                "the leader of partition {partition} in epoch {epoch} reports end offset {end}, \
+                 but {least} was acknowledged earlier"
             ))),
             _ => Ok(()),
         });
@@ -131,7 +132,8 @@ impl Ledger {
         // If an epoch's first records are deleted, it starts at the log start offset.
         if end < start && self.kept_from(partition) < start {
             self.note(Err(Violation(format!(
-                "partition {partition} ends at {end} by its leader in epoch {epoch}, which begins at {start}"
+                "the leader of partition {partition} reports end offset {end} in epoch {epoch}, \
+                 which starts at {start}"
             ))));
         }
     }
@@ -151,8 +153,8 @@ impl Ledger {
             ensure!(
                 before.is_none_or(|before| before <= lowest)
                     && after.is_none_or(|after| highest <= after),
-                "partition {partition}: the end was told in epoch {epoch} as {lowest} to {highest}, \
-                 {before:?} in one before, and {after:?} in one after"
+                "partition {partition}: the end offset was reported as {lowest} to {highest} in \
+                 epoch {epoch}, {before:?} in an earlier epoch, and {after:?} in a later one"
             );
             Ok(())
         }));
@@ -187,7 +189,8 @@ impl Ledger {
         self.note(match start <= deleted_to {
             true => Ok(()),
             false => Err(Violation(format!(
-                "partition {partition} is said to start at {start}, and was deleted to {deleted_to} only"
+                "partition {partition} reports start offset {start}, but records were deleted \
+                 only up to {deleted_to}"
             ))),
         });
     }
@@ -210,7 +213,7 @@ impl Ledger {
         self.note(match fits {
             true => Ok(()),
             false => Err(Violation(format!(
-                "{group} has committed {done} and asked for no more than {highest}, and was told {offset}"
+                "{group} committed {done} and requested at most {highest}, but fetched {offset}"
             ))),
         });
     }
@@ -257,7 +260,7 @@ impl Partition {
         let before = *self.at.entry(offset).or_insert(sent);
         ensure!(
             before == sent,
-            "partition {partition}: at offset {offset} stood {before:?}, now {sent:?}"
+            "partition {partition}: offset {offset} held {before:?} and now holds {sent:?}"
         );
         Ok(())
     }
@@ -285,7 +288,7 @@ impl Partition {
             }
             ensure!(
                 twice.is_none(),
-                "partition {partition}: {sent:?} stands at {twice:?} and at {offset}"
+                "partition {partition}: {sent:?} is at both {twice:?} and {offset}"
             );
             let before = last.insert(sent.producer, (sent.number, *offset));
             let expected = before.map_or(0, |(number, _)| number + 1);
@@ -293,7 +296,7 @@ impl Partition {
             let may_miss = before.map_or(0, |(_, at)| at + 1) < self.deleted_to;
             ensure!(
                 sent.number == expected || may_miss && sent.number > expected,
-                "partition {partition}: {sent:?} stands at {offset} where number {expected} belongs"
+                "partition {partition}: {sent:?} is at {offset}, where number {expected} was expected"
             );
         }
         for (sent, offset) in &self.acknowledged {
@@ -303,7 +306,8 @@ impl Partition {
             };
             ensure!(
                 places.contains_key(sent) || is_deleted,
-                "partition {partition}: {sent:?} was acknowledged at {offset:?} and is gone; the end is {end}"
+                "partition {partition}: {sent:?} was acknowledged at {offset:?} and is lost; the \
+                 end offset is {end}"
             );
         }
         Ok(())

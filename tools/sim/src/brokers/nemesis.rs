@@ -222,7 +222,7 @@ impl Nemesis {
             return;
         }
         self.note(fault);
-        tracing::debug!(?fault, broker = %machine.id, "something goes wrong");
+        tracing::debug!(?fault, broker = %machine.id, "injecting a fault");
         let process = machine.process;
         match fault {
             Fault::Kill | Fault::PowerLoss => {
@@ -340,7 +340,7 @@ impl Nemesis {
                 disk.set_capacity(Some(disk.allocated() + self.random.u64(..64 << 10)));
                 self.later(world, 2_000, move |_| machine.disk().set_capacity(None));
             }
-            other => panic!("{other:?} is asked for by people"),
+            other => panic!("{other:?} is an operator action"),
         }
     }
 

@@ -43,7 +43,7 @@ impl Client {
     pub(super) async fn ask_cluster(&self, ask: ClusterAsk) -> Option<ClusterTold> {
         match self.ask_native(&Request::Cluster(ask)).await? {
             Response::Cluster(told) => Some(*told),
-            other => panic!("the cluster was asked for, {other:?} came"),
+            other => panic!("expected a cluster description, got {other:?}"),
         }
     }
 
@@ -54,7 +54,7 @@ impl Client {
                 self.told.described(&described);
                 Some(described)
             }
-            other => panic!("the cluster was to be described, {other:?} came"),
+            other => panic!("expected a cluster description, got {other:?}"),
         }
     }
 
@@ -62,7 +62,7 @@ impl Client {
     pub(super) async fn compare(&self) -> Option<()> {
         match self.ask_cluster(ClusterAsk::Compare).await? {
             ClusterTold::Compared(copies) => self.told.compared(&copies),
-            other => panic!("copies were to be compared, {other:?} came"),
+            other => panic!("expected metadata copies, got {other:?}"),
         }
         Some(())
     }
@@ -94,7 +94,7 @@ impl Operator {
     }
 
     async fn ask(&self, ask: ClusterAsk, what: Fault) -> Option<()> {
-        tracing::debug!(?ask, "an operator asks");
+        tracing::debug!(?ask, "sent an operator request");
         self.setting.client.ask_cluster(ask).await?;
         self.setting.faults.borrow_mut().add(what);
         Some(())
@@ -234,7 +234,7 @@ impl Operator {
         };
         let answer = link.ask_for(DELETE_RECORDS, request, CHANGE).await?;
         let KafkaResponse::DeleteRecords(deleted) = answer else {
-            panic!("records were to be deleted, {answer:?} came");
+            panic!("expected a DeleteRecords response, got {answer:?}");
         };
         let code = deleted.topics.first()?.partitions.first()?.error_code;
         if ErrorCode::from_i16(code) == ErrorCode::None {

@@ -35,7 +35,7 @@ pub(super) const UNANSWERED: Duration = Duration::from_secs(20);
 const UNDER_WAY: usize = 4;
 
 /// The client's name in violation messages.
-const WRITER: &str = "who writes to a topic that is deleted";
+const WRITER: &str = "a producer to a deleted topic";
 
 /// Creates a topic unless it exists. Returns whether it exists now.
 pub(super) async fn create(
@@ -78,7 +78,7 @@ fn record(len: usize) -> BatchBuilder {
     let none: [Header<'_>; 0] = [];
     let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
     let added = builder.append(None, Some(&vec![b' '; len]), none, now);
-    added.expect("one record is no large batch");
+    added.expect("one record fits in a batch");
     builder
 }
 
@@ -175,7 +175,7 @@ async fn write(setting: &Setting, name: &str) -> Option<()> {
         match answer.map_err(|why| setting.unanswered(why, WRITER)).ok()? {
             Response::Produce(it) if it.responses[0].partition_responses[0].error_code == 0 => {}
             Response::Produce(_) => return None,
-            other => panic!("a batch was sent, {other:?} came"),
+            other => panic!("expected a Produce response, got {other:?}"),
         }
     }
     Some(())
@@ -222,7 +222,7 @@ pub(super) fn check_files(machine: &Machine, topics: &BTreeSet<String>) -> Resul
         let log = log.to_string_lossy();
         ensure!(
             topics.iter().any(|topic| log.starts_with(topic)),
-            "broker {} keeps {} of a topic that is deleted",
+            "broker {} keeps {} of a deleted topic",
             machine.id,
             path.display()
         );

@@ -72,7 +72,7 @@ impl Producer {
                 producer = self.number,
                 partition = self.partition,
                 waiting = waiting.len(),
-                "looks for the leader"
+                "looking for the leader"
             );
             let Setting { client, topic, .. } = &self.setting;
             match client.leader(topic, self.partition).await {
@@ -110,7 +110,7 @@ impl Producer {
                     .await
             };
             let answer = asked.await;
-            tracing::debug!(producer = self.number, ?answer, "asked for an id");
+            tracing::debug!(producer = self.number, ?answer, "requested a producer id");
             if let Some(Response::InitProducerId(given)) = answer
                 && given.error_code == 0
             {
@@ -164,7 +164,7 @@ impl Producer {
                 }
             };
             let Response::Produce(response) = response else {
-                panic!("a batch was sent, {response:?} came");
+                panic!("expected a Produce response, got {response:?}");
             };
             let outcome = &response.responses[0].partition_responses[0];
             tracing::trace!(
@@ -202,7 +202,7 @@ impl Producer {
                 partition = self.partition,
                 ?code,
                 message = outcome.error_message,
-                "a batch is refused"
+                "a batch was rejected"
             );
         }
         let code = match self.is_forgotten(code, outcome) {
@@ -211,7 +211,9 @@ impl Producer {
         };
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
-                let batch = waiting.pop_front().expect("an answer is to a batch");
+                let batch = waiting
+                    .pop_front()
+                    .expect("each response belongs to a batch");
                 let base = u64::try_from(outcome.base_offset).ok();
                 let base = base.filter(|_| code == ErrorCode::None);
                 for at in 0..batch.count {
@@ -242,7 +244,7 @@ impl Producer {
             _ => {
                 let message = outcome.error_message.as_deref().unwrap_or_default();
                 self.setting.ledger.note(Err(Violation(format!(
-                    "producer {} of partition {} was refused for good: {code:?} {message}",
+                    "producer {} of partition {} got a fatal error: {code:?} {message}",
                     self.number, self.partition
                 ))));
                 Next::Seek
@@ -283,7 +285,7 @@ pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -
         let none: [Header<'_>; 0] = [];
         let text = sent.text() + &" ".repeat(setting.next_padding());
         let added = builder.append(None, Some(text.as_bytes()), none, now);
-        added.expect("a few records are no large batch");
+        added.expect("a few records fit in a batch");
     }
     builder
 }

@@ -54,13 +54,13 @@ impl Wishes {
         let mut serving = brokers.iter().filter(serves);
         if let Some(stranger) = serving.find(|it| !is_member(it.info.id)) {
             let id = stranger.info.id;
-            return Some(format!("broker {id} is no member of the quorum"));
+            return Some(format!("broker {id} is not a member of the quorum"));
         }
         let stays = |id: BrokerId| brokers.iter().any(|it| it.info.id == id && !it.cordoned);
         let voters = quorum.iter().filter(|member| member.votes);
         let voters: BTreeSet<BrokerId> = voters.map(|member| member.broker).collect();
         if let Some(leaver) = voters.iter().find(|id| !stays(**id)) {
-            return Some(format!("broker {leaver} votes, and is to leave"));
+            return Some(format!("broker {leaver} is leaving but is still a voter"));
         }
         // Replicated topics have three replicas, so a broker can be drained only if three others
         // remain.
@@ -70,7 +70,7 @@ impl Wishes {
         {
             let (id, replicas) = (full.info.id, full.replicas);
             return Some(format!(
-                "broker {id} is to leave and has {replicas} replicas"
+                "broker {id} is leaving but still has {replicas} replicas"
             ));
         }
         let state = self.0.borrow();
@@ -84,6 +84,6 @@ impl Wishes {
         };
         // A lost voter may return while another replaces it.
         let is_well = (least..=state.wanted + 1).contains(&voters.len());
-        (!is_well).then(|| format!("{voters:?} vote"))
+        (!is_well).then(|| format!("the voters are {voters:?}"))
     }
 }

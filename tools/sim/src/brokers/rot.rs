@@ -52,7 +52,7 @@ impl Rot {
             return None;
         }
         disk.flip(&path, byte, bit).ok()?;
-        tracing::debug!(broker = %machine.id, ?path, byte, bit, "a bit turns");
+        tracing::debug!(broker = %machine.id, ?path, byte, bit, "flipping a bit");
         let value = byte_at(&disk, &path, byte);
         Some(Self {
             machine: Rc::clone(machine),

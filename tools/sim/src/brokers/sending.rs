@@ -90,9 +90,9 @@ impl Sending {
         while let Some(batch) = self.batches.front() {
             let response = match link.receive(ApiKey::Produce, version, UNANSWERED).await {
                 Ok(Response::Produce(response)) => response,
-                Ok(other) => panic!("a batch was sent, {other:?} came"),
+                Ok(other) => panic!("expected a Produce response, got {other:?}"),
                 Err(why) => {
-                    setting.unanswered(why, "a producer in a transaction");
+                    setting.unanswered(why, "a transactional producer");
                     return Ok(());
                 }
             };
@@ -103,7 +103,7 @@ impl Sending {
                 partition = self.partition,
                 ?code,
                 offset = outcome.base_offset,
-                "a batch of a transaction is answered"
+                "received the response to a transactional batch"
             );
             match code {
                 ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {

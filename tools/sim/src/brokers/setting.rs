@@ -77,7 +77,7 @@ impl Setting {
     /// lost.
     pub(super) fn unanswered(&self, why: NoAnswer, who: &str) {
         if why == NoAnswer::Silence {
-            let violation = format!("{who} is not answered, and its connection is whole");
+            let violation = format!("{who} got no response, although its connection is intact");
             self.ledger.note(Err(Violation(violation)));
         }
     }

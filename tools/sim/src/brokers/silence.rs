@@ -28,10 +28,10 @@ impl History {
         self.pass(LISTENS)?;
         let steps = (self.world.polls() - before) / LISTENS.as_secs();
         let brokers = self.brokers() as u64;
-        tracing::debug!(steps, brokers, "steps in a second of silence");
+        tracing::debug!(steps, brokers, "steps in one idle second");
         ensure!(
             steps <= brokers * MOST_STEPS,
-            "nobody uses the {brokers} brokers, and they take {steps} steps a second"
+            "{brokers} idle brokers take {steps} steps per second"
         );
         Ok(())
     }

@@ -136,7 +136,7 @@ impl History {
         let (trial, has_transactions) = Trial::of(seed);
         let victim = random.usize(..self.machines.len());
         let (sick, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
-        tracing::debug!(?trial, broker = %sick.id, "a history begins");
+        tracing::debug!(?trial, broker = %sick.id, "starting a history");
         self.pass(HEALTHY)?;
         if trial == Trial::LongAbsence {
             return self.try_long_absence(sick, random);
@@ -212,7 +212,7 @@ impl History {
             );
             ensure!(
                 slow <= 2 * healthy,
-                "beside a slow disk the median wait is {slow:?} instead of {healthy:?}"
+                "with a slow disk, the median wait is {slow:?} instead of {healthy:?}"
             );
         }
         Ok(producers.waits.borrow().len() as u64)
@@ -262,7 +262,7 @@ impl History {
                 others.for_each(|other| cut(other));
                 Fault::CutOff
             }
-            Trial::LongAbsence => unreachable!("it has a history of its own"),
+            Trial::LongAbsence => unreachable!("this trial runs as a separate history"),
         };
         self.setting.faults.borrow_mut().add(fault);
     }

@@ -76,7 +76,8 @@ impl Told {
         self.note(match known == leader {
             true => Ok(()),
             false => Err(Violation(format!(
-                "brokers {known} and {leader} are both said to lead {topic}-{partition} in epoch {epoch}"
+                "brokers {known} and {leader} are both reported as leader of {topic}-{partition} \
+                 in epoch {epoch}"
             ))),
         });
     }
@@ -109,7 +110,7 @@ impl Told {
             self.note(match known == of.fingerprint {
                 true => Ok(()),
                 false => Err(Violation(format!(
-                    "after record {} broker {} has other metadata than another one",
+                    "after record {}, the metadata of broker {} differs from that of another broker",
                     of.applied, copy.broker
                 ))),
             });
@@ -124,6 +125,6 @@ impl Told {
 }
 
 fn new_id(id: i64, is_new: bool) -> Result<(), Violation> {
-    ensure!(is_new, "the producer id {id} is given out twice");
+    ensure!(is_new, "producer id {id} was allocated twice");
     Ok(())
 }

@@ -129,7 +129,7 @@ impl Transactions {
         if let Some((_, last)) = last {
             ensure!(
                 epoch > *last,
-                "producer id {id} is given out with epoch {epoch} after {last}"
+                "producer id {id} was allocated with epoch {epoch} after {last}"
             );
         }
         identities.insert((id, epoch));
@@ -145,7 +145,7 @@ impl Transactions {
             if is_at {
                 ensure!(
                     known.has_offset && matches!(known.fate, Fate::Asked | Fate::Committed),
-                    "a group stands at {offset}, and {name:?} is {:?}",
+                    "a group's offset is {offset}, but {name:?} is {:?}",
                     known.fate
                 );
                 known.fate = Fate::Committed;
@@ -153,7 +153,7 @@ impl Transactions {
             if known.has_offset && i64::try_from(name.number).is_ok_and(|at| at > offset) {
                 ensure!(
                     known.fate != Fate::Committed,
-                    "a group stands at {offset}, and {name:?} is committed"
+                    "a group's offset is {offset}, but {name:?} is committed"
                 );
                 known.fate = Fate::Aborted;
             }
@@ -180,7 +180,8 @@ impl Transactions {
                 let fate = self.of(name, |known| known.fate);
                 ensure!(
                     matches!(fate, Fate::Asked | Fate::Committed),
-                    "partition {partition}: a reader of committed records is handed {taken:?}, and {name:?} is {fate:?}"
+                    "partition {partition}: a read_committed consumer received {taken:?}, but \
+                     {name:?} is {fate:?}"
                 );
             }
             let first = (*taken, high_watermark);
@@ -224,12 +225,13 @@ impl Transactions {
         let missing = expected.iter().find(|(at, _)| !found.contains_key(at));
         ensure!(
             missing.is_none(),
-            "partition {partition} from {from} on: a reader of committed records misses {missing:?}"
+            "partition {partition} from offset {from}: a read_committed consumer missed {missing:?}"
         );
         let strange = found.iter().find(|(at, it)| expected.get(at) != Some(it));
         ensure!(
             strange.is_none(),
-            "partition {partition} from {from} on: a reader of committed records is handed {strange:?}, another was not"
+            "partition {partition} from offset {from}: one read_committed consumer received \
+             {strange:?} and another did not"
         );
         Ok(())
     }
@@ -253,7 +255,7 @@ impl Transactions {
                         .entry(name)
                         .or_default()
                         .insert((*partition, taken.sent));
-                    ensure!(is_new, "partition {partition}: {taken:?} is there twice");
+                    ensure!(is_new, "partition {partition}: {taken:?} is duplicated");
                 }
             }
         }
@@ -266,7 +268,7 @@ impl Transactions {
             };
             ensure!(
                 is_right,
-                "{name:?} is {:?} and has {:?}; readers of committed records were handed {seen:?}",
+                "{name:?} is {:?} and has {:?}; read_committed consumers received {seen:?}",
                 known.fate,
                 known.records
             );
@@ -281,7 +283,7 @@ impl Transactions {
         });
         ensure!(
             missing.is_none(),
-            "{missing:?} is in no transaction, and readers of committed records were not handed it"
+            "{missing:?} is not transactional, but read_committed consumers did not receive it"
         );
         Ok(())
     }
@@ -299,8 +301,8 @@ impl Partition {
             let marker = later.find(|(_, producer)| **producer == taken.producer_id);
             ensure!(
                 marker.is_some_and(|(marker, _)| marker < high_watermark),
-                "partition {partition}: a reader of committed records was handed {taken:?} at the high watermark \
-                 {high_watermark}, and the transaction ends with {marker:?}"
+                "partition {partition}: a read_committed consumer received {taken:?} at high \
+                 watermark {high_watermark}, but the transaction ends with {marker:?}"
             );
         }
         Ok(())

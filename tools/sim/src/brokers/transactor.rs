@@ -199,7 +199,7 @@ impl Transactor {
             number = self.number,
             id,
             epoch,
-            "a producer is given an epoch"
+            "a producer received an epoch"
         );
         self.setting
             .note(self.setting.transactions.given(id, epoch));
@@ -267,7 +267,7 @@ impl Transactor {
         if age + CLOCKS < self.timeout {
             let timeout = self.timeout;
             self.violate(&format!(
-                "is told {code:?} after {age:?} of a transaction that may last {timeout:?}"
+                "got {code:?} after {age:?} of a transaction with a timeout of {timeout:?}"
             ));
         }
     }
@@ -290,7 +290,7 @@ impl Transactor {
         let (answer, code) = self.coordinator.ask(self.flow.end(), request).await;
         tracing::debug!(?name, commits, ?code, "a transaction ends");
         let Response::EndTxn(ended) = answer else {
-            panic!("the end of a transaction was asked for, {answer:?} came");
+            panic!("expected an EndTxn response, got {answer:?}");
         };
         self.strike(self.coordinator.broker()).await;
         let is_done = code == ErrorCode::None;
@@ -416,7 +416,7 @@ impl Transactor {
                 name: TOPIC.to_owned(),
                 partitions: vec![TxnOffsetCommitRequestPartition {
                     partition_index: 0,
-                    committed_offset: i64::try_from(name.number).expect("there are few"),
+                    committed_offset: i64::try_from(name.number).expect("the count is small"),
                     ..TxnOffsetCommitRequestPartition::default()
                 }],
             }],
@@ -440,7 +440,7 @@ impl Transactor {
                 name: TOPIC.to_owned(),
                 partitions: vec![OffsetCommitRequestPartition {
                     partition_index: 0,
-                    committed_offset: i64::try_from(name.number).expect("there are few"),
+                    committed_offset: i64::try_from(name.number).expect("the count is small"),
                     ..OffsetCommitRequestPartition::default()
                 }],
             }],
@@ -468,11 +468,11 @@ impl Transactor {
         match self.group.ask(OFFSET_FETCH, request).await {
             (Response::OffsetFetch(found), ErrorCode::None) => {
                 let offset = found.topics[0].partitions[0].committed_offset;
-                tracing::debug!(number = self.number, offset, "a group stands there");
+                tracing::debug!(number = self.number, offset, "fetched a group's offset");
                 let fits = self.setting.transactions.found_offset(self.number, offset);
                 self.setting.note(fits);
             }
-            (_, code) => self.violate(&format!("cannot learn its offset: {code:?}")),
+            (_, code) => self.violate(&format!("cannot fetch its offset: {code:?}")),
         }
     }
 
@@ -484,7 +484,7 @@ impl Transactor {
         let commit = self.end_request(before, true);
         let (_, code) = self.coordinator.ask(self.flow.end(), commit).await;
         if code == ErrorCode::None {
-            self.violate("commits although another one has its id");
+            self.violate("commits although another producer has taken its id");
         }
         let name = self.next_name();
         let Some((mut link, _)) = self.setting.client.leader(TOPIC, 0).await else {
@@ -505,7 +505,7 @@ impl Transactor {
         if let Ok(Response::Produce(answer)) = answer
             && answer.responses[0].partition_responses[0].error_code == 0
         {
-            self.violate("writes although another one has its id");
+            self.violate("writes although another producer has taken its id");
         }
     }
 }

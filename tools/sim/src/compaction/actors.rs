@@ -91,7 +91,7 @@ impl Subject {
         if let Some((known, _)) = last.filter(|_| repeats) {
             ensure!(
                 base == known,
-                "a repeated batch is said to be at {base}, it is at {known}"
+                "a duplicate batch is reported at {base} but is at {known}"
             );
             return Ok(true);
         }
@@ -196,7 +196,7 @@ impl Subject {
         let said = runs.last().map(|run| run.next.0);
         ensure!(
             said == Some(next),
-            "a read of {from} ends at {next}, says {said:?}"
+            "a read of {from} ends at {next} but reports {said:?}"
         );
         trace!(self.world, "read {from} to {next}");
         Ok(Some(next))
@@ -319,7 +319,7 @@ impl Subject {
             while !self.append()? {
                 ensure!(
                     attempts.next().is_some(),
-                    "takes no appends: {:?}",
+                    "rejects appends: {:?}",
                     self.log.latched()
                 );
                 self.world.pause().await;

@@ -95,7 +95,7 @@ impl Ledger {
     pub(super) fn accepted(&mut self, base: u64, batch: Batch) -> Result<(), Violation> {
         ensure!(
             base == self.end(),
-            "a batch is put at {base}, the log ends at {}",
+            "a batch was appended at {base}, but the log ends at {}",
             self.end()
         );
         self.batches.insert(base, batch);
@@ -118,7 +118,7 @@ impl Ledger {
             );
             ensure!(
                 accepted >= self.kept,
-                "gave up what was durable: {accepted} of {}",
+                "discarded durable data: {accepted} of {}",
                 self.kept
             );
             self.ghosts.extend(self.batches.split_off(&accepted));
@@ -126,7 +126,7 @@ impl Ledger {
         }
         ensure!(
             durable <= self.end(),
-            "{durable} is durable of {}",
+            "the durable offset {durable} is beyond the end {}",
             self.end()
         );
         self.kept = self.kept.max(durable);
@@ -159,7 +159,7 @@ impl Ledger {
         let least = self.truncating.take().unwrap_or(u64::MAX).min(self.kept);
         ensure!(
             end >= least,
-            "lost what was kept: ends at {end}, must reach {least}"
+            "lost durable data: ends at {end}, must reach {least}"
         );
         // The previous life may have ended before it finished adopting.
         let open = least.min(self.end());
@@ -178,7 +178,7 @@ impl Ledger {
         });
         let Some((base, batch)) = known.cloned() else {
             return Err(Violation(format!(
-                "what stands at {} was never accepted there",
+                "the batch at {} was never accepted there",
                 frame.base
             )));
         };
@@ -228,7 +228,7 @@ impl Ledger {
             .filter(|batch| batch.next == frame.next);
         ensure!(
             whole.is_some() || found.is_empty(),
-            "a frame of {} to {} has records, and no batch was there",
+            "a frame of {} to {} has records, but no batch was appended there",
             frame.base,
             frame.next
         );
@@ -241,13 +241,13 @@ impl Ledger {
         let last = sent.clone().next_back().map(|(_, batch)| batch.next);
         ensure!(
             last == Some(frame.next),
-            "a frame ends at {}, inside of a batch",
+            "a frame ends at {}, inside a batch",
             frame.next
         );
         for (base, batch) in sent {
             ensure!(
                 batch.epoch == frame.epoch,
-                "the batch at {base} is of epoch {}, its frame of {}",
+                "the batch at {base} has epoch {}, but its frame has {}",
                 batch.epoch,
                 frame.epoch
             );

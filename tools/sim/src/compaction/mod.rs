@@ -73,7 +73,7 @@ fn settings(world: &World) -> TopicSettings {
         segment_bytes: 4096 + world.below(20_000),
         segment_ms: 50 + world.below(500),
         delete_retention_ms: world.below(400),
-        min_cleanable_dirty_ratio: "0".parse().expect("it is a ratio"),
+        min_cleanable_dirty_ratio: "0".parse().expect("the ratio is valid"),
         ..TopicSettings::default()
     }
 }
@@ -96,7 +96,7 @@ fn live(
     match lived {
         Ok(result) => result,
         Err(_) if life.disk.is_crashed() => Ok(()),
-        Err(stalled) => Err(Violation(format!("everything waits for ever: {stalled}"))),
+        Err(stalled) => Err(Violation(format!("deadlock: {stalled}"))),
     }
 }
 
@@ -153,7 +153,7 @@ async fn open(
     trace!(world, "opened up to {}: {report:?}", log.accepted_end());
     ensure!(
         !matches!(log.latched(), Some(Latch::Damaged { .. })),
-        "damaged, and nothing was harmed: {report:?}"
+        "the log reports corruption, but none was injected: {report:?}"
     );
     log.compact_below(Offset(ledger.borrow().committed()));
     Ok(Some(Subject {

@@ -24,7 +24,7 @@ pub(super) fn read(batch: &[u8], base: u64) -> Result<Vec<Record>, Violation> {
     let crc = crc32c::crc32c(&batch[21..]);
     ensure!(
         int(17) as u32 == crc,
-        "the CRC of the batch at {base} does not hold"
+        "the batch at {base} has a CRC mismatch"
     );
     ensure!(batch[22] & 7 == 0, "the batch at {base} is compressed");
     let mut bytes = Bytes(&batch[BATCH_HEADER..]);

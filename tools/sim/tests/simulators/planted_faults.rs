@@ -29,10 +29,7 @@ fn caught_in(run: millrace_sim::RunHistory, fault: Planted) -> Box<Failure> {
 #[test]
 fn an_acknowledgement_before_durability_is_caught() {
     let failure = caught(Planted::AckBeforeDurable);
-    assert!(
-        failure.violation.contains("lost what was kept"),
-        "{failure}"
-    );
+    assert!(failure.violation.contains("lost durable data"), "{failure}");
 }
 
 #[test]
@@ -56,10 +53,7 @@ fn a_skipped_checksum_is_caught() {
 #[test]
 fn a_wrong_truncation_is_caught() {
     let failure = caught(Planted::WrongTruncation);
-    assert!(
-        failure.violation.contains("lost what was kept"),
-        "{failure}"
-    );
+    assert!(failure.violation.contains("lost durable data"), "{failure}");
 }
 
 #[test]
@@ -84,7 +78,7 @@ fn a_deletion_that_is_forgotten_too_soon_is_caught() {
 fn segments_that_are_removed_before_there_is_another_are_caught() {
     let failure = caught(Planted::RemovedFirst);
     // By a reader who misses one, or after a crash.
-    let noticed = ["entity not found", "damaged, and nothing was harmed"];
+    let noticed = ["entity not found", "corruption, but none was injected"];
     assert!(
         noticed.iter().any(|what| failure.violation.contains(what)),
         "{failure}"

@@ -62,8 +62,9 @@ pub(super) async fn decommission(
     let mut left = held_by(client, broker).await?;
     while left > 0 && !options.no_wait {
         if Instant::now() >= until {
-            let message =
-                format!("broker {broker} still holds {left} partitions; they go on moving");
+            let message = format!(
+                "broker {broker} still holds {left} partitions; their reassignment continues"
+            );
             return Err(Failure::new(Exit::Other, message));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
@@ -75,11 +76,11 @@ pub(super) async fn decommission(
     };
     output.result(&emptied, |e| match e.replicas {
         0 => format!(
-            "broker {} holds nothing: it can be stopped and unregistered",
+            "broker {} holds no partitions: it can be stopped and unregistered",
             e.broker
         ),
         left => format!(
-            "broker {} is being emptied: {left} partitions are left",
+            "broker {} is being drained: {left} partitions are left",
             e.broker
         ),
     })
@@ -108,7 +109,7 @@ pub(super) async fn recommission(
     let done = client.cordon_broker(broker, false).await;
     done.map_err(|error| failure(&error))?;
     output.result(&Changed { broker: broker.0 }, |c| {
-        format!("broker {} may get replicas again", c.broker)
+        format!("broker {} can be assigned replicas again", c.broker)
     })
 }
 
@@ -120,7 +121,7 @@ pub(super) async fn unregister(
     let done = client.unregister_broker(broker).await;
     done.map_err(|error| failure(&error))?;
     output.result(&Changed { broker: broker.0 }, |c| {
-        format!("broker {} is no longer of the cluster", c.broker)
+        format!("broker {} is unregistered", c.broker)
     })
 }
 
@@ -148,7 +149,7 @@ pub(super) async fn reassign(
         replicas: options.replicas,
     };
     output.result(&reassigned, |r| match r.replicas.is_empty() {
-        true => format!("{}-{} stays where it was", r.topic, r.partition),
+        true => format!("{}-{} keeps its previous replicas", r.topic, r.partition),
         false => format!(
             "{}-{} moves to {}",
             r.topic,

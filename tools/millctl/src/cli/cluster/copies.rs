@@ -85,16 +85,17 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
             problems.push(apart((me, own), (id, other)));
         } else if own.applied == other.applied && own.fingerprint != other.fingerprint {
             problems.push(format!(
-                "brokers {me} and {id} have different metadata, although both have all up to record {}: {} topics and {}. Two \
-                 clusters were founded under one id, and have mixed. Ask both for `millctl topic list`, stop the broker that \
-                 lacks topics, move its data directory away, and start it again",
+                "brokers {me} and {id} have different metadata, although both have applied up to \
+                 record {}: {} topics and {}. Two clusters were created with the same id and \
+                 have mixed. Run `millctl topic list` against both, stop the broker that lacks \
+                 topics, move its data directory away, and start it again",
                 own.applied, own.topics, other.topics
             ));
         }
     }
     for id in behind(copies) {
         problems.push(format!(
-            "broker {id} lags behind with the metadata: what it tells may be out of date"
+            "broker {id} lags behind the metadata log: its responses may be out of date"
         ));
     }
     problems
@@ -102,8 +103,8 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
 
 fn apart((me, own): (u32, &CopyState), (id, other): (u32, &CopyState)) -> String {
     let what = format!(
-        "broker {id} is not of this cluster, although it carries its id: it was founded apart from broker {me}. They are kept \
-         apart, and nothing is lost"
+        "broker {id} has this cluster's id but belongs to another cluster, which was created \
+         separately from broker {me}. The clusters stay isolated, and no data is lost"
     );
     let is_sure = own.has_leader && other.has_leader;
     let (stays, goes) = match (own.topics, other.topics) {
@@ -111,14 +112,16 @@ fn apart((me, own): (u32, &CopyState), (id, other): (u32, &CopyState)) -> String
         (_, 0) if is_sure => (me, id),
         _ => {
             return format!(
-                "{what}. Decide which one stays. Then stop the brokers of the other, move their data directories away, keep these \
-                 until nothing in them is needed, and start those brokers with controller.quorum.voters naming one of the others"
+                "{what}. Decide which cluster to keep. Then stop the brokers of the other one, \
+                 move their data directories away, keep those until their data is no longer \
+                 needed, and start the brokers with controller.quorum.voters set to a broker of \
+                 the remaining cluster"
             );
         }
     };
     format!(
-        "{what}. Broker {goes} and its like have no topics: stop them, move their data directories away, and start them with \
-         controller.quorum.voters = {stays}@HOST:PORT alone"
+        "{what}. The cluster of broker {goes} has no topics: stop its brokers, move their data \
+         directories away, and start them with only controller.quorum.voters = {stays}@HOST:PORT"
     )
 }
 
@@ -158,7 +161,10 @@ mod tests {
     fn what_differs_is_said() {
         let apart = problems(&[copy(0, "a", 7, 5), copy(1, "b", 9, 6)]);
         assert_eq!(apart.len(), 1, "{apart:?}");
-        assert!(apart[0].contains("Broker 0 and its like"), "{apart:?}");
+        assert!(
+            apart[0].contains("The cluster of broker 0 has no topics"),
+            "{apart:?}"
+        );
         let mixed = problems(&[copy(1, "", 7, 5), copy(2, "", 7, 6)]);
         assert!(mixed[0].contains("different metadata"), "{mixed:?}");
         let late = problems(&[copy(1, "a", 9, 5), copy(2, "a", 7, 6)]);

@@ -42,7 +42,7 @@ pub(super) async fn run(down: &Down, output: &Output) -> Result<(), Failure> {
         gone(&cluster, broker.id, broker.pid).await.map_err(other)?;
     }
     output.result(&stopped, |stopped| match stopped.len() {
-        0 => "no broker of it runs".to_owned(),
+        0 => "no broker of this cluster is running".to_owned(),
         1 => "stopped 1 broker".to_owned(),
         count => format!("stopped {count} brokers"),
     })

@@ -91,7 +91,7 @@ fn troubles_of(broker: BrokerId, told: Result<String, ClientError>) -> Vec<Strin
         Err(ClientError::Broker { .. }) => return Vec::new(),
         Err(error) => {
             return vec![format!(
-                "broker {broker} does not say how its partitions are: {error}"
+                "broker {broker} did not report the state of its partitions: {error}"
             )];
         }
     };
@@ -104,7 +104,7 @@ fn troubles_of(broker: BrokerId, told: Result<String, ClientError>) -> Vec<Strin
     let more = total.saturating_sub(troubles.len() as u64);
     let kept = certificates.into_iter().map(|why| {
         format!(
-            "broker {broker} keeps its former certificates, for the new ones cannot be used: {why}"
+            "broker {broker} keeps its previous certificates because the new ones cannot be used: {why}"
         )
     });
     let said = troubles.into_iter().map(|it| {
@@ -113,7 +113,7 @@ fn troubles_of(broker: BrokerId, told: Result<String, ClientError>) -> Vec<Strin
             it.topic, it.partition, it.message
         )
     });
-    let more = (more > 0).then(|| format!("and {more} partitions more on broker {broker}"));
+    let more = (more > 0).then(|| format!("and {more} more partitions on broker {broker}"));
     kept.chain(said).chain(more).collect()
 }
 
@@ -121,7 +121,7 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
     let mut problems = Vec::new();
     if found.controller.is_none() {
         problems.push(
-            "the metadata quorum has no leader that this broker knows: nothing can be changed"
+            "this broker knows no leader of the metadata quorum: metadata cannot be changed"
                 .to_owned(),
         );
     }
@@ -129,12 +129,13 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
     let own = found.brokers.iter().find(|it| it.info.id == found.broker);
     match own.map(|it| it.mode) {
         None => problems.push(format!(
-            "broker {}, which says this, is not registered in its cluster, or does not know it yet; its log says why",
+            "the responding broker {} is not registered in its cluster, or has not yet seen its \
+             registration; see its log for the reason",
             found.broker
         )),
         Some(BrokerMode::Fenced) => problems.push(format!(
-            "broker {}, which says this, has not joined its cluster, and does not know how the cluster is now: \
-             ask another broker, or later",
+            "the responding broker {} has not joined its cluster, so its metadata may be out of \
+             date: use another broker, or try again later",
             found.broker
         )),
         Some(BrokerMode::Active | BrokerMode::ShuttingDown) => {}
@@ -154,7 +155,8 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
     for voter in found.quorum.iter().filter(|it| it.votes) {
         if !is_registered(voter.broker) && voter.broker != found.broker {
             problems.push(format!(
-                "broker {} votes in the metadata quorum and is not registered: it has not joined yet, or was struck off and is still to be replaced",
+                "broker {} is a voter in the metadata quorum but is not registered: it has not \
+                 joined yet, or it was unregistered and has not been replaced yet",
                 voter.broker
             ));
         }
@@ -165,7 +167,7 @@ fn problems(found: &ClusterDescription) -> Vec<String> {
     let all = all.max(counts.under_replicated);
     let named = u32::try_from(found.troubled.len()).unwrap_or(u32::MAX);
     if all > named {
-        problems.push(format!("and {} partitions more", all - named));
+        problems.push(format!("and {} more partitions", all - named));
     }
     problems
 }
@@ -177,7 +179,7 @@ fn said(partition: &TroubledPartition) -> String {
     };
     let what = match partition.trouble {
         Trouble::Leaderless => "has no leader",
-        Trouble::UnderMinInSync => "has fewer replicas in sync than min.insync.replicas",
+        Trouble::UnderMinInSync => "has fewer in-sync replicas than min.insync.replicas",
         Trouble::UnderReplicated => "is under-replicated",
     };
     let in_sync = match partition.in_sync.as_slice() {
@@ -186,8 +188,9 @@ fn said(partition: &TroubledPartition) -> String {
     };
     let way_out = match partition.trouble {
         Trouble::Leaderless => {
-            "; none that surely has every record is running: start the brokers of these replicas, or accept a loss with \
-             `unclean.leader.election.enable=true` on the topic"
+            "; no running replica is known to have all records: start the brokers of these \
+             replicas, or accept data loss by setting `unclean.leader.election.enable=true` on \
+             the topic"
         }
         Trouble::UnderMinInSync | Trouble::UnderReplicated => "",
     };
@@ -241,14 +244,17 @@ mod tests {
             troubles_of(BrokerId(2), Ok(told.to_owned())),
             [
                 "orders-1 on broker 2: the disk is full",
-                "and 2 partitions more on broker 2"
+                "and 2 more partitions on broker 2"
             ]
         );
         let told = r#"{"version":1,"not_ready":null,"certificates":["a.pem: expired"],"total":0,"troubles":[]}"#;
         let kept = troubles_of(BrokerId(2), Ok(told.to_owned()));
         assert!(kept[0].starts_with("broker 2 keeps") && kept[0].ends_with("a.pem: expired"));
         let silent = troubles_of(BrokerId(2), Err(ClientError::Closed));
-        assert!(silent[0].starts_with("broker 2 does not say"), "{silent:?}");
+        assert!(
+            silent[0].starts_with("broker 2 did not report"),
+            "{silent:?}"
+        );
         let old = ClientError::Broker {
             code: millrace_model::ErrorCode::InvalidRequest,
             message: "nothing is told there".to_owned(),
@@ -274,7 +280,10 @@ mod tests {
         };
         let problems = problems(&found);
         assert_eq!(problems.len(), 1, "{problems:?}");
-        assert!(problems[0].starts_with("broker 2 votes"), "{problems:?}");
+        assert!(
+            problems[0].starts_with("broker 2 is a voter"),
+            "{problems:?}"
+        );
     }
 
     #[test]
@@ -293,7 +302,10 @@ mod tests {
         found.brokers[0].mode = BrokerMode::Fenced;
         let problems = problems(&found);
         assert_eq!(problems.len(), 1, "{problems:?}");
-        assert!(problems[0].contains("does not know"), "{problems:?}");
+        assert!(
+            problems[0].contains("has not joined its cluster"),
+            "{problems:?}"
+        );
     }
 
     #[test]
@@ -321,6 +333,6 @@ mod tests {
             problems[1],
             "orders-2 is under-replicated: replicas 1,2, in sync 1"
         );
-        assert_eq!(problems[2], "and 2 partitions more");
+        assert_eq!(problems[2], "and 2 more partitions");
     }
 }

@@ -48,7 +48,7 @@ fn parse_nodes(text: &str) -> Result<NonZeroU32, String> {
         .parse()
         .ok()
         .filter(|nodes: &NonZeroU32| nodes.get() <= MAX_NODES);
-    nodes.ok_or_else(|| format!("a number from 1 to {MAX_NODES}"))
+    nodes.ok_or_else(|| format!("expected a number from 1 to {MAX_NODES}"))
 }
 
 /// A running broker.
@@ -96,7 +96,8 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
     // With `--detach`, running brokers are just listed again. A foreground run cannot take them
     // over.
     if nodes.0.is_empty() && !up.detach {
-        let message = "all its brokers run already; `millctl cluster up --detach` shows them, `millctl cluster down` stops them";
+        let message = "all brokers of this cluster are already running; `millctl cluster up --detach` lists \
+             them, and `millctl cluster down` stops them";
         return Err(Failure::new(Exit::Other, message));
     }
     // Wait after starting all of them, because a broker serves only once a majority has connected.
@@ -114,12 +115,12 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
         return Ok(());
     }
     note(&format!(
-        "cluster {} runs in {}; Ctrl-C stops it",
+        "cluster {} is running in {}; press Ctrl-C to stop it",
         cluster.id(),
         up.dir.display()
     ));
     nodes.watch(&mut ends).await;
-    note("stopping; Ctrl-C again kills");
+    note("stopping; press Ctrl-C again to kill the brokers");
     tokio::select! {
         stopped = nodes.stop() => stopped.map_err(other),
         () = ends.next() => Err(Failure::interrupted()),
@@ -161,7 +162,7 @@ fn text(brokers: &[Broker], environment: &Path) -> String {
         ]
     }));
     format!(
-        "{}\nFor millctl and Kafka's clients, `. {}` says:\n{}",
+        "{}\nTo configure millctl and Kafka clients, run `. {}`, which sets:\n{}",
         table(&rows).trim_end(),
         environment.display(),
         variables(brokers).trim_end()
@@ -236,11 +237,14 @@ impl Nodes {
             self.0.retain_mut(|node| match node.ended() {
                 Ok(None) => true,
                 Ok(Some(status)) => {
-                    note(&format!("broker {} ended with {status}", node.id));
+                    note(&format!("broker {} exited with {status}", node.id));
                     false
                 }
                 Err(error) => {
-                    note(&format!("broker {} is not seen any more: {error}", node.id));
+                    note(&format!(
+                        "cannot check the process of broker {}: {error}",
+                        node.id
+                    ));
                     false
                 }
             });

@@ -104,8 +104,11 @@ fn said(broker: BrokerId, votes: bool, output: &Output) -> Result<(), Failure> {
         votes,
     };
     output.result(&changed, |c| match c.votes {
-        true => format!("broker {} votes on the metadata", c.broker),
-        false => format!("broker {} votes no more; it goes on learning", c.broker),
+        true => format!("broker {} is now a voter in the metadata quorum", c.broker),
+        false => format!(
+            "broker {} is no longer a voter; it remains a learner",
+            c.broker
+        ),
     })
 }
 

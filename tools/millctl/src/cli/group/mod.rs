@@ -145,8 +145,8 @@ async fn run_delete_offsets(
         .find(|scope| !wanted.contains_key(&scope.topic));
     if let Some(scope) = untouched {
         return Err(Failure::not_found(format!(
-            "group '{group}' has committed nothing for {scope}; `millctl group describe {group}` \
-             shows what it has"
+            "group '{group}' has no committed offsets for {scope}; `millctl group describe \
+             {group}` shows its offsets"
         )));
     }
     let rows: Vec<Forgotten> = wanted
@@ -175,7 +175,7 @@ async fn run_delete_offsets(
     )?;
     output.result(&rows, |rows| {
         let plural = if rows.len() == 1 { "" } else { "s" };
-        format!("forgot the offsets of {} partition{plural}", rows.len())
+        format!("deleted the offsets of {} partition{plural}", rows.len())
     })
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn committed(
             return Err(Failure::new(
                 Exit::Refused,
                 format!(
-                    "the committed offset of partition {} of {} cannot be told: {code}",
+                    "cannot fetch the committed offset of partition {} of {}: {code}",
                     offset.partition, offset.topic
                 ),
             ));

@@ -110,7 +110,7 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
         headed(&heading, cells)
     })?;
     if !reset.execute {
-        note("nothing is changed yet; the same with --execute does it");
+        note("nothing is changed yet; add --execute to apply the reset");
     }
     Ok(())
 }
@@ -122,8 +122,8 @@ async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
         Ok(described) => Err(Failure::new(
             Exit::Refused,
             format!(
-                "group '{group}' is {} with {} members; stop them first, `millctl group describe \
-                 {group} --members` shows them",
+                "group '{group}' is {} with {} members; stop them first (`millctl group describe \
+                 {group} --members` lists them)",
                 described.state,
                 described.members.len()
             ),
@@ -141,7 +141,7 @@ async fn places(
 ) -> Result<(Vec<Place>, HashMap<String, Topic>), Failure> {
     if reset.which.all_topics {
         if committed.is_empty() {
-            let message = format!("group '{}' has committed nothing", reset.group);
+            let message = format!("group '{}' has no committed offsets", reset.group);
             return Err(Failure::not_found(message));
         }
         let names = committed.keys().map(|(topic, _)| topic.as_str());
@@ -190,7 +190,7 @@ async fn target(
     if let Some(by) = to.shift_by {
         let Some(from) = committed else {
             return Err(Failure::not_found(format!(
-                "nothing is committed for partition {partition} of {name} that could be shifted"
+                "partition {partition} of {name} has no committed offset to shift"
             )));
         };
         return Ok(within(from.0.saturating_add_signed(by)));

@@ -40,13 +40,15 @@ pub(super) fn parse_scope(text: &str) -> Result<Scope, String> {
         Some((topic, numbers)) => {
             let numbers: Result<Vec<u32>, _> = numbers.split(',').map(str::parse).collect();
             let numbers = numbers.map_err(|_| {
-                format!("'{text}' is no topic with partitions; write them as in orders:0,3")
+                format!(
+                    "'{text}' is not a topic with partitions; expected a form such as orders:0,3"
+                )
             })?;
             (topic, Some(numbers))
         }
     };
     if topic.is_empty() {
-        return Err("a topic has a name".to_owned());
+        return Err("the topic name is empty".to_owned());
     }
     Ok(Scope {
         topic: topic.to_owned(),

@@ -45,12 +45,8 @@ impl LogDirectory {
 impl Logs {
     /// Finds all logs in a data directory, or the one log in a partition's directory.
     pub(super) fn find(dir: &Path) -> Result<Self, Failure> {
-        let missing = |error| {
-            Failure::not_found(format!(
-                "directory {} cannot be read: {error}",
-                dir.display()
-            ))
-        };
+        let missing =
+            |error| Failure::not_found(format!("cannot read directory {}: {error}", dir.display()));
         let dir = dir.canonicalize().map_err(missing)?;
         let lock = lock(&dir)?;
         let mut logs = match id_of_directory(&dir) {
@@ -79,7 +75,7 @@ impl Logs {
         match self.logs.is_empty() {
             false => Ok(()),
             true => Err(Failure::not_found(format!(
-                "there is no log '{name}' here; write it as `orders-0`"
+                "there is no log '{name}' here; expected a name such as `orders-0`"
             ))),
         }
     }
@@ -93,8 +89,8 @@ fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
         .collect();
     if folders.is_empty() {
         return Err(Failure::not_found(format!(
-            "{} is neither a data directory, for it has no directory 'logs', nor the directory \
-             of a partition, which is named <topic id>-<partition>",
+            "{} is neither a data directory, which contains a directory 'logs', nor a partition \
+             directory, which is named <topic id>-<partition>",
             dir.display()
         )));
     }
@@ -103,7 +99,7 @@ fn logs_of_data_directory(dir: &Path) -> Result<Vec<LogDirectory>, Failure> {
         let entries = fs::read_dir(&folder).map_err(|error| {
             Failure::new(
                 Exit::Other,
-                format!("{} cannot be read: {error}", folder.display()),
+                format!("cannot read {}: {error}", folder.display()),
             )
         })?;
         let paths = entries.filter_map(Result::ok).map(|entry| entry.path());
@@ -133,7 +129,7 @@ fn lock(dir: &Path) -> Result<Option<File>, Failure> {
     let unusable = |error: std::io::Error| {
         Failure::new(
             Exit::Other,
-            format!("{} cannot be locked: {error}", path.display()),
+            format!("cannot lock {}: {error}", path.display()),
         )
     };
     let lock = File::open(&path).map_err(unusable)?;
@@ -142,7 +138,7 @@ fn lock(dir: &Path) -> Result<Option<File>, Failure> {
         Err(TryLockError::WouldBlock) => Err(Failure::new(
             Exit::Other,
             format!(
-                "a broker runs on {}; stop it first, or look at a copy of its files",
+                "a broker is running on {}; stop it first, or use a copy of its files",
                 path.parent().unwrap_or(dir).display()
             ),
         )),

@@ -132,13 +132,15 @@ fn as_text(file: &str, found: &Found) -> String {
             log_start,
             truncate_to: Some(to),
         } => {
-            format!("{file}: starts at {log_start}; a truncation to {to} was begun")
+            format!("{file}: starts at {log_start}; a truncation to {to} is in progress")
         }
         Found::Segment { base, file_len } => {
             format!("{file}: {file_len} bytes, first offset {base}")
         }
         Found::LeftOver => {
-            format!("{file}: left over from a compaction, the segment before has all of it")
+            format!(
+                "{file}: left over from a compaction; the previous segment contains all of its records"
+            )
         }
         Found::Item {
             position,
@@ -185,7 +187,7 @@ fn as_text(file: &str, found: &Found) -> String {
             "{:>12}  end     next offset {next}: {stop}{}",
             position.0,
             if *torn {
-                "; remains of a write that was never acknowledged follow"
+                "; followed by the remains of a write that was never acknowledged"
             } else {
                 ""
             }

@@ -66,8 +66,8 @@ pub(super) fn run(logs: &Logs, remedy: Option<Remedy>, output: &Output) -> Resul
         (false, None) => Err(Failure::new(
             Exit::Damage,
             format!(
-                "{} of {} logs are damaged; nothing was changed: `--skip` keeps what stands before and behind the \
-                 damage, `--cut` what stands before it",
+                "{} of {} logs are corrupt; nothing was changed: `--skip` keeps the records \
+                 before and after the corruption, and `--cut` keeps only those before it",
                 repaired.len(),
                 logs.logs.len()
             ),
@@ -97,7 +97,7 @@ fn repair(log: &LogDirectory, remedy: Option<Remedy>) -> Result<Option<Repaired>
         Some(_) => runtime.block_on(mend(Files::writable(), &root, log, &suspects, remedy)),
     };
     outcome.map(Some).map_err(|error| {
-        let message = format!("{} is not repaired: {error}", log.called());
+        let message = format!("cannot repair {}: {error}", log.called());
         Failure::new(Exit::Other, message)
     })
 }
@@ -113,12 +113,12 @@ fn data_directory(log: &LogDirectory) -> Result<PathBuf, Failure> {
         None if is_metadata => Err(Failure::new(
             Exit::Other,
             format!(
-                "{} is a log of the broker's own, of which nothing may be skipped: restore it from a copy",
+                "{} is an internal log whose records cannot be skipped: restore it from a copy",
                 log.path.display()
             ),
         )),
         None => Err(Failure::usage(format!(
-            "{} is not in a directory `logs`: put it into one to have it repaired",
+            "{} is not in a directory named `logs`: move it into one to repair it",
             log.path.display()
         ))),
     }
@@ -212,7 +212,7 @@ async fn timestamp_at<D: Disk>(log: &Log<D>, offset: Offset) -> Option<i64> {
 
 fn text(repaired: &[Repaired], remedy: Option<Remedy>) -> String {
     if repaired.is_empty() {
-        return "nothing is damaged\n".to_owned();
+        return "no corruption found\n".to_owned();
     }
     let heading = ["LOG", "OFFSETS", "RECORDS", "BYTES", "FILE", "BETWEEN"];
     let mut rows = vec![heading.map(String::from).to_vec()];
@@ -236,9 +236,9 @@ fn text(repaired: &[Repaired], remedy: Option<Remedy>) -> String {
         let records: u64 = log.lost.iter().map(|lost| lost.records).sum();
         text.push_str(&match remedy {
             Some(Remedy::Skip) => format!("{name}: {records} records are lost and skipped\n"),
-            Some(Remedy::Cut) => format!("{name}: cut, {} offsets are gone\n", log.cut_costs),
+            Some(Remedy::Cut) => format!("{name}: truncated, {} offsets are lost\n", log.cut_costs),
             None => format!(
-                "{name}: skipping loses {records} records, cutting {} offsets\n",
+                "{name}: --skip loses {records} records, --cut loses {} offsets\n",
                 log.cut_costs
             ),
         });

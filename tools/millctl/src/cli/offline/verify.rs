@@ -52,8 +52,8 @@ pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
     Err(Failure::new(
         Exit::Damage,
         format!(
-            "{} of {} logs are damaged, first {} in {file} at byte {position}: {reason}; `millctl log repair` shows \
-             what that costs, and repairs it",
+            "{} of {} logs are corrupt, first {} in {file} at byte {position}: {reason}; \
+             `millctl log repair` shows the affected records and can repair the logs",
             damaged.count() + 1,
             verified.len(),
             first.called()

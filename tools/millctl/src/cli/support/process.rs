@@ -61,7 +61,8 @@ pub(super) fn of_nobody() -> Vec<Made> {
         let program = find_installed().map_err(|error| error.to_string())?;
         Ok((Command::new(program), Vec::new()))
     };
-    let no_log = "no broker of yours runs there on this machine; name its file with --log";
+    let no_log =
+        "no local broker process of this user has that address; specify the log file with --log";
     vec![
         (
             "settings-of-a-new-broker.txt",
@@ -114,7 +115,7 @@ fn log_of(process: &Path) -> Result<Vec<u8>, String> {
     match target.is_file() {
         true => end_of(&target),
         false => Err(format!(
-            "it goes to {}; `journalctl` may have it, and --log takes a file",
+            "the log is written to {}; try `journalctl`, and pass a file with --log",
             target.display()
         )),
     }
@@ -178,7 +179,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
     let join = |thread: thread::JoinHandle<Vec<u8>>| thread.join().unwrap_or_default();
     let (printed, said) = (join(printed), join(said));
     match status {
-        None => Err(format!("it took more than {timeout:?}")),
+        None => Err(format!("timed out after {timeout:?}")),
         Some(status) if status.success() || !printed.is_empty() => Ok(printed),
         Some(status) => {
             let said = String::from_utf8_lossy(&said);
@@ -193,7 +194,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
 }
 
 fn not_started(program: &OsStr, error: &std::io::Error) -> String {
-    format!("{} cannot be started: {error}", program.display())
+    format!("cannot start {}: {error}", program.display())
 }
 
 fn collect(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<Vec<u8>> {
@@ -222,7 +223,7 @@ mod tests {
             Err("no".to_owned())
         );
         let hung = shell("exec sleep 600", Duration::from_millis(20));
-        assert!(hung.is_err_and(|why| why.contains("more than")));
+        assert!(hung.is_err_and(|why| why.contains("timed out")));
     }
 
     #[test]

@@ -46,15 +46,17 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
         return once(interval, broker, output).await;
     }
     let Some(mut screen) = Screen::open() else {
-        return Err(Failure::usage("top needs a terminal; --once does without"));
+        return Err(Failure::usage(
+            "top needs a terminal; use --once to print a single sample",
+        ));
     };
     let interrupt = Interrupt::listen();
     let mut eye = Eye::default();
     loop {
         let shown = match eye.look(broker).await {
             Ok(Some(view)) => view.text(screen.width()),
-            Ok(None) => "one moment\n".to_owned(),
-            Err(failure) => format!("the broker is away: {failure}\n"),
+            Ok(None) => "collecting statistics\n".to_owned(),
+            Err(failure) => format!("the broker is unavailable: {failure}\n"),
         };
         screen.show(&shown)?;
         tokio::select! {
@@ -70,7 +72,7 @@ async fn once(interval: Duration, broker: &BrokerOptions, output: &Output) -> Re
     eye.look(broker).await?;
     tokio::time::sleep(interval).await;
     let view = eye.look(broker).await?;
-    let view = view.ok_or_else(|| Failure::new(Exit::Connection, "the broker began anew"))?;
+    let view = view.ok_or_else(|| Failure::new(Exit::Connection, "the broker restarted"))?;
     output.result(&view, |view| view.text(usize::MAX))
 }
 
@@ -84,7 +86,7 @@ struct Eye {
 impl Eye {
     /// Returns the activity since the previous sample, or `None` for the first sample.
     async fn look(&mut self, broker: &BrokerOptions) -> Result<Option<View>, Failure> {
-        let slow = || Failure::new(Exit::Connection, "it does not answer");
+        let slow = || Failure::new(Exit::Connection, "the request timed out");
         let looked = timeout(ANSWER_TIMEOUT, self.read(broker)).await;
         let now = match looked.map_err(|_| slow()).flatten() {
             Ok(now) => now,
@@ -109,6 +111,6 @@ impl Eye {
         let document: Option<Document> = serde_json::from_str(&json).ok();
         document
             .filter(|document| document.version == VERSION)
-            .ok_or_else(|| Failure::new(Exit::Other, "the broker is of another version"))
+            .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
     }
 }

@@ -81,7 +81,7 @@ impl Classic {
         };
         let code = match link.ask(HEARTBEAT, request).await {
             Some(Response::Heartbeat(told)) => ErrorCode::from_i16(told.error_code),
-            Some(other) => panic!("a heartbeat was sent, {other:?} came"),
+            Some(other) => panic!("expected a Heartbeat response, got {other:?}"),
             None => return Beat::Unheard,
         };
         match code {
@@ -95,7 +95,11 @@ impl Classic {
 
     /// Handles an error response.
     fn hear(&mut self, code: ErrorCode) -> Beat {
-        tracing::debug!(number = self.member.number, ?code, "a member is refused");
+        tracing::debug!(
+            number = self.member.number,
+            ?code,
+            "a member's request was rejected"
+        );
         match code {
             ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId => self.id.clear(),
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {}
@@ -113,7 +117,7 @@ impl Classic {
             let request = self.join_request();
             let joined = match link.ask_for(JOIN_GROUP, request, time).await? {
                 Response::JoinGroup(joined) => joined,
-                other => panic!("a member joins, {other:?} came"),
+                other => panic!("expected a JoinGroup response, got {other:?}"),
             };
             match ErrorCode::from_i16(joined.error_code) {
                 ErrorCode::None => break joined,
@@ -137,7 +141,7 @@ impl Classic {
         };
         let synced = match link.ask_for(SYNC_GROUP, request, time).await? {
             Response::SyncGroup(synced) => synced,
-            other => panic!("a member is in step, {other:?} came"),
+            other => panic!("expected a SyncGroup response, got {other:?}"),
         };
         match ErrorCode::from_i16(synced.error_code) {
             ErrorCode::None => {
@@ -205,7 +209,7 @@ fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
     bytes.put_i16(0);
     bytes.put_i32(1);
     put_text(&mut bytes, topic);
-    bytes.put_i32(i32::try_from(partitions.len()).expect("there are few"));
+    bytes.put_i32(i32::try_from(partitions.len()).expect("the count is small"));
     partitions.iter().for_each(|it| bytes.put_i32(*it));
     bytes.put_i32(-1);
     bytes.freeze()

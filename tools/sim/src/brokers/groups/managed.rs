@@ -77,7 +77,7 @@ impl Managed {
         };
         let told = match link.ask(HEARTBEAT, request).await {
             Some(Response::ConsumerGroupHeartbeat(told)) => told,
-            Some(other) => panic!("a heartbeat was sent, {other:?} came"),
+            Some(other) => panic!("expected a ConsumerGroupHeartbeat response, got {other:?}"),
             None => return Beat::Unheard,
         };
         match ErrorCode::from_i16(told.error_code) {
@@ -91,7 +91,7 @@ impl Managed {
                 return Beat::Fenced;
             }
             code => {
-                tracing::debug!(number = self.member.number, ?code, "a member is not heard");
+                tracing::debug!(number = self.member.number, ?code, "a heartbeat failed");
                 return Beat::Unheard;
             }
         }

@@ -67,7 +67,7 @@ impl Offsets {
         let commit = commits.get(&found);
         ensure!(
             commit.is_some() || found < 0,
-            "a group finds the offset {found} of partition {partition}, which nobody has committed"
+            "a group fetched offset {found} of partition {partition}, which was never committed"
         );
         // Look for a commit that was sent after the found one was acknowledged, and was itself
         // acknowledged before the request.
@@ -80,7 +80,8 @@ impl Offsets {
         });
         ensure!(
             later.is_none(),
-            "a group finds the offset {found} of partition {partition}, and {later:?} was committed since"
+            "a group fetched offset {found} of partition {partition}, although {later:?} was \
+             committed later"
         );
         Ok(())
     }
@@ -109,7 +110,7 @@ impl Member {
         };
         let answer = link.ask(OFFSET_COMMIT, request).await?;
         let Response::OffsetCommit(done) = answer else {
-            panic!("an offset was committed, {answer:?} came");
+            panic!("expected an OffsetCommit response, got {answer:?}");
         };
         if done.topics.first()?.partitions.first()?.error_code == 0 {
             let now = setting.age.get();
@@ -136,7 +137,7 @@ impl Member {
         };
         let answer = link.ask(OFFSET_FETCH, request).await?;
         let Response::OffsetFetch(found) = answer else {
-            panic!("an offset was asked for, {answer:?} came");
+            panic!("expected an OffsetFetch response, got {answer:?}");
         };
         for told in &found.topics.first()?.partitions {
             if (found.error_code, told.error_code) == (0, 0) {

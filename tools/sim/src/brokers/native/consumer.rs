@@ -63,7 +63,8 @@ impl NativeConsumer {
                 } = opened.answer;
                 if start.0 <= next {
                     self.setting.note(Err(Violation(format!(
-                        "a native consumer of partition {} cannot go on at {next} of {start}..{high_watermark}",
+                        "a native consumer of partition {} cannot continue at {next} in \
+                         {start}..{high_watermark}",
                         self.partition
                     ))));
                     return None;
@@ -87,7 +88,7 @@ impl NativeConsumer {
         });
         let mut reader = FrameReader::new(log.checksum_seed(), MAX_FRAME_LEN, rest);
         loop {
-            let header = reader.next_header().expect("a broker sends sound frames");
+            let header = reader.next_header().expect("the broker sends valid frames");
             if header.is_some()
                 && let Some(frame) = reader.take_frame()
             {
@@ -112,13 +113,13 @@ impl NativeConsumer {
 
     fn take(&self, log: LogId, frame: &[u8]) -> Result<(), Violation> {
         let frame = Frame::check_stored(frame, log.checksum_seed());
-        let frame = frame.expect("a broker sends sound frames");
+        let frame = frame.expect("the broker sends valid frames");
         let mut position = self.position.get();
         let (batch, end) = (frame.batch(), frame.next_offset().0);
         let base = batch.header().base_offset.0;
         ensure!(
             base <= position.next && position.next < end,
-            "partition {}: a native consumer is handed {base}..{end} after {}",
+            "partition {}: a native consumer received {base}..{end} after {}",
             self.partition,
             position.next
         );
@@ -126,11 +127,11 @@ impl NativeConsumer {
             let mut scratch = Decompressor::new();
             let records = batch
                 .records(&mut scratch, MAX_UNPACKED)
-                .expect("they can be unpacked");
+                .expect("the batch can be decompressed");
             for record in records {
-                let record = record.expect("a broker gives sound records");
+                let record = record.expect("the broker returns valid records");
                 let sent = record.value.and_then(Sent::parse);
-                let sent = sent.expect("what producers have sent");
+                let sent = sent.expect("the record was sent by a simulated producer");
                 let ledger = &self.setting.ledger;
                 ledger.read(self.partition, record.offset.0, sent);
             }

@@ -75,13 +75,13 @@ impl NativeLink {
         let asking = async {
             let (send, recv) = self.0.open().ok()?;
             let message = encode(StreamKind::Control, request);
-            let message = message.expect("a client says what can be said");
+            let message = message.expect("the request can be encoded");
             send.write(&message).await.ok()?;
             send.finish();
             let (answer, _) = hear::<Response>(&recv, StreamKind::Control).await?;
             Some(answer.and_then(|answer| match answer {
                 Response::Error(error) => {
-                    tracing::debug!(?request, ?error, "a request is refused");
+                    tracing::debug!(?request, ?error, "a request was rejected");
                     Err(ErrorCode::from_i16(error.code))
                 }
                 answer => Ok(answer),
@@ -98,7 +98,7 @@ impl NativeLink {
     ) -> Option<Result<Opened<A>, ErrorCode>> {
         let opening = async {
             let (send, recv) = self.0.open().ok()?;
-            let message = encode(kind, open).expect("a client says what can be said");
+            let message = encode(kind, open).expect("the request can be encoded");
             send.write(&message).await.ok()?;
             let (answer, rest) = hear::<A>(&recv, kind).await?;
             Some(answer.map(|answer| Opened {
@@ -117,19 +117,22 @@ async fn hear<A: Message>(
     recv: &Incoming,
     kind: StreamKind,
 ) -> Option<(Result<A, ErrorCode>, ChunkQueue)> {
-    const UNDERSTOOD: &str = "a broker says what can be understood";
+    const UNDERSTOOD: &str = "the response can be decoded";
     let mut reader = MessageReader::default();
     loop {
         if let Some(preface) = reader.preface().expect(UNDERSTOOD) {
             if kind != StreamKind::Control && preface.kind == StreamKind::Control {
                 if let Some(refused) = reader.message::<Response>().expect(UNDERSTOOD) {
                     let Response::Error(error) = refused else {
-                        panic!("a stream of {kind:?} is opened, {refused:?} came");
+                        panic!("opening a {kind:?} stream returned {refused:?}");
                     };
                     return Some((Err(ErrorCode::from_i16(error.code)), ChunkQueue::default()));
                 }
             } else {
-                assert_eq!(preface.kind, kind, "a stream is answered as it is opened");
+                assert_eq!(
+                    preface.kind, kind,
+                    "the response matches the kind of stream"
+                );
                 if let Some(answer) = reader.message::<A>().expect(UNDERSTOOD) {
                     return Some((Ok(answer), reader.into_rest()));
                 }
@@ -161,7 +164,7 @@ impl Client {
         let topics = Some(vec![topic.to_owned()]);
         match self.ask_native(&Request::Metadata { topics }).await? {
             Response::Metadata(metadata) => Some(metadata),
-            other => panic!("metadata was asked for, {other:?} came"),
+            other => panic!("expected a Metadata response, got {other:?}"),
         }
     }
 

@@ -75,7 +75,7 @@ impl NativeProducer {
                     client.told.producer_id(id.0);
                     return (id, epoch);
                 }
-                Some(other) => panic!("a producer id was asked for, {other:?} came"),
+                Some(other) => panic!("expected a producer id, got {other:?}"),
                 None => pause().await,
             }
         }
@@ -147,17 +147,19 @@ impl NativeProducer {
         } = self;
         match code {
             ErrorCode::None => {
-                let batch = waiting.pop_front().expect("an answer is to a batch");
+                let batch = waiting
+                    .pop_front()
+                    .expect("each acknowledgement belongs to a batch");
                 for (offset, sent) in (base..).zip(self.records(batch)) {
                     setting.ledger.acknowledged(*partition, sent, Some(offset));
                 }
                 Some(())
             }
             code => {
-                tracing::debug!(number, partition, ?code, "a native batch is refused");
+                tracing::debug!(number, partition, ?code, "a native batch was rejected");
                 if !code.is_retriable() {
                     setting.note(Err(Violation(format!(
-                        "native producer {number} of partition {partition} was refused for good: {code:?}"
+                        "native producer {number} of partition {partition} got a fatal error: {code:?}"
                     ))));
                 }
                 None
