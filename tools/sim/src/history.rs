@@ -14,7 +14,7 @@ use super::ledger::Ledger;
 use super::life::Life;
 use super::producer::Producer;
 use super::trace::{Trace, Violation};
-use super::world::{Allowed, World, trace};
+use super::world::{AllowedFaults, World, trace};
 
 /// The data directory.
 pub(super) const ROOT: &str = "/data";
@@ -43,7 +43,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
     let mut disk = MemoryDisk::new(rng.u64(..));
     let world = world(trace, rng.fork());
     let logs: Vec<_> = (0..=world.below(3))
-        .map(|name| Kept::new(name as usize, &world))
+        .map(|name| LogFixture::new(name as usize, &world))
         .collect();
     let journals = journaled.then(|| Rc::new(Journals::new(&world)));
     let lives = 2 + world.below(4);
@@ -53,7 +53,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
             disk: disk.clone(),
             epoch: LeaderEpoch(life as u32),
             tasks: LocalTasks::new(rng.u64(..)),
-            allowed: Allowed {
+            allowed: AllowedFaults {
                 errors: world.one_in(5),
                 full: world.one_in(5),
             },
@@ -85,7 +85,7 @@ pub(super) fn segment_bytes(world: &World) -> u64 {
 }
 
 /// The state that persists across lives: a log's ledger, settings and producers.
-pub(super) struct Kept {
+pub(super) struct LogFixture {
     pub(super) name: usize,
     pub(super) id: LogId,
     pub(super) ledger: Rc<RefCell<Ledger>>,
@@ -105,7 +105,7 @@ pub(super) struct Rot {
     value: u8,
 }
 
-impl Kept {
+impl LogFixture {
     pub(super) fn new(name: usize, world: &World) -> Self {
         let mut topic = [0; 16];
         topic.fill_with(|| world.below(256) as u8);

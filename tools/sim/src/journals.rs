@@ -8,7 +8,7 @@ use std::rc::Rc;
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::{ChangeError, JournalPlan, Latch, Storage};
 
-use super::history::{Kept, ROOT};
+use super::history::{LogFixture, ROOT};
 use super::life::Life;
 use super::producer;
 use super::trace::{Violation, ensure};
@@ -158,7 +158,7 @@ impl Journals {
     }
 
     /// Between two lives, flips a bit in a journal, at most once per history.
-    pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[Kept]) {
+    pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
         let is_rotten = logs.iter().any(|log| log.ledger.borrow().is_rotten());
         let file = files.get(world.below(files.len() as u64) as usize);

@@ -26,7 +26,7 @@ pub(super) struct Stamp {
 
 /// A batch as it was sent.
 #[derive(Clone, Debug)]
-pub(super) struct Sent {
+pub(super) struct SentBatch {
     pub(super) batch: Rc<[u8]>,
     pub(super) records: u64,
     /// The same for all records of the batch.
@@ -52,7 +52,7 @@ pub(super) enum Verdict {
 struct Entry {
     next: u64,
     epoch: u32,
-    sent: Sent,
+    sent: SentBatch,
 }
 
 /// The expected contents and positions of one log.
@@ -207,7 +207,7 @@ impl Ledger {
         &mut self,
         (base, next): (u64, u64),
         epoch: u32,
-        sent: Sent,
+        sent: SentBatch,
         may_drop: bool,
     ) -> Result<(), Violation> {
         if base < self.end() {
@@ -539,8 +539,8 @@ mod tests {
     use super::*;
     use millrace_model::{PartitionId, TopicId};
 
-    fn sent(stamp: Option<Stamp>) -> Sent {
-        Sent {
+    fn sent(stamp: Option<Stamp>) -> SentBatch {
+        SentBatch {
             batch: Rc::from([0; 61]),
             records: 2,
             timestamp: 5,

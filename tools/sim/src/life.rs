@@ -11,12 +11,12 @@ use millrace_storage::disk::memory::executor::{Join, LocalTasks, Stalled};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::{OpenError, Storage, StorageLimits};
 
-use super::history::{Kept, ROOT};
+use super::history::{LogFixture, ROOT};
 use super::journals::Journals;
 use super::ledger::Ledger;
 use super::producer::Producer;
 use super::trace::{Violation, ensure};
-use super::world::{Allowed, Subject, World, trace};
+use super::world::{AllowedFaults, Subject, World, trace};
 use super::{admin, producer, reader};
 
 /// The number of appends to attempt before concluding that a fault-free log does not recover.
@@ -36,7 +36,7 @@ pub(super) struct Life {
     pub(super) disk: MemoryDisk,
     pub(super) epoch: LeaderEpoch,
     pub(super) tasks: LocalTasks,
-    pub(super) allowed: Allowed,
+    pub(super) allowed: AllowedFaults,
     /// Whether this is the last life, which has no faults and in which everything must work.
     pub(super) last: bool,
     /// The journals that the logs share, if they do.
@@ -44,7 +44,7 @@ pub(super) struct Life {
 }
 
 impl Life {
-    pub(super) fn run(&self, logs: &[Kept]) -> Result<(), Violation> {
+    pub(super) fn run(&self, logs: &[LogFixture]) -> Result<(), Violation> {
         trace!(self.world, "life {}: {:?}", self.epoch, self.allowed);
         self.disk.set_capacity(None);
         if !self.last {
@@ -72,7 +72,11 @@ impl Life {
     }
 
     /// Runs the actors and saves the state that persists into the next life.
-    fn work(&self, subjects: &[Subject], logs: &[Kept]) -> Result<Result<(), Violation>, Stalled> {
+    fn work(
+        &self,
+        subjects: &[Subject],
+        logs: &[LogFixture],
+    ) -> Result<Result<(), Violation>, Stalled> {
         let actors = self.clone().live(subjects.to_vec(), plans(logs));
         let lived = self.tasks.block_on(actors);
         for subject in subjects {
@@ -385,8 +389,8 @@ pub(super) struct Plan {
     pub(super) producers: Vec<Rc<Producer>>,
 }
 
-pub(super) fn plans(logs: &[Kept]) -> Vec<Plan> {
-    let plan = |log: &Kept| Plan {
+pub(super) fn plans(logs: &[LogFixture]) -> Vec<Plan> {
+    let plan = |log: &LogFixture| Plan {
         name: log.name,
         id: log.id,
         ledger: Rc::clone(&log.ledger),

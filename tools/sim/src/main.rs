@@ -15,13 +15,13 @@ use millrace_sim::brokers::{self, Load};
 #[command(name = "millrace-sim", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Simulation>,
     #[command(flatten)]
     log: Histories,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Simulation {
     /// Simulate logs that share one journal per core while the number of cores changes.
     Journal(Histories),
     /// Simulate a cluster whose replicas, leaders, voters and brokers are changed while clients of
@@ -76,22 +76,22 @@ fn main() -> ExitCode {
             "millrace-sim",
             run_log(millrace_sim::run_history, &arguments.log),
         ),
-        Some(What::Journal(histories)) => (
+        Some(Simulation::Journal(histories)) => (
             "millrace-sim journal",
             run_log(millrace_sim::run_journaled_history, histories),
         ),
-        Some(What::Cluster(histories)) => (
+        Some(Simulation::Cluster(histories)) => (
             "millrace-sim cluster",
             run_brokers(Load::Cluster, histories),
         ),
-        Some(What::Brokers(histories)) => (
+        Some(Simulation::Brokers(histories)) => (
             "millrace-sim brokers",
             run_brokers(Load::Records, histories),
         ),
-        Some(What::Stalls(histories)) => {
+        Some(Simulation::Stalls(histories)) => {
             ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
         }
-        Some(What::Transactions(histories)) => (
+        Some(Simulation::Transactions(histories)) => (
             "millrace-sim transactions",
             run_brokers(Load::Transactions, histories),
         ),

@@ -8,11 +8,11 @@ use millrace_model::LeaderEpoch;
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
-use super::history::{Kept, world};
+use super::history::{LogFixture, world};
 use super::journals::Journals;
 use super::life::{Life, Plan, plans};
 use super::trace::{Trace, Violation};
-use super::world::{Allowed, Subject, trace};
+use super::world::{AllowedFaults, Subject, trace};
 use super::{producer, reader};
 
 /// Batches that each producer of the workload sends.
@@ -35,7 +35,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
     let mut rng = fastrand::Rng::with_seed(seed);
     let disk = MemoryDisk::new(rng.u64(..));
     let world = world(trace, rng.fork());
-    let mut log = Kept::new(0, &world);
+    let mut log = LogFixture::new(0, &world);
     log.settings.get_mut().retention_ms = None;
     log.settings.get_mut().retention_bytes = None;
     let journals = journaled.then(|| Rc::new(Journals::steady(&world)));
@@ -44,7 +44,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
         disk: disk.clone(),
         epoch: LeaderEpoch(epoch),
         tasks: LocalTasks::new(seed),
-        allowed: Allowed::default(),
+        allowed: AllowedFaults::default(),
         last: true,
         journals: journals.clone(),
     };

@@ -12,7 +12,7 @@ use millrace_model::{
 };
 
 use super::frames::batch_of;
-use super::ledger::{Sent, Stamp, Verdict};
+use super::ledger::{SentBatch, Stamp, Verdict};
 use super::trace::{Violation, ensure};
 use super::world::{AppendFailure, Subject, World, trace};
 
@@ -34,15 +34,15 @@ struct State {
     epoch: i16,
     next: i32,
     /// The unacknowledged batches, oldest first.
-    in_flight: VecDeque<Sending>,
+    in_flight: VecDeque<InFlightBatch>,
     /// The last acknowledged batches.
-    done: VecDeque<Sending>,
+    done: VecDeque<InFlightBatch>,
 }
 
 #[derive(Clone, Debug)]
-struct Sending {
+struct InFlightBatch {
     frame: Rc<[u8]>,
-    sent: Sent,
+    sent: SentBatch,
     /// Offset after its last record, once the log has accepted it in this life.
     next: Option<Offset>,
 }
@@ -105,14 +105,18 @@ impl Producer {
         }
     }
 
-    fn one_done(&self, world: &World) -> Option<Sending> {
+    fn one_done(&self, world: &World) -> Option<InFlightBatch> {
         let state = self.state.borrow();
         let index = world.below(state.done.len() as u64) as usize;
         state.done.get(index).cloned()
     }
 
     /// Appends a batch and checks the result against the ledger's expectation.
-    fn send(&self, subject: &Subject, sending: &Sending) -> Result<Option<Offset>, Violation> {
+    fn send(
+        &self,
+        subject: &Subject,
+        sending: &InFlightBatch,
+    ) -> Result<Option<Offset>, Violation> {
         let stamp = sending.stamp();
         subject.observe()?;
         let verdict = subject.ledger.borrow().verdict(stamp);
@@ -213,14 +217,14 @@ impl Producer {
 
     fn has_lost(&self, subject: &Subject) -> bool {
         let ledger = subject.ledger.borrow();
-        let kept = |sending: &Sending| {
+        let kept = |sending: &InFlightBatch| {
             let verdict = ledger.verdict(sending.stamp());
             matches!(verdict, Verdict::Duplicate { .. } | Verdict::Stale)
         };
         !self.state.borrow().done.iter().all(kept)
     }
 
-    fn build(&self, world: &World, id: LogId, first: i32) -> Sending {
+    fn build(&self, world: &World, id: LogId, first: i32) -> InFlightBatch {
         let epoch = self.state.borrow().epoch;
         let stamp = |records: i32| Stamp {
             id: self.id,
@@ -232,7 +236,7 @@ impl Producer {
     }
 }
 
-impl Sending {
+impl InFlightBatch {
     fn stamp(&self) -> Stamp {
         self.sent
             .stamp
@@ -284,7 +288,10 @@ pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
 }
 
 /// Appends a frame with a flipped bit, which must be rejected without changing the log.
-fn damaged_append(subject: &Subject, sending: &Sending) -> Result<Option<Offset>, AppendFailure> {
+fn damaged_append(
+    subject: &Subject,
+    sending: &InFlightBatch,
+) -> Result<Option<Offset>, AppendFailure> {
     let mut frame = sending.frame.to_vec();
     let at = subject.world.below(frame.len() as u64) as usize;
     if ASSIGNED.iter().any(|assigned| assigned.contains(&at)) {
@@ -304,7 +311,7 @@ fn damaged_append(subject: &Subject, sending: &Sending) -> Result<Option<Offset>
 }
 
 /// Builds a batch of random size, stamped by `stamp`, which is given the number of records.
-fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> Sending {
+fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> InFlightBatch {
     let records = 1 + world.below(4);
     let stamp = stamp.map(|stamp| stamp(records as i32));
     let timestamp = world.clock.get() - world.below(20) as i64;
@@ -329,9 +336,9 @@ fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> Send
         .expect("a small batch fits a frame");
     let batch = Rc::from(batch_of(&frame));
     let frame = Rc::from(&frame[..]);
-    Sending {
+    InFlightBatch {
         frame,
-        sent: Sent {
+        sent: SentBatch {
             batch,
             records,
             timestamp,

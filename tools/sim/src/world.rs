@@ -9,7 +9,7 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::{LocalTasks, yield_now};
 use millrace_storage::{Appended, Latch, Log, Storage};
 
-use super::ledger::{Ledger, Sent};
+use super::ledger::{Ledger, SentBatch};
 use super::trace::{Trace, Violation, ensure};
 
 /// Adds a line to the history's trace.
@@ -65,7 +65,7 @@ impl World {
 
 /// The faults that may occur in this life, and therefore the errors that are not violations.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Allowed {
+pub(super) struct AllowedFaults {
     /// I/O errors.
     pub(super) errors: bool,
     /// A full disk.
@@ -83,7 +83,7 @@ pub(super) struct Subject {
     pub(super) log: Log<MemoryDisk>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) tasks: LocalTasks,
-    pub(super) allowed: Allowed,
+    pub(super) allowed: AllowedFaults,
     pub(super) settings: Rc<RefCell<TopicSettings>>,
     /// Whether write caching was ever on in this life.
     pub(super) cached: Rc<Cell<bool>>,
@@ -178,7 +178,7 @@ impl Subject {
     }
 
     /// Appends a frame and checks the result against the ledger.
-    pub(super) fn append(&self, frame: &[u8], sent: &Sent) -> Result<Appended, AppendFailure> {
+    pub(super) fn append(&self, frame: &[u8], sent: &SentBatch) -> Result<Appended, AppendFailure> {
         let chunks = self.in_chunks(frame);
         let epoch = self.epoch.0;
         let appended = match self.log.append(self.world.now(), &chunks) {

@@ -50,13 +50,13 @@ const CLEANUP_POLL: Duration = Duration::from_millis(20);
 
 /// The expected state of a topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum ExpectedState {
     Exists,
     Gone,
     Either,
 }
 
-type Names = Arc<Mutex<BTreeMap<String, Known>>>;
+type Names = Arc<Mutex<BTreeMap<String, ExpectedState>>>;
 
 /// The crash test for topic churn.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl ChurnTest {
                 .to_vec(),
         };
         let names = (0..NAMES)
-            .map(|index| (format!("churn-{index}"), Known::Gone))
+            .map(|index| (format!("churn-{index}"), ExpectedState::Gone))
             .collect();
         Self {
             rng: Rng::with_seed(options.seed),
@@ -156,11 +156,11 @@ impl ChurnTest {
             let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
             for (name, known) in names.iter_mut() {
                 let found = if exists(name) {
-                    Known::Exists
+                    ExpectedState::Exists
                 } else {
-                    Known::Gone
+                    ExpectedState::Gone
                 };
-                if *known != Known::Either && *known != found {
+                if *known != ExpectedState::Either && *known != found {
                     return Err(format!("topic {name} should be {known:?} and is {found:?}"));
                 }
                 *known = found;
@@ -206,7 +206,7 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
             continue;
         }
         let name = format!("churn-{number}");
-        let existed = set(&name, Known::Either) == Some(Known::Exists);
+        let existed = set(&name, ExpectedState::Either) == Some(ExpectedState::Exists);
         let outcome = if existed {
             client.delete_topic(&name).await
         } else {
@@ -217,7 +217,11 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
         match outcome {
             Ok(()) => drop(set(
                 &name,
-                if existed { Known::Gone } else { Known::Exists },
+                if existed {
+                    ExpectedState::Gone
+                } else {
+                    ExpectedState::Exists
+                },
             )),
             Err(ClientError::Broker { code, message }) => {
                 return Err(format!(

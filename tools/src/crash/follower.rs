@@ -19,7 +19,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 
 /// The records of each partition of a topic.
-type Seen = Arc<Mutex<Vec<Vec<ReadRecord>>>>;
+type ReadRecords = Arc<Mutex<Vec<Vec<ReadRecord>>>>;
 
 /// The running consumers, one per topic.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Followers(Vec<Follower>);
 #[derive(Debug)]
 struct Follower {
     topic: WrittenTopic,
-    seen: Seen,
+    seen: ReadRecords,
     task: JoinHandle<Result<(), ClientError>>,
 }
 
@@ -61,7 +61,7 @@ impl Followers {
 
 impl Follower {
     fn start(client: Client, topic: WrittenTopic) -> Self {
-        let seen = Seen::new(Mutex::new(vec![Vec::new(); topic.partitions as usize]));
+        let seen = ReadRecords::new(Mutex::new(vec![Vec::new(); topic.partitions as usize]));
         let task = tokio::spawn(follow(client, topic.clone(), Arc::clone(&seen)));
         Self { topic, seen, task }
     }
@@ -90,7 +90,7 @@ impl Follower {
     }
 }
 
-async fn follow(client: Client, topic: WrittenTopic, seen: Seen) -> Result<(), ClientError> {
+async fn follow(client: Client, topic: WrittenTopic, seen: ReadRecords) -> Result<(), ClientError> {
     let mut consumer = open(&client, &topic).await?;
     loop {
         let record = consumer.next().await?;
@@ -99,7 +99,7 @@ async fn follow(client: Client, topic: WrittenTopic, seen: Seen) -> Result<(), C
     }
 }
 
-fn lock(seen: &Seen) -> MutexGuard<'_, Vec<Vec<ReadRecord>>> {
+fn lock(seen: &ReadRecords) -> MutexGuard<'_, Vec<Vec<ReadRecord>>> {
     // A consumer that panicked has already failed the test.
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -172,7 +172,7 @@ async fn explain(
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Told {
+    struct Explanation {
         allowed: bool,
         rules_hold: bool,
         reason: String,
@@ -189,7 +189,7 @@ async fn explain(
     };
     let explained = client.explain_access(ask).await;
     let explained = explained.map_err(|error| failure(&error))?;
-    let told = Told {
+    let told = Explanation {
         allowed: explained.is_allowed,
         rules_hold: explained.rules_hold,
         reason: reason(&explained),
@@ -211,7 +211,7 @@ async fn explain(
 fn reason(explained: &Explained) -> String {
     match &explained.decided_by {
         DecidedBy::SuperUsers => "the user is listed in super.users".to_owned(),
-        DecidedBy::Rule(rule) => format!("the ACL `{}` applies", Written(rule)),
+        DecidedBy::Rule(rule) => format!("the ACL `{}` applies", RuleArguments(rule)),
         DecidedBy::NoRuleAllows => "no ACL allows it".to_owned(),
         DecidedBy::NoRules if explained.is_allowed => {
             "the resource has no ACLs, and allow.everyone.if.no.acl.found = true".to_owned()
@@ -222,8 +222,8 @@ fn reason(explained: &Explained) -> String {
 
 /// Returns the commands that would reverse the decision.
 fn commands(explained: &Explained) -> Vec<String> {
-    let removal = |rule: &AccessRule| format!("millctl acl remove {}", Written(rule));
-    let addition = |rule: &AccessRule| format!("millctl acl add {}", Written(rule));
+    let removal = |rule: &AccessRule| format!("millctl acl remove {}", RuleArguments(rule));
+    let addition = |rule: &AccessRule| format!("millctl acl add {}", RuleArguments(rule));
     if let (true, DecidedBy::Rule(rule)) = (explained.is_allowed, &explained.decided_by) {
         return vec![removal(rule)];
     }
@@ -235,7 +235,7 @@ fn commands(explained: &Explained) -> Vec<String> {
 
 fn show(done: &'static str, rules: &[AccessRule], output: &Output) -> Result<(), Failure> {
     output.result(&rows(rules), |_| {
-        let line = |rule: &AccessRule| format!("{done}: {}\n", Written(rule));
+        let line = |rule: &AccessRule| format!("{done}: {}\n", RuleArguments(rule));
         rules.iter().map(line).collect()
     })
 }
@@ -365,9 +365,9 @@ impl fmt::Display for Resource {
 }
 
 /// Formats a rule as the arguments that create it.
-struct Written<'a>(&'a AccessRule);
+struct RuleArguments<'a>(&'a AccessRule);
 
-impl fmt::Display for Written<'_> {
+impl fmt::Display for RuleArguments<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(rule) = self;
         let operation = Operation::from_number(rule.operation).map_or_else(unknown, spelled);
@@ -493,7 +493,7 @@ mod tests {
     fn a_rule_is_made_for_each_operation_with_each_resource() {
         let line = "add alice read,write topic:orders group:readers";
         let rules = Line::parse_from(line.split(' ')).rules.all();
-        let written = rules.iter().map(|rule| Written(rule).to_string());
+        let written = rules.iter().map(|rule| RuleArguments(rule).to_string());
         assert_eq!(
             written.collect::<Vec<_>>(),
             [
@@ -545,7 +545,7 @@ mod tests {
             permission: 2,
         };
         assert_eq!(
-            Written(&rule).to_string(),
+            RuleArguments(&rule).to_string(),
             "'CN=o'\\''neil' describe-configs 'topic:pay*' --deny --host 10.0.0.0/8"
         );
     }

@@ -70,7 +70,7 @@ impl FromStr for Host {
 }
 
 #[derive(Serialize)]
-struct Made {
+struct CertificateReport {
     cluster_id: String,
     authority: Files,
     brokers: Vec<Broker>,
@@ -107,9 +107,9 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
         )));
     }
     let joins = match (Authority::exists(&certs.dir), certs.cluster_id) {
-        (true, _) => Joins::Known,
-        (false, Some(_)) => Joins::First,
-        (false, None) => Joins::Nobody,
+        (true, _) => VoterChoice::Existing,
+        (false, Some(_)) => VoterChoice::First,
+        (false, None) => VoterChoice::AllNew,
     };
     let authority =
         Authority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
@@ -136,7 +136,7 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
         };
         brokers.push(shown(made.map_err(|error| failed(&error))?));
     }
-    let made = Made {
+    let made = CertificateReport {
         cluster_id: authority.cluster().to_string(),
         authority: Files {
             certificate: authority.file(),
@@ -151,33 +151,33 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
 /// The brokers that the new brokers should list as quorum voters. Listing a broker that has not
 /// joined yet would create a second cluster alongside any existing one.
 #[derive(Clone, Copy)]
-enum Joins {
+enum VoterChoice {
     /// There is no cluster to join; all of the new brokers create one together.
-    Nobody,
+    AllNew,
     /// The first broker, which already has a cluster or creates it alone.
     First,
     /// Any existing broker with a certificate from this CA.
-    Known,
+    Existing,
 }
 
-impl Joins {
+impl VoterChoice {
     fn voters(self, brokers: &[Broker]) -> String {
         let voter = |broker: &Broker| format!("{}@HOST:9644", broker.id);
         match self {
-            Self::Nobody => brokers.iter().map(voter).collect::<Vec<_>>().join(","),
+            Self::AllNew => brokers.iter().map(voter).collect::<Vec<_>>().join(","),
             Self::First => brokers.first().map(voter).unwrap_or_default(),
-            Self::Known => "ID@HOST:9644".to_owned(),
+            Self::Existing => "ID@HOST:9644".to_owned(),
         }
     }
 
     const fn explanation(self) -> &'static str {
         match self {
-            Self::Nobody => "",
+            Self::AllNew => "",
             Self::First => {
                 "   # the same on all brokers: list only the existing broker, because listing \
                  new brokers would create a second cluster"
             }
-            Self::Known => "   # one or more brokers that are already in the cluster",
+            Self::Existing => "   # one or more brokers that are already in the cluster",
         }
     }
 }
@@ -197,7 +197,7 @@ fn shown(made: BrokerCertificate) -> Broker {
     }
 }
 
-fn text(made: &Made, joins: Joins) -> String {
+fn text(made: &CertificateReport, joins: VoterChoice) -> String {
     let mut rows = vec![
         ["BROKER", "CERTIFICATE", "KEY", "UNTIL"]
             .map(String::from)
@@ -255,9 +255,12 @@ mod tests {
             until: String::new(),
         };
         let brokers = [broker(0), broker(1)];
-        assert_eq!(Joins::Nobody.voters(&brokers), "0@HOST:9644,1@HOST:9644");
-        assert_eq!(Joins::First.voters(&brokers), "0@HOST:9644");
-        assert_eq!(Joins::Known.voters(&brokers), "ID@HOST:9644");
+        assert_eq!(
+            VoterChoice::AllNew.voters(&brokers),
+            "0@HOST:9644,1@HOST:9644"
+        );
+        assert_eq!(VoterChoice::First.voters(&brokers), "0@HOST:9644");
+        assert_eq!(VoterChoice::Existing.voters(&brokers), "ID@HOST:9644");
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub struct BrokerOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Source {
     #[default]
-    Nobody,
+    BuiltIn,
     Environment,
     Option,
 }
@@ -97,7 +97,7 @@ impl BrokerOptions {
         self.source = match matches.value_source("broker") {
             Some(ValueSource::EnvVariable) => Source::Environment,
             Some(ValueSource::CommandLine) => Source::Option,
-            _ => Source::Nobody,
+            _ => Source::BuiltIn,
         };
     }
 
@@ -197,7 +197,7 @@ impl BrokerOptions {
                     " The address comes from {BROKER_VARIABLE}: change or unset it, or use --broker."
                 )
             }
-            Source::Nobody => {
+            Source::BuiltIn => {
                 format!(
                     " Run `millrace` to start a broker there, or select another with --broker or \
                      {BROKER_VARIABLE}."
@@ -273,7 +273,7 @@ pub(super) fn failure(error: &ClientError) -> Failure {
             Exit::Connection,
             "; check --broker, and --ca or --fingerprint",
         ),
-        ClientError::Broker { code, message } if is_strangers(*code, message) => (
+        ClientError::Broker { code, message } if is_anonymous_denial(*code, message) => (
             Exit::Refused,
             "; authenticate with --credentials, MILLRACE_CREDENTIALS, or MILLRACE_USER and \
              MILLRACE_PASSWORD",
@@ -286,7 +286,7 @@ pub(super) fn failure(error: &ClientError) -> Failure {
 }
 
 /// Returns whether an anonymous client was denied access.
-fn is_strangers(code: ErrorCode, message: &str) -> bool {
+fn is_anonymous_denial(code: ErrorCode, message: &str) -> bool {
     is_about_rights(code) && message.starts_with("User:ANONYMOUS ")
 }
 

@@ -97,7 +97,7 @@ enum Until {
     Interrupted,
 }
 
-struct Printing<'a> {
+struct Printer<'a> {
     form: Form,
     topic: &'a str,
     buffer: Vec<u8>,
@@ -167,7 +167,7 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
             .try_clone_to_owned()
             .map_err(|error| Failure::from_stdout(&error))?,
     );
-    let mut printing = Printing {
+    let mut printing = Printer {
         form,
         topic: &consume.topic,
         buffer: Vec::new(),
@@ -238,7 +238,7 @@ async fn join(client: &Client, consume: &Consume, group: &str) -> Result<GroupCo
 
 async fn print_records(
     source: &mut Source,
-    printing: &mut Printing<'_>,
+    printing: &mut Printer<'_>,
     until: Until,
     count: u64,
 ) -> Result<(), Failure> {
@@ -329,7 +329,7 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-impl Printing<'_> {
+impl Printer<'_> {
     fn print(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
         match &self.form {
             Form::Template(template) => template.render(self.topic, record, &mut self.buffer),

@@ -92,12 +92,12 @@ struct Report {
     mb_per_second: f64,
 }
 
-struct Sending<'a> {
+struct RecordSender<'a> {
     produce: &'a Produce,
     producer: Producer,
     text: TextLines,
     headers: Vec<RecordHeader>,
-    deliveries: VecDeque<Sent>,
+    deliveries: VecDeque<InFlightRecord>,
     /// Total bytes of the keys and values sent.
     bytes: u64,
     acknowledged: u64,
@@ -106,7 +106,7 @@ struct Sending<'a> {
 }
 
 /// A record in flight.
-struct Sent {
+struct InFlightRecord {
     line: u64,
     bytes: u64,
     delivery: Delivery,
@@ -122,7 +122,7 @@ pub(super) async fn run(client: &Client, produce: Produce, output: &Output) -> R
         .await
         .map_err(|error| failure(&error))?;
     let started = Instant::now();
-    let mut sending = Sending::new(&produce, producer);
+    let mut sending = RecordSender::new(&produce, producer);
     let telling = tokio::spawn(tell_troubles(
         sending.producer.troubles(),
         sending.progress.clone(),
@@ -160,7 +160,7 @@ impl Produce {
     }
 }
 
-impl<'a> Sending<'a> {
+impl<'a> RecordSender<'a> {
     fn new(produce: &'a Produce, producer: Producer) -> Self {
         let header = |(key, value): &(String, String)| RecordHeader {
             key: Bytes::from(key.clone()),
@@ -235,7 +235,7 @@ impl<'a> Sending<'a> {
             self.bytes += bytes;
             let sent = self.producer.send(record).await;
             let delivery = sent.map_err(|error| at_line(line, failure(&error)))?;
-            self.deliveries.push_back(Sent {
+            self.deliveries.push_back(InFlightRecord {
                 line,
                 bytes,
                 delivery,
@@ -327,7 +327,7 @@ fn size(bytes: f64) -> String {
 type Delivered = (u64, Result<u64, Failure>);
 
 /// Awaits and removes the first delivery. Never resolves if the queue is empty.
-async fn next_delivered(deliveries: &mut VecDeque<Sent>) -> Delivered {
+async fn next_delivered(deliveries: &mut VecDeque<InFlightRecord>) -> Delivered {
     let Some(sent) = deliveries.front_mut() else {
         return std::future::pending().await;
     };
@@ -342,7 +342,7 @@ async fn next_delivered(deliveries: &mut VecDeque<Sent>) -> Delivered {
 /// A storage error is reported immediately. Other errors are reported after a delay because most,
 /// such as a leader change, resolve quickly.
 async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: Duration) {
-    let mut episode = Episode::default();
+    let mut episode = ErrorBurst::default();
     loop {
         let trouble = troubles.next().await;
         if !episode.is_to_tell(trouble.code(), Instant::now()) {
@@ -355,13 +355,13 @@ async fn tell_troubles(mut troubles: Troubles, progress: ProgressBar, timeout: D
 
 /// A series of errors in close succession. Failing attempts repeat at least once a second.
 #[derive(Debug, Default)]
-struct Episode {
+struct ErrorBurst {
     since: Option<Instant>,
     last: Option<Instant>,
     told: Option<ErrorCode>,
 }
 
-impl Episode {
+impl ErrorBurst {
     fn is_to_tell(&mut self, code: ErrorCode, now: Instant) -> bool {
         if self.last.is_none_or(|last| now - last > EPISODE_GAP) {
             *self = Self::default();
@@ -477,7 +477,7 @@ mod tests {
     #[test]
     fn only_a_full_disk_and_what_lasts_is_told_once() {
         let start = Instant::now();
-        let mut episode = Episode::default();
+        let mut episode = ErrorBurst::default();
         let mut told =
             |code, seconds| episode.is_to_tell(code, start + Duration::from_secs(seconds));
         let (away, full) = (ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError);

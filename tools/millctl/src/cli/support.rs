@@ -21,7 +21,7 @@ use millrace_client::{Client, Metadata, broker_addresses, own_broker_process};
 use serde::Serialize;
 
 use self::archive::{Missing, Parts};
-use self::process::{of_nobody, of_process, output_of};
+use self::process::{of_process, output_of, without_process};
 use super::connect::BrokerOptions;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, table};
@@ -204,7 +204,7 @@ async fn of_machine(target: &Target, parts: &mut Parts) {
     let process = addresses.into_iter().find_map(own_broker_process);
     let files = match process {
         Some(process) => of_process(process),
-        None => of_nobody(),
+        None => without_process(),
     };
     for (name, made) in files {
         parts.add(&format!("{}/{name}", target.folder), made);

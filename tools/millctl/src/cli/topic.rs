@@ -216,7 +216,7 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         is_default: bool,
     }
     #[derive(Serialize)]
-    struct Held {
+    struct PartitionRow {
         partition: usize,
         leader: Option<u32>,
         leader_epoch: u32,
@@ -227,7 +227,7 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
     struct Described {
         name: String,
         id: String,
-        partitions: Vec<Held>,
+        partitions: Vec<PartitionRow>,
         configs: Vec<Setting>,
     }
 
@@ -242,7 +242,7 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         is_default: c.is_default,
     };
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
-    let held = |(partition, held): (usize, &PartitionReplicas)| Held {
+    let held = |(partition, held): (usize, &PartitionReplicas)| PartitionRow {
         partition,
         leader: held.leader.broker.map(|broker| broker.0),
         leader_epoch: held.leader.epoch.0,

@@ -53,7 +53,7 @@ pub(super) struct List {
 
 /// The printed form of a transaction. Times are Unix milliseconds.
 #[derive(Serialize)]
-struct Shown {
+struct TransactionRow {
     transactional_id: String,
     state: String,
     producer_id: i64,
@@ -90,7 +90,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
     };
     let listed = client.list_transactions().await;
     let listed = listed.map_err(|error| failure(&error))?.into_iter();
-    let shown: Vec<Shown> = listed.filter(is_wanted).map(Shown::of).collect();
+    let shown: Vec<TransactionRow> = listed.filter(is_wanted).map(TransactionRow::of).collect();
     output.result(&shown, |shown| {
         let now = now_ms();
         let heading = ["ID", "STATE", "PRODUCER", "EPOCH", "OPEN FOR", "PARTITIONS"];
@@ -112,7 +112,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
 }
 
 async fn run_describe(client: &Client, id: &str, output: &Output) -> Result<(), Failure> {
-    let shown = Shown::of(find(client, id).await?);
+    let shown = TransactionRow::of(find(client, id).await?);
     output.result(&shown, |it| {
         let opened = match it.started_ms {
             Some(since) => format!(
@@ -144,7 +144,7 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
     }
 
     // Look the id up first, because aborting an unknown id would create it.
-    let before = Shown::of(find(client, id).await?);
+    let before = TransactionRow::of(find(client, id).await?);
     let is_open = before.started_ms.is_some();
     if is_open {
         let taken = client.abort_transaction(id).await;
@@ -182,7 +182,7 @@ async fn find(client: &Client, id: &str) -> Result<TransactionInfo, Failure> {
 
 /// A blocked partition, with the id of the transaction that blocks it.
 #[derive(Serialize)]
-struct Held {
+struct BlockedPartition {
     #[serde(flatten)]
     entry: HeldBackEntry,
     /// `None` if no coordinator knows the transaction, which then never ends by itself.
@@ -212,9 +212,9 @@ async fn run_hanging(
             listed.map_err(|error| failure(&error))?
         }
     };
-    let held: Vec<Held> = entries
+    let held: Vec<BlockedPartition> = entries
         .into_iter()
-        .map(|entry| Held {
+        .map(|entry| BlockedPartition {
             transactional_id: holder(&listed, &entry),
             entry,
         })
@@ -267,7 +267,7 @@ fn holder(listed: &[TransactionInfo], entry: &HeldBackEntry) -> Option<String> {
     Some(found.id.clone())
 }
 
-fn said(held: &[Held], now: i64) -> String {
+fn said(held: &[BlockedPartition], now: i64) -> String {
     let heading = [
         "TOPIC",
         "PARTITION",
@@ -289,7 +289,7 @@ fn said(held: &[Held], now: i64) -> String {
     });
     let mut text = headed(&heading, rows);
     let lost = held.iter().filter(|it| it.transactional_id.is_none());
-    for Held { entry, .. } in lost {
+    for BlockedPartition { entry, .. } in lost {
         text += &format!(
             "\nno coordinator knows the transaction in {}-{}. If this persists, abort it \
              with:\nkafka-transactions.sh --bootstrap-server HOST:9092 abort --topic {} \
@@ -300,7 +300,7 @@ fn said(held: &[Held], now: i64) -> String {
     text
 }
 
-impl Shown {
+impl TransactionRow {
     fn of(info: TransactionInfo) -> Self {
         let partitions = info.partitions.into_iter().map(|of| Partitions {
             topic: of.topic,
@@ -384,7 +384,7 @@ mod tests {
             ..HeldBackEntry::default()
         };
         let listed = [info("other", 8, 1), info("id", 7, 0)];
-        let held = [0, 1].map(|partition| Held {
+        let held = [0, 1].map(|partition| BlockedPartition {
             transactional_id: holder(&listed, &entry(partition)),
             entry: entry(partition),
         });
@@ -398,8 +398,8 @@ mod tests {
     #[test]
     fn what_has_ended_is_not_open() {
         let mut info = info("id", 7, 0);
-        assert_eq!(Shown::of(info.clone()).started_ms, Some(1_000));
+        assert_eq!(TransactionRow::of(info.clone()).started_ms, Some(1_000));
         info.state = "CompleteCommit".into();
-        assert_eq!(Shown::of(info).started_ms, None);
+        assert_eq!(TransactionRow::of(info).started_ms, None);
     }
 }

@@ -321,7 +321,7 @@ impl<'a> NewPassword<'a> {
     /// supplied is never printed.
     fn hand_out(self, done: Result<(), ClientError>, output: &Output) -> Result<(), Failure> {
         #[derive(Serialize)]
-        struct Told<'a> {
+        struct PasswordReport<'a> {
             user: &'a str,
             #[serde(skip_serializing_if = "Option::is_none")]
             password: Option<&'a str>,
@@ -344,7 +344,7 @@ impl<'a> NewPassword<'a> {
             done.map_err(|error| failure(&error))?;
         }
         let password = str::from_utf8(self.password.expose()).ok();
-        let told = Told {
+        let told = PasswordReport {
             user: self.name,
             password: password.filter(|_| is_told),
         };

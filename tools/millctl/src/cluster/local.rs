@@ -237,14 +237,14 @@ fn local(port: u16) -> SocketAddr {
 }
 
 /// A bound socket that keeps its port from being chosen twice.
-enum Held {
+enum ReservedPort {
     Tcp(#[allow(dead_code, reason = "the socket only reserves its port")] TcpListener),
     Udp(#[allow(dead_code, reason = "the socket only reserves its port")] UdpSocket),
 }
 
 fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
     let mut held = Vec::new();
-    let mut port = |bind: fn(SocketAddr) -> io::Result<Held>| {
+    let mut port = |bind: fn(SocketAddr) -> io::Result<ReservedPort>| {
         for _ in 0..PORT_ATTEMPTS {
             let port = fastrand::u16(PORTS);
             if let Ok(socket) = bind(local(port)) {
@@ -254,8 +254,8 @@ fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
         }
         Err(io::Error::other("no port is free"))
     };
-    let tcp = |addr| TcpListener::bind(addr).map(Held::Tcp);
-    let udp = |addr| UdpSocket::bind(addr).map(Held::Udp);
+    let tcp = |addr| TcpListener::bind(addr).map(ReservedPort::Tcp);
+    let udp = |addr| UdpSocket::bind(addr).map(ReservedPort::Udp);
     let mut nodes = Vec::new();
     if ports == Ports::Usual {
         let (quic, kafka, http) = USUAL;

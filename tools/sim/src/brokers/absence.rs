@@ -18,7 +18,7 @@ use millrace_runtime::{sleep, wall};
 use super::calm::code_of;
 use super::client::{Client, Link, pause};
 use super::faults::Fault;
-use super::fetched::{FETCH, Question, View, next_batch, partition_of};
+use super::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
 use super::history::History;
 use super::machine::{End, Machine};
 use super::passing::{PRODUCE, batch, create};
@@ -147,11 +147,11 @@ async fn live_keys(broker: SocketAddr, partition: i32) -> Vec<Bytes> {
 }
 
 async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
-    let question = Question {
+    let question = FetchParams {
         topic: TOPIC,
         partition,
         from,
-        view: View::Committed,
+        view: IsolationLevel::Committed,
         leader_epoch: -1,
         max_bytes: 1 << 20,
         wait: Duration::from_millis(100),

@@ -8,7 +8,7 @@ use millrace_model::ErrorCode;
 
 use super::client::{Client, Link, pause};
 use super::passing::{PRODUCE, UNANSWERED, batch, create, delete};
-use super::setting::Setting;
+use super::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 const DELETE_RECORDS: i16 = 2;
@@ -18,7 +18,7 @@ const DELETE_RECORDS: i16 = 2;
 const FLOOD: (usize, usize) = (24, 64 << 10);
 
 /// Writes to a topic with `write.caching` and immediately deletes the records.
-pub(super) async fn delete_at_once(setting: Setting) {
+pub(super) async fn delete_at_once(setting: ClientContext) {
     const NAME: &str = "cached";
     while !create(&setting.client, NAME, 1, 1, &[("write.caching", "true")]).await {
         pause().await;
@@ -56,7 +56,7 @@ pub(super) async fn delete_at_once(setting: Setting) {
 
 /// Floods three leaders that replicate each other, concurrently, with more data than fits in their
 /// memory.
-pub(super) async fn flood(setting: Setting) {
+pub(super) async fn flood(setting: ClientContext) {
     const NAME: &str = "flooded";
     let client = &setting.client;
     while !create(client, NAME, 3, 3, &[("min.insync.replicas", "3")]).await {

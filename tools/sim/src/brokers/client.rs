@@ -15,7 +15,7 @@ use millrace_model::BrokerId;
 use millrace_runtime::simulated::network::{Call, Incoming, Outgoing, Transport, connect};
 use millrace_runtime::{random, sleep};
 
-use super::told::Told;
+use super::told::MetadataChecker;
 
 /// The timeout for connecting, and for a response in addition to the time that the request allows
 /// the broker.
@@ -158,7 +158,7 @@ impl Link {
 
 /// The coordinator type, with Kafka's key type numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Coordinates {
+pub(super) enum CoordinatorType {
     Group = 0,
     Transactions = 1,
 }
@@ -185,7 +185,7 @@ pub(super) struct Client {
     /// The number of those brokers that have ever run. Clients do not know about the others.
     pub(super) known: Rc<Cell<usize>>,
     pub(super) name: String,
-    pub(super) told: Rc<Told>,
+    pub(super) told: Rc<MetadataChecker>,
 }
 
 impl Client {
@@ -247,7 +247,7 @@ impl Client {
     }
 
     /// Connects to the coordinator of a group or transactional id, according to a random broker.
-    pub(super) async fn coordinator(&self, what: Coordinates, key: &str) -> Option<Link> {
+    pub(super) async fn coordinator(&self, what: CoordinatorType, key: &str) -> Option<Link> {
         let request = FindCoordinatorRequest {
             key: key.to_owned(),
             key_type: what as i8,
@@ -266,7 +266,7 @@ impl Client {
     /// Connects to a group's coordinator and returns the leader epoch of the single offsets
     /// partition too.
     pub(super) async fn coordinator_of(&self, group: &str) -> Option<(Link, i32)> {
-        let link = self.coordinator(Coordinates::Group, group).await?;
+        let link = self.coordinator(CoordinatorType::Group, group).await?;
         let (leader, epoch) = self.leader(OFFSETS, 0).await?;
         (leader.to() == link.to()).then_some((link, epoch))
     }

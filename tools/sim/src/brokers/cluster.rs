@@ -8,11 +8,11 @@ use std::time::Duration;
 use millrace_runtime::simulated::Outcome;
 
 use super::calm;
-use super::client::{Coordinates, pause};
+use super::client::{CoordinatorType, pause};
 use super::climate::Climate;
 use super::consumer::Position;
 use super::faults::Fault;
-use super::fetched::View;
+use super::fetched::IsolationLevel;
 use super::groups;
 use super::history::{self, CHAOS, Clients, FIRST_NATIVE, History, Reader, is_idempotent};
 use super::native::{NativeConsumer, NativeProducer};
@@ -21,7 +21,7 @@ use super::operator::Operator;
 use super::passing;
 use super::producer::Producer;
 use super::replicas;
-use super::setting::{ALONE, Setting};
+use super::setting::{ALONE, ClientContext};
 use crate::trace::{Violation, ensure};
 
 /// The number of long records in a burst when memory is tight: four times a shard's memory.
@@ -42,7 +42,7 @@ const LOOK: Duration = Duration::from_millis(500);
 const SETUP: Duration = Duration::from_secs(30);
 
 /// Returns the setting for the clients of the unreplicated topic.
-pub(super) fn alone(setting: &Setting, climate: Option<Climate>) -> Setting {
+pub(super) fn alone(setting: &ClientContext, climate: Option<Climate>) -> ClientContext {
     let mut alone = setting.around(ALONE);
     if climate.is_some_and(|climate| climate.is_burdened) {
         // With this padding, most writes need a new block.
@@ -128,7 +128,7 @@ impl History {
                 pause().await;
             }
             // The first FindCoordinator request creates the offsets topic.
-            let group = Coordinates::Group;
+            let group = CoordinatorType::Group;
             while client.coordinator(group, "any").await.is_none() {
                 pause().await;
             }
@@ -244,13 +244,13 @@ impl History {
             self.client(consumer.run());
             Reader {
                 partition,
-                view: View::Committed,
+                view: IsolationLevel::Committed,
                 position,
                 ledger: Rc::clone(&self.setting.ledger),
             }
         };
         let natives = (0..self.setting.partitions).map(consumer);
-        let alone = self.read(&self.alone, 0, View::All);
+        let alone = self.read(&self.alone, 0, IsolationLevel::All);
         natives.chain([alone]).collect()
     }
 

@@ -9,15 +9,15 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_runtime::{random, sleep};
 
-use super::client::{Coordinates, Link, pause};
-use super::setting::{Setting, TOPIC};
+use super::client::{CoordinatorType, Link, pause};
+use super::setting::{ClientContext, TOPIC};
 
 const OFFSET_COMMIT: i16 = 7;
 const OFFSET_FETCH: i16 = 7;
 
 /// A client that commits increasing offsets and checks what the coordinator returns.
 pub(super) struct Committer {
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     pub(super) group: String,
 }
 
@@ -27,7 +27,10 @@ impl Committer {
         let mut next = 0;
         loop {
             let client = &self.setting.client;
-            match client.coordinator(Coordinates::Group, &self.group).await {
+            match client
+                .coordinator(CoordinatorType::Group, &self.group)
+                .await
+            {
                 Some(link) => {
                     if self.commit(link, &mut next).await {
                         return;

@@ -8,8 +8,8 @@ use millrace_kafka::PartitionData;
 use millrace_model::ErrorCode;
 
 use super::client::{Link, pause};
-use super::fetched::{FETCH, Fetched, Question, View, partition_of};
-use super::setting::Setting;
+use super::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
+use super::setting::ClientContext;
 use super::watcher::{EARLIEST, offset_at};
 use crate::trace::Violation;
 
@@ -29,9 +29,9 @@ pub(super) struct Position {
 
 /// A consumer that reads one partition and reports its records to the checkers.
 pub(super) struct Consumer {
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     pub(super) partition: i32,
-    pub(super) view: View,
+    pub(super) view: IsolationLevel,
     pub(super) position: Rc<Cell<Position>>,
 }
 
@@ -40,7 +40,7 @@ impl Consumer {
     pub(super) async fn run(self) {
         let mut newest = 0;
         loop {
-            let Setting { client, topic, .. } = &self.setting;
+            let ClientContext { client, topic, .. } = &self.setting;
             match client.leader(topic, self.partition).await {
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
@@ -56,7 +56,7 @@ impl Consumer {
     async fn consume(&self, mut link: Link, leader_epoch: i32) {
         let mut before = 0;
         loop {
-            let question = Question {
+            let question = FetchParams {
                 topic: self.setting.topic,
                 partition: self.partition,
                 from: self.position.get().next,

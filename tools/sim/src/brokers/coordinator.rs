@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_kafka::{Request, Response};
 use millrace_model::ErrorCode;
 
-use super::client::{Client, Coordinates, Link, pause};
+use super::client::{Client, CoordinatorType, Link, pause};
 
 /// The timeout for a response.
 const PATIENCE: Duration = Duration::from_millis(1_500);
@@ -14,14 +14,14 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// Sends requests to the coordinator of one group or transactional id.
 pub(super) struct Coordinator {
     client: Client,
-    what: Coordinates,
+    what: CoordinatorType,
     /// The group, or the transactional id.
     key: String,
     link: Option<Link>,
 }
 
 impl Coordinator {
-    pub(super) fn new(client: &Client, what: Coordinates, key: &str) -> Self {
+    pub(super) fn new(client: &Client, what: CoordinatorType, key: &str) -> Self {
         Self {
             client: client.clone(),
             what,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, PartitionData, Response};
 use millrace_model::{Decompressor, RecordBatch};
 
-use super::ledger::Sent;
+use super::ledger::RecordId;
 use crate::trace::{Violation, ensure};
 
 pub(super) const FETCH: i16 = 11;
@@ -21,7 +21,7 @@ const ABORT: &[u8] = &[0, 0];
 
 /// A consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum View {
+pub(super) enum IsolationLevel {
     /// `read_uncommitted`: all records, whatever the outcome of their transactions.
     All,
     /// `read_committed`: committed and non-transactional records.
@@ -30,11 +30,11 @@ pub(super) enum View {
 
 /// The parameters of a fetch from one partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Question {
+pub(super) struct FetchParams {
     pub(super) topic: &'static str,
     pub(super) partition: i32,
     pub(super) from: u64,
-    pub(super) view: View,
+    pub(super) view: IsolationLevel,
     /// The expected leader epoch, so that a stale leader rejects the fetch. If negative, any
     /// replica responds.
     pub(super) leader_epoch: i32,
@@ -43,13 +43,13 @@ pub(super) struct Question {
     pub(super) wait: Duration,
 }
 
-impl Question {
+impl FetchParams {
     pub(super) fn request(self) -> FetchRequest {
         FetchRequest {
             max_wait_ms: i32::try_from(self.wait.as_millis()).unwrap_or(0),
             min_bytes: 1,
             max_bytes: self.max_bytes,
-            isolation_level: i8::from(self.view == View::Committed),
+            isolation_level: i8::from(self.view == IsolationLevel::Committed),
             topics: vec![FetchTopic {
                 topic: self.topic.to_owned(),
                 partitions: vec![FetchPartition {
@@ -77,9 +77,9 @@ pub(super) fn partition_of(response: Response) -> Option<PartitionData> {
 
 /// A record that is delivered to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Taken {
+pub(super) struct ConsumedRecord {
     pub(super) offset: u64,
-    pub(super) sent: Sent,
+    pub(super) sent: RecordId,
     /// The id of its producer.
     pub(super) producer_id: i64,
 }
@@ -87,7 +87,7 @@ pub(super) struct Taken {
 /// The interpreted contents of a Fetch response.
 #[derive(Debug)]
 pub(super) struct Fetched {
-    pub(super) records: Vec<Taken>,
+    pub(super) records: Vec<ConsumedRecord>,
     /// The transaction markers, as offset and producer id.
     pub(super) markers: Vec<(u64, i64)>,
     /// The next offset to fetch.
@@ -99,8 +99,12 @@ impl Fetched {
     ///
     /// # Errors
     /// A violation if the response is invalid.
-    pub(super) fn take(data: PartitionData, from: u64, view: View) -> Result<Self, Violation> {
-        let mut dropping = Dropping::new(&data, view)?;
+    pub(super) fn take(
+        data: PartitionData,
+        from: u64,
+        view: IsolationLevel,
+    ) -> Result<Self, Violation> {
+        let mut dropping = AbortedProducers::new(&data, view)?;
         let mut rest: Bytes = data.records.into_bytes();
         let mut scratch = Decompressor::new();
         let mut fetched = Self {
@@ -134,8 +138,8 @@ impl Fetched {
                 if record.offset.0 < from || is_dropped {
                     continue;
                 }
-                let sent = record.value.and_then(Sent::parse);
-                fetched.records.push(Taken {
+                let sent = record.value.and_then(RecordId::parse);
+                fetched.records.push(ConsumedRecord {
                     offset: record.offset.0,
                     sent: sent.expect("the record was sent by a simulated producer"),
                     producer_id,
@@ -147,17 +151,17 @@ impl Fetched {
 }
 
 /// Tracks the producers whose records are aborted at the current point in a response.
-struct Dropping {
+struct AbortedProducers {
     /// The aborted transactions not yet reached, as first offset and producer id.
     ahead: VecDeque<(u64, i64)>,
     producers: BTreeSet<i64>,
 }
 
-impl Dropping {
-    fn new(data: &PartitionData, view: View) -> Result<Self, Violation> {
+impl AbortedProducers {
+    fn new(data: &PartitionData, view: IsolationLevel) -> Result<Self, Violation> {
         let listed = data.aborted_transactions.as_ref();
         ensure!(
-            listed.is_some() == (view == View::Committed),
+            listed.is_some() == (view == IsolationLevel::Committed),
             "a consumer at {view:?} received a list of aborted transactions: {listed:?}"
         );
         let listed = listed.into_iter().flatten();

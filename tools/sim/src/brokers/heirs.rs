@@ -12,19 +12,19 @@ use millrace_model::PartitionId;
 use millrace_replication::cluster::Partition;
 
 use super::machine::Machine;
-use super::setting::Setting;
+use super::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 /// The newest state of each partition that any broker has had. No leader has acted on a later one.
 #[derive(Default)]
-pub(super) struct Heirs(RefCell<BTreeMap<PartitionId, Partition>>);
+pub(super) struct ElectabilityChecker(RefCell<BTreeMap<PartitionId, Partition>>);
 
-impl Heirs {
+impl ElectabilityChecker {
     /// Runs the check. It must also be called before any broker stops.
     pub(super) fn check(
         &self,
         machines: &[Rc<Machine>],
-        setting: &Setting,
+        setting: &ClientContext,
     ) -> Result<(), Violation> {
         let mut newest = self.0.borrow_mut();
         let mut ends = Vec::new();

@@ -17,16 +17,16 @@ use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
 use super::faults::Faults;
-use super::fetched::View;
-use super::heirs::Heirs;
+use super::fetched::IsolationLevel;
+use super::heirs::ElectabilityChecker;
 use super::ledger::Ledger;
 use super::machine::Machine;
 use super::nemesis::Nemesis;
 use super::passing;
 use super::producer::Producer;
 use super::replicas;
-use super::setting::{Setting, TOPIC};
-use super::told::Told;
+use super::setting::{ClientContext, TOPIC};
+use super::told::MetadataChecker;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
 use super::watcher::Watcher;
@@ -124,7 +124,7 @@ pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
 /// A handle to a consumer of one partition.
 pub(super) struct Reader {
     pub(super) partition: i32,
-    pub(super) view: View,
+    pub(super) view: IsolationLevel,
     pub(super) position: Rc<Cell<Position>>,
     pub(super) ledger: Rc<Ledger>,
 }
@@ -168,14 +168,14 @@ pub(super) struct History {
     load: Load,
     pub(super) world: World,
     pub(super) machines: Vec<Rc<Machine>>,
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     /// The climate of a history with an operator.
     climate: Option<Climate>,
-    heirs: Heirs,
+    heirs: ElectabilityChecker,
     /// The number of faults injected into replicas that were about to join the ISR.
     pub(super) ambushed: Cell<usize>,
     /// The setting for the clients of the unreplicated topic, if there is one.
-    pub(super) alone: Setting,
+    pub(super) alone: ClientContext,
     /// The process id of the most recent client.
     clients: Rc<Cell<u32>>,
 }
@@ -204,12 +204,12 @@ impl History {
         let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..));
         let machines: Vec<_> = (1..=machines).map(machine).collect();
         let age = Rc::new(Cell::default());
-        let setting = Setting {
+        let setting = ClientContext {
             client: Client {
                 brokers: machines.iter().map(|machine| machine.kafka()).collect(),
                 known: Rc::new(Cell::new(voters as usize)),
                 name: "sim".to_owned(),
-                told: Rc::new(Told::new(&age)),
+                told: Rc::new(MetadataChecker::new(&age)),
             },
             topic: TOPIC,
             ledger: Rc::default(),
@@ -239,7 +239,7 @@ impl History {
             world: World::new(random.u64(..)),
             machines,
             climate,
-            heirs: Heirs::default(),
+            heirs: ElectabilityChecker::default(),
             ambushed: Cell::default(),
             alone: cluster::alone(&setting, climate),
             setting,
@@ -327,7 +327,10 @@ impl History {
             nemesis.mend_due(&self.world);
             self.pass(LOOK)?;
         }
-        for reader in readers.iter().filter(|reader| reader.view == View::All) {
+        for reader in readers
+            .iter()
+            .filter(|reader| reader.view == IsolationLevel::All)
+        {
             let end = reader.position.get().next;
             reader.ledger.audit(reader.partition, end, is_idempotent);
         }
@@ -416,21 +419,26 @@ impl History {
     pub(super) fn consume(&self) -> Vec<Reader> {
         let mut readers = Vec::new();
         for partition in 0..PARTITIONS {
-            readers.push(self.read(&self.setting, partition, View::All));
+            readers.push(self.read(&self.setting, partition, IsolationLevel::All));
             match self.load {
                 Load::Records | Load::Cluster | Load::Stalls => {
                     let setting = self.setting.clone();
                     self.client(Watcher { setting, partition }.run());
                 }
                 Load::Transactions => {
-                    readers.push(self.read(&self.setting, partition, View::Committed));
+                    readers.push(self.read(&self.setting, partition, IsolationLevel::Committed));
                 }
             }
         }
         readers
     }
 
-    pub(super) fn read(&self, setting: &Setting, partition: i32, view: View) -> Reader {
+    pub(super) fn read(
+        &self,
+        setting: &ClientContext,
+        partition: i32,
+        view: IsolationLevel,
+    ) -> Reader {
         let position = Rc::new(Cell::new(Position::default()));
         let consumer = Consumer {
             setting: setting.clone(),

@@ -8,12 +8,12 @@ use crate::trace::{Violation, ensure};
 /// A record's identity: its producer and its number in that producer's sequence. The record's value
 /// contains both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Sent {
+pub(super) struct RecordId {
     pub(super) producer: u32,
     pub(super) number: u64,
 }
 
-impl Sent {
+impl RecordId {
     pub(super) fn text(self) -> String {
         format!("{}/{}", self.producer, self.number)
     }
@@ -33,11 +33,11 @@ impl Sent {
 #[derive(Default)]
 struct Partition {
     /// The record at each offset, as read or acknowledged.
-    at: BTreeMap<u64, Sent>,
+    at: BTreeMap<u64, RecordId>,
     /// The acknowledged records, with their offsets if reported.
-    acknowledged: BTreeMap<Sent, Option<u64>>,
+    acknowledged: BTreeMap<RecordId, Option<u64>>,
     /// The log start offset when each record was acknowledged, if the topic has retention.
-    started: BTreeMap<Sent, u64>,
+    started: BTreeMap<RecordId, u64>,
     /// The end of the acknowledged records.
     end: u64,
     /// For each leader epoch that was observed before all later ones, the acknowledged end at that
@@ -74,7 +74,7 @@ impl Ledger {
     }
 
     /// Records an acknowledgement, with the offset if it was reported.
-    pub(super) fn acknowledged(&self, partition: i32, sent: Sent, offset: Option<u64>) {
+    pub(super) fn acknowledged(&self, partition: i32, sent: RecordId, offset: Option<u64>) {
         self.note(self.of(partition, |known| {
             known.acknowledged.insert(sent, offset);
             known.end = known.end.max(offset.map_or(0, |offset| offset + 1));
@@ -83,7 +83,7 @@ impl Ledger {
     }
 
     /// Records the log start offset at the time of an acknowledgement.
-    pub(super) fn acknowledged_from(&self, partition: i32, sent: Sent, start: u64) {
+    pub(super) fn acknowledged_from(&self, partition: i32, sent: RecordId, start: u64) {
         if self.has_retention(partition) {
             self.of(partition, |known| known.started.insert(sent, start));
         }
@@ -97,7 +97,7 @@ impl Ledger {
     }
 
     /// Records that a record was read at this offset.
-    pub(super) fn read(&self, partition: i32, offset: u64, sent: Sent) {
+    pub(super) fn read(&self, partition: i32, offset: u64, sent: RecordId) {
         self.note(self.of(partition, |known| known.stands(partition, offset, sent)));
     }
 
@@ -219,7 +219,7 @@ impl Ledger {
     }
 
     /// Calls `look` for every known record, with its partition and offset.
-    pub(super) fn each(&self, mut look: impl FnMut(i32, u64, Sent)) {
+    pub(super) fn each(&self, mut look: impl FnMut(i32, u64, RecordId)) {
         for (partition, known) in &*self.partitions.borrow() {
             known
                 .at
@@ -256,7 +256,7 @@ impl Ledger {
 }
 
 impl Partition {
-    fn stands(&mut self, partition: i32, offset: u64, sent: Sent) -> Result<(), Violation> {
+    fn stands(&mut self, partition: i32, offset: u64, sent: RecordId) -> Result<(), Violation> {
         let before = *self.at.entry(offset).or_insert(sent);
         ensure!(
             before == sent,
@@ -271,7 +271,7 @@ impl Partition {
         end: u64,
         idempotent: impl Fn(u32) -> bool,
     ) -> Result<(), Violation> {
-        let mut places: BTreeMap<Sent, u64> = BTreeMap::new();
+        let mut places: BTreeMap<RecordId, u64> = BTreeMap::new();
         // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (offset, sent) in self.at.range(..end) {

@@ -71,13 +71,13 @@ const OVERLOAD: Overload = Overload {
 const SUDDEN: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
 
 /// An action that heals a fault.
-type Mend = Box<dyn FnOnce(&World)>;
+type Repair = Box<dyn FnOnce(&World)>;
 
 /// The fault injector, with its schedule of pending repairs.
 pub(super) struct Nemesis {
     machines: Vec<Rc<Machine>>,
     random: fastrand::Rng,
-    mends: BTreeMap<(Duration, u32), Mend>,
+    mends: BTreeMap<(Duration, u32), Repair>,
     stopping: Vec<(Duration, Rc<Machine>)>,
     faults: Rc<RefCell<Faults>>,
     count: u32,

@@ -17,7 +17,7 @@ use millrace_wire::{
 use super::client::{Client, OFFSETS};
 use super::faults::Fault;
 use super::native::NativeLink;
-use super::setting::Setting;
+use super::setting::ClientContext;
 
 /// The longest pause between two requests, in milliseconds.
 const PAUSE_MS: u64 = 900;
@@ -32,7 +32,7 @@ const CHANGE: Duration = Duration::from_secs(5);
 
 /// A client that performs random administrative actions.
 pub(super) struct Operator {
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     /// The broker being decommissioned. There is one at a time, so that the others have room for
     /// its replicas.
     pub(super) leaving: Option<BrokerId>,
@@ -246,7 +246,11 @@ impl Operator {
 
 /// Moves a partition's leadership to the second of these replicas and back to the first, the
 /// current leader, so that operations from its previous leader epoch complete in the new one.
-pub(super) async fn toss(setting: &Setting, log: LogId, mut replicas: Vec<BrokerId>) -> Option<()> {
+pub(super) async fn toss(
+    setting: &ClientContext,
+    log: LogId,
+    mut replicas: Vec<BrokerId>,
+) -> Option<()> {
     // Skip a partition that is being reassigned. Its outgoing replicas would stay, and a departing
     // broker would have no replacement.
     if replicas.len() > REPLICAS {

@@ -18,7 +18,7 @@ use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 use super::client::{Client, NoAnswer, pause, within};
 use super::machine::Machine;
 use super::native::{Leader, Opened, READ_LEN};
-use super::setting::Setting;
+use super::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 pub(super) const PRODUCE: i16 = 9;
@@ -104,7 +104,7 @@ pub(super) fn batch((topic, partition): (&str, i32), acks: i16, len: usize) -> R
 
 /// Repeatedly creates a topic and deletes it while writing to it over either protocol, until the
 /// quiet phase.
-pub(super) async fn come_and_go(setting: Setting) {
+pub(super) async fn come_and_go(setting: ClientContext) {
     let client = &setting.client;
     for number in 0.. {
         let name = format!("passing-{number}");
@@ -163,7 +163,7 @@ pub(super) async fn delete(client: &Client, name: &str) -> bool {
 const MOST_BATCHES: usize = 200;
 
 /// Keeps several batches in flight until one is rejected.
-async fn write(setting: &Setting, name: &str) -> Option<()> {
+async fn write(setting: &ClientContext, name: &str) -> Option<()> {
     let (mut link, _) = setting.client.leader(name, 0).await?;
     let request = batch((name, 0), -1, 1);
     for sent in 1..=MOST_BATCHES {
@@ -182,7 +182,7 @@ async fn write(setting: &Setting, name: &str) -> Option<()> {
 }
 
 /// Like `write`, on a native stream, where no request timeout can mask a missing response.
-async fn write_natively(setting: &Setting, name: &str) -> Option<()> {
+async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
     let Leader { link, log, .. } = setting.client.native_leader(name, 0).await?;
     let acks = Acks::All;
     let open = ProduceOpen { log, acks };

@@ -16,8 +16,8 @@ use millrace_model::{
 use millrace_runtime::{random, sleep, wall};
 
 use super::client::{Link, pause};
-use super::ledger::Sent;
-use super::setting::Setting;
+use super::ledger::RecordId;
+use super::setting::ClientContext;
 use crate::trace::Violation;
 
 const PRODUCE: i16 = 9;
@@ -42,7 +42,7 @@ struct Batch {
 
 /// A producer for one partition that reports its acknowledgements to the ledger.
 pub(super) struct Producer {
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     pub(super) number: u32,
     pub(super) partition: i32,
     pub(super) is_idempotent: bool,
@@ -74,7 +74,7 @@ impl Producer {
                 waiting = waiting.len(),
                 "looking for the leader"
             );
-            let Setting { client, topic, .. } = &self.setting;
+            let ClientContext { client, topic, .. } = &self.setting;
             match client.leader(topic, self.partition).await {
                 // Like Kafka's clients, never return to a leader of an earlier epoch.
                 Some((_, epoch)) if epoch < newest => pause().await,
@@ -217,7 +217,7 @@ impl Producer {
                 let base = u64::try_from(outcome.base_offset).ok();
                 let base = base.filter(|_| code == ErrorCode::None);
                 for at in 0..batch.count {
-                    let sent = Sent {
+                    let sent = RecordId {
                         producer: self.number,
                         number: batch.first + at,
                     };
@@ -269,7 +269,7 @@ impl Producer {
             epoch,
             base_sequence: Sequence(i32::try_from(batch.first).unwrap_or(0)),
         });
-        let records = (batch.first..batch.first + batch.count).map(|number| Sent {
+        let records = (batch.first..batch.first + batch.count).map(|number| RecordId {
             producer: self.number,
             number,
         });
@@ -278,7 +278,10 @@ impl Producer {
 }
 
 /// Builds a batch whose record values identify their producer and number.
-pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -> BatchBuilder {
+pub(super) fn batch_of(
+    setting: &ClientContext,
+    records: impl Iterator<Item = RecordId>,
+) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
     for sent in records {
@@ -292,10 +295,10 @@ pub(super) fn batch_of(setting: &Setting, records: impl Iterator<Item = Sent>) -
 
 /// Builds a Produce request for a partition. It is transactional if a transactional id is given.
 pub(super) fn request(
-    setting: &Setting,
+    setting: &ClientContext,
     partition: i32,
     (transactional_id, producer): (Option<&str>, Option<ProducerStamp>),
-    records: impl Iterator<Item = Sent>,
+    records: impl Iterator<Item = RecordId>,
 ) -> Request {
     let mut builder = batch_of(setting, records);
     builder.set_in_transaction(transactional_id.is_some());

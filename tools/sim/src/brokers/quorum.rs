@@ -12,7 +12,7 @@ const TARGET: usize = 3;
 
 /// The operator's requests about the quorum.
 #[derive(Default)]
-pub(super) struct Wishes(RefCell<State>);
+pub(super) struct QuorumRequests(RefCell<State>);
 
 #[derive(Default)]
 struct State {
@@ -22,7 +22,7 @@ struct State {
     wanted: usize,
 }
 
-impl Wishes {
+impl QuorumRequests {
     /// Records the initial number of voters.
     pub(super) fn begins(&self, voters: usize) {
         self.0.borrow_mut().wanted = voters.max(TARGET);

@@ -7,12 +7,12 @@ use std::time::Duration;
 use millrace_runtime::{random, sleep};
 
 use super::client::{Link, pause};
-use super::fetched::{FETCH, Fetched, Question, View, partition_of};
-use super::setting::Setting;
+use super::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
+use super::setting::ClientContext;
 use crate::trace::Violation;
 
 /// Reads from random replicas at random offsets, forever.
-pub(super) async fn sample(setting: Setting, partitions: i32) {
+pub(super) async fn sample(setting: ClientContext, partitions: i32) {
     loop {
         let partition = i32::try_from(random() % 1_000).unwrap_or(0) % partitions;
         let broker = setting.client.brokers[usize::try_from(random() % 3).unwrap_or(0)];
@@ -33,7 +33,7 @@ pub(super) async fn sample(setting: Setting, partitions: i32) {
 }
 
 /// Reads everything from every replica.
-pub(super) async fn compare(setting: Setting, partitions: i32) {
+pub(super) async fn compare(setting: ClientContext, partitions: i32) {
     for partition in 0..partitions {
         for broker in setting.client.brokers.clone() {
             read_all(&setting, broker, partition).await;
@@ -42,7 +42,7 @@ pub(super) async fn compare(setting: Setting, partitions: i32) {
 }
 
 /// Reads all undeleted records from every replica and checks them against the ledger.
-pub(super) async fn read_kept(setting: Setting) {
+pub(super) async fn read_kept(setting: ClientContext) {
     for partition in 0..setting.partitions {
         for broker in replicas_of(&setting, partition).await {
             read_replica(&setting, broker, partition).await;
@@ -50,7 +50,7 @@ pub(super) async fn read_kept(setting: Setting) {
     }
 }
 
-async fn replicas_of(setting: &Setting, partition: i32) -> Vec<SocketAddr> {
+async fn replicas_of(setting: &ClientContext, partition: i32) -> Vec<SocketAddr> {
     loop {
         let metadata = setting.client.metadata(setting.topic).await;
         let topics = metadata.into_iter().flat_map(|it| it.topics);
@@ -64,18 +64,18 @@ async fn replicas_of(setting: &Setting, partition: i32) -> Vec<SocketAddr> {
     }
 }
 
-async fn read_replica(setting: &Setting, broker: SocketAddr, partition: i32) {
+async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i32) {
     let ledger = &setting.ledger;
     let (mut from, end) = (
         ledger.kept_from(partition),
         ledger.acknowledged_end(partition),
     );
     while from < end {
-        let question = Question {
+        let question = FetchParams {
             topic: setting.topic,
             partition,
             from,
-            view: View::All,
+            view: IsolationLevel::All,
             leader_epoch: -1,
             max_bytes: 1 << 20,
             wait: Duration::ZERO,
@@ -93,7 +93,7 @@ async fn read_replica(setting: &Setting, broker: SocketAddr, partition: i32) {
             pause().await;
             continue;
         };
-        match Fetched::take(data, from, View::All) {
+        match Fetched::take(data, from, IsolationLevel::All) {
             Ok(fetched) => {
                 for taken in &fetched.records {
                     ledger.read(partition, taken.offset, taken.sent);
@@ -111,7 +111,7 @@ async fn read_replica(setting: &Setting, broker: SocketAddr, partition: i32) {
     }
 }
 
-async fn read_all(setting: &Setting, broker: SocketAddr, partition: i32) {
+async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
     let (mut from, mut link) = (0, None);
     while from < setting.transactions.end(partition) {
         if link.is_none() {
@@ -129,12 +129,12 @@ async fn read_all(setting: &Setting, broker: SocketAddr, partition: i32) {
 }
 
 /// Fetches once and returns the next offset.
-async fn look(setting: &Setting, link: &mut Link, partition: i32, from: u64) -> Option<u64> {
-    let question = Question {
+async fn look(setting: &ClientContext, link: &mut Link, partition: i32, from: u64) -> Option<u64> {
+    let question = FetchParams {
         topic: setting.topic,
         partition,
         from,
-        view: View::Committed,
+        view: IsolationLevel::Committed,
         leader_epoch: -1,
         max_bytes: i32::try_from(500 + random() % 50_000).unwrap_or(500),
         wait: Duration::ZERO,
@@ -143,7 +143,7 @@ async fn look(setting: &Setting, link: &mut Link, partition: i32, from: u64) -> 
     if data.error_code != 0 {
         return None;
     }
-    let compared = Fetched::take(data, from, View::Committed).and_then(|fetched| {
+    let compared = Fetched::take(data, from, IsolationLevel::Committed).and_then(|fetched| {
         let transactions = &setting.transactions;
         transactions.compare(partition, from, &fetched)?;
         Ok(fetched.next)

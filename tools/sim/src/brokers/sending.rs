@@ -8,9 +8,9 @@ use millrace_kafka::{ApiKey, Response};
 use millrace_model::{ErrorCode, ProducerStamp, Sequence};
 
 use super::client::{Link, pause};
-use super::ledger::Sent;
+use super::ledger::RecordId;
 use super::producer::request;
-use super::setting::{Setting, TOPIC};
+use super::setting::{ClientContext, TOPIC};
 use super::transactions::Name;
 
 /// An upper bound on the response time on an intact connection.
@@ -19,7 +19,7 @@ const UNANSWERED: Duration = Duration::from_secs(20);
 /// A batch's records and base sequence.
 pub(super) struct Batch {
     pub(super) sequence: i32,
-    pub(super) records: Vec<Sent>,
+    pub(super) records: Vec<RecordId>,
 }
 
 /// The transaction and protocol version with which batches are sent.
@@ -32,14 +32,14 @@ pub(super) struct Terms<'a> {
 }
 
 /// The unacknowledged batches for one partition.
-pub(super) struct Sending {
+pub(super) struct PendingBatches {
     pub(super) partition: i32,
     pub(super) batches: VecDeque<Batch>,
     link: Option<Link>,
     newest: i32,
 }
 
-impl Sending {
+impl PendingBatches {
     pub(super) fn new(partition: i32, batches: VecDeque<Batch>) -> Self {
         Self {
             partition,
@@ -50,7 +50,7 @@ impl Sending {
     }
 
     /// Sends all remaining batches, unless they are already in flight.
-    pub(super) async fn send(&mut self, setting: &Setting, terms: &Terms<'_>) {
+    pub(super) async fn send(&mut self, setting: &ClientContext, terms: &Terms<'_>) {
         if self.link.is_some() || self.batches.is_empty() {
             return;
         }
@@ -80,7 +80,7 @@ impl Sending {
     /// The code of a non-retriable error.
     pub(super) async fn hear(
         &mut self,
-        setting: &Setting,
+        setting: &ClientContext,
         name: Name,
         version: i16,
     ) -> Result<(), ErrorCode> {

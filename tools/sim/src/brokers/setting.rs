@@ -9,7 +9,7 @@ use super::client::{Client, NoAnswer};
 use super::faults::Faults;
 use super::groups::Groups;
 use super::ledger::Ledger;
-use super::quorum::Wishes;
+use super::quorum::QuorumRequests;
 use super::transactions::Transactions;
 use crate::trace::Violation;
 
@@ -21,7 +21,7 @@ pub(super) const ALONE: &str = "alone";
 
 /// The clients' shared configuration and checkers.
 #[derive(Clone)]
-pub(super) struct Setting {
+pub(super) struct ClientContext {
     pub(super) client: Client,
     /// The topic for clients that use only one.
     pub(super) topic: &'static str,
@@ -30,7 +30,7 @@ pub(super) struct Setting {
     pub(super) transactions: Rc<Transactions>,
     pub(super) groups: Rc<Groups>,
     /// The operator's requests about the quorum.
-    pub(super) wishes: Rc<Wishes>,
+    pub(super) wishes: Rc<QuorumRequests>,
     pub(super) faults: Rc<RefCell<Faults>>,
     /// The elapsed virtual time, for ordering the observations of different clients.
     pub(super) age: Rc<Cell<Duration>>,
@@ -51,7 +51,7 @@ pub(super) struct Setting {
     pub(super) longest_pause_ms: u64,
 }
 
-impl Setting {
+impl ClientContext {
     /// Returns the same setting for another topic, with new checkers.
     pub(super) fn around(&self, topic: &'static str) -> Self {
         Self {

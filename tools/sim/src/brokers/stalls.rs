@@ -19,7 +19,7 @@ use super::faults::Fault;
 use super::history::{History, LOOK};
 use super::machine::Machine;
 use super::passing::{PRODUCE, batch};
-use super::setting::Setting;
+use super::setting::ClientContext;
 use super::steady_transactions;
 use crate::trace::{Violation, ensure};
 
@@ -316,7 +316,7 @@ impl Producers {
 }
 
 /// Sends one record after the other with `acks=all`, each until it is acknowledged.
-async fn produce(setting: Setting, partition: i32, producers: Rc<Producers>) {
+async fn produce(setting: ClientContext, partition: i32, producers: Rc<Producers>) {
     let mut link = None;
     loop {
         sleep(Duration::from_millis(100)).await;
@@ -333,7 +333,7 @@ async fn produce(setting: Setting, partition: i32, producers: Rc<Producers>) {
 }
 
 /// Makes one attempt. The connection is kept as long as its broker reports itself as the leader.
-async fn send(setting: &Setting, partition: i32, kept: &mut Option<Link>) -> Option<()> {
+async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) -> Option<()> {
     let mut link = match kept.take() {
         Some(link) => link,
         None => setting.client.leader(setting.topic, partition).await?.0,
@@ -350,7 +350,7 @@ async fn send(setting: &Setting, partition: i32, kept: &mut Option<Link>) -> Opt
     is_stored.then_some(())
 }
 
-async fn names_itself(setting: &Setting, partition: i32, link: &mut Link) -> Option<bool> {
+async fn names_itself(setting: &ClientContext, partition: i32, link: &mut Link) -> Option<bool> {
     let all = MetadataRequest {
         topics: None,
         ..MetadataRequest::default()

@@ -7,10 +7,10 @@ use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequen
 use millrace_runtime::sleep;
 
 use super::calm::code_of;
-use super::client::{Coordinates, pause};
+use super::client::{CoordinatorType, pause};
 use super::coordinator::Coordinator;
 use super::producer::request;
-use super::setting::Setting;
+use super::setting::ClientContext;
 use super::transactions::Name;
 
 const INIT_PRODUCER_ID: i16 = 4;
@@ -22,12 +22,12 @@ const END: i16 = 5;
 /// Runs transactions forever. Calls `begins` before each one, and the closure that it returns after
 /// the commit.
 pub(super) async fn run<Done: FnOnce()>(
-    setting: Setting,
+    setting: ClientContext,
     producer: u32,
     begins: impl Fn() -> Done,
 ) {
     let id = format!("steady-{producer}");
-    let mut coordinator = Coordinator::new(&setting.client, Coordinates::Transactions, &id);
+    let mut coordinator = Coordinator::new(&setting.client, CoordinatorType::Transactions, &id);
     let init = InitProducerIdRequest {
         transactional_id: Some(id.clone()),
         transaction_timeout_ms: 60_000,
@@ -67,7 +67,7 @@ pub(super) async fn run<Done: FnOnce()>(
 }
 
 async fn write(
-    setting: &Setting,
+    setting: &ClientContext,
     partition: i32,
     (id, stamp): (&str, ProducerStamp),
     name: Name,

@@ -13,7 +13,7 @@ use crate::trace::{Violation, ensure};
 
 /// The checker for what brokers report about the cluster.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct MetadataChecker {
     /// The elapsed virtual time.
     age: Rc<Cell<Duration>>,
     state: RefCell<State>,
@@ -31,7 +31,7 @@ struct State {
     producer_ids: BTreeSet<i64>,
 }
 
-impl Told {
+impl MetadataChecker {
     pub(super) fn new(age: &Rc<Cell<Duration>>) -> Self {
         Self {
             age: Rc::clone(age),

@@ -12,8 +12,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fetched::{Fetched, Taken, View};
-use super::ledger::{Ledger, Sent};
+use super::fetched::{ConsumedRecord, Fetched, IsolationLevel};
+use super::ledger::{Ledger, RecordId};
 use crate::trace::{Violation, ensure};
 
 /// The first producer number for transactional producers.
@@ -32,7 +32,7 @@ pub(super) struct Name {
 
 impl Name {
     /// Returns a record's transaction, or `None` if the record is not transactional.
-    fn of(sent: Sent) -> Option<Self> {
+    fn of(sent: RecordId) -> Option<Self> {
         (sent.producer >= FIRST_PRODUCER).then_some(Self {
             producer: sent.producer,
             number: sent.number / RECORDS,
@@ -40,9 +40,9 @@ impl Name {
     }
 
     /// Returns the transaction's record with index `at`.
-    pub(super) fn record(self, at: u64) -> Sent {
+    pub(super) fn record(self, at: u64) -> RecordId {
         assert!(at < RECORDS, "transactions are short");
-        Sent {
+        RecordId {
             producer: self.producer,
             number: self.number * RECORDS + at,
         }
@@ -51,7 +51,7 @@ impl Name {
 
 /// A transaction's outcome as known to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum TransactionOutcome {
     /// No commit has been requested.
     Open,
     /// A commit was requested, and the result is unknown.
@@ -61,9 +61,9 @@ enum Fate {
 }
 
 struct Transaction {
-    fate: Fate,
+    fate: TransactionOutcome,
     /// Records that were acknowledged, with their partitions.
-    records: BTreeSet<(i32, Sent)>,
+    records: BTreeSet<(i32, RecordId)>,
     has_offset: bool,
 }
 
@@ -72,7 +72,7 @@ struct Transaction {
 struct Partition {
     /// The records that the `read_committed` consumer received, each with the high watermark of its
     /// response.
-    committed: BTreeMap<u64, (Taken, u64)>,
+    committed: BTreeMap<u64, (ConsumedRecord, u64)>,
     /// That consumer's position.
     end: u64,
     /// The producer id of the marker at each offset, as seen by the `read_uncommitted` consumer.
@@ -91,14 +91,14 @@ impl Transactions {
     fn of<T>(&self, name: Name, change: impl FnOnce(&mut Transaction) -> T) -> T {
         let mut known = self.known.borrow_mut();
         change(known.entry(name).or_insert_with(|| Transaction {
-            fate: Fate::Open,
+            fate: TransactionOutcome::Open,
             records: BTreeSet::new(),
             has_offset: false,
         }))
     }
 
     /// Records that a record was acknowledged.
-    pub(super) fn stored(&self, name: Name, partition: i32, sent: Sent) {
+    pub(super) fn stored(&self, name: Name, partition: i32, sent: RecordId) {
         self.of(name, |known| known.records.insert((partition, sent)));
     }
 
@@ -109,15 +109,15 @@ impl Transactions {
 
     /// Records a commit request. From now on the transaction may be committed.
     pub(super) fn asks_to_commit(&self, name: Name) {
-        self.of(name, |known| known.fate = Fate::Asked);
+        self.of(name, |known| known.fate = TransactionOutcome::Asked);
     }
 
     /// Records the outcome that was reported to the producer.
     pub(super) fn ended(&self, name: Name, is_committed: bool) {
         self.of(name, |known| {
             known.fate = match is_committed {
-                true => Fate::Committed,
-                false => Fate::Aborted,
+                true => TransactionOutcome::Committed,
+                false => TransactionOutcome::Aborted,
             }
         });
     }
@@ -144,18 +144,22 @@ impl Transactions {
             let is_at = i64::try_from(name.number) == Ok(offset);
             if is_at {
                 ensure!(
-                    known.has_offset && matches!(known.fate, Fate::Asked | Fate::Committed),
+                    known.has_offset
+                        && matches!(
+                            known.fate,
+                            TransactionOutcome::Asked | TransactionOutcome::Committed
+                        ),
                     "a group's offset is {offset}, but {name:?} is {:?}",
                     known.fate
                 );
-                known.fate = Fate::Committed;
+                known.fate = TransactionOutcome::Committed;
             }
             if known.has_offset && i64::try_from(name.number).is_ok_and(|at| at > offset) {
                 ensure!(
-                    known.fate != Fate::Committed,
+                    known.fate != TransactionOutcome::Committed,
                     "a group's offset is {offset}, but {name:?} is committed"
                 );
-                known.fate = Fate::Aborted;
+                known.fate = TransactionOutcome::Aborted;
             }
         }
         Ok(())
@@ -165,13 +169,13 @@ impl Transactions {
     pub(super) fn take(
         &self,
         partition: i32,
-        view: View,
+        view: IsolationLevel,
         high_watermark: u64,
         fetched: &Fetched,
     ) -> Result<(), Violation> {
         let mut partitions = self.partitions.borrow_mut();
         let known = partitions.entry(partition).or_default();
-        if view == View::All {
+        if view == IsolationLevel::All {
             known.markers.extend(fetched.markers.iter().copied());
             return Ok(());
         }
@@ -179,7 +183,10 @@ impl Transactions {
             if let Some(name) = Name::of(taken.sent) {
                 let fate = self.of(name, |known| known.fate);
                 ensure!(
-                    matches!(fate, Fate::Asked | Fate::Committed),
+                    matches!(
+                        fate,
+                        TransactionOutcome::Asked | TransactionOutcome::Committed
+                    ),
                     "partition {partition}: a read_committed consumer received {taken:?}, but \
                      {name:?} is {fate:?}"
                 );
@@ -220,8 +227,10 @@ impl Transactions {
             .records
             .iter()
             .take_while(|taken| taken.offset < end);
-        let expected: BTreeMap<u64, &Taken> = expected.map(|taken| (taken.offset, taken)).collect();
-        let found: BTreeMap<u64, &Taken> = found.map(|taken| (taken.offset, taken)).collect();
+        let expected: BTreeMap<u64, &ConsumedRecord> =
+            expected.map(|taken| (taken.offset, taken)).collect();
+        let found: BTreeMap<u64, &ConsumedRecord> =
+            found.map(|taken| (taken.offset, taken)).collect();
         let missing = expected.iter().find(|(at, _)| !found.contains_key(at));
         ensure!(
             missing.is_none(),
@@ -239,14 +248,16 @@ impl Transactions {
     /// Returns the number of non-empty transactions that their producers know to be committed.
     pub(super) fn committed(&self) -> u64 {
         let known = self.known.borrow();
-        let committed = known.values().filter(|it| it.fate == Fate::Committed);
+        let committed = known
+            .values()
+            .filter(|it| it.fate == TransactionOutcome::Committed);
         committed.filter(|it| !it.records.is_empty()).count() as u64
     }
 
     /// Audits all transactions after everything has been read.
     pub(super) fn audit(&self, ledger: &Ledger) -> Result<(), Violation> {
         let partitions = self.partitions.borrow();
-        let mut seen: BTreeMap<Name, BTreeSet<(i32, Sent)>> = BTreeMap::new();
+        let mut seen: BTreeMap<Name, BTreeSet<(i32, RecordId)>> = BTreeMap::new();
         for (partition, known) in &*partitions {
             known.check_markers(*partition)?;
             for (taken, _) in known.committed.values() {
@@ -262,9 +273,9 @@ impl Transactions {
         for (name, known) in &*self.known.borrow() {
             let seen = seen.remove(name).unwrap_or_default();
             let is_right = match known.fate {
-                Fate::Open | Fate::Aborted => seen.is_empty(),
-                Fate::Asked => seen.is_empty() || seen == known.records,
-                Fate::Committed => seen == known.records,
+                TransactionOutcome::Open | TransactionOutcome::Aborted => seen.is_empty(),
+                TransactionOutcome::Asked => seen.is_empty() || seen == known.records,
+                TransactionOutcome::Committed => seen == known.records,
             };
             ensure!(
                 is_right,

@@ -16,11 +16,11 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_runtime::{elapsed, now, random, sleep};
 
-use super::client::Coordinates;
+use super::client::CoordinatorType;
 use super::coordinator::Coordinator;
 use super::producer::request;
-use super::sending::{Batch, Sending, Terms};
-use super::setting::{Setting, TOPIC};
+use super::sending::{Batch, PendingBatches, Terms};
+use super::setting::{ClientContext, TOPIC};
 use super::transactions::Name;
 use crate::trace::Violation;
 
@@ -99,7 +99,7 @@ impl Plan {
 
 /// The producer's next step after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum After {
+enum NextStep {
     GoesOn,
     /// The producer reinitializes its transactional id, fencing its previous instance.
     BeginsAnew,
@@ -114,7 +114,7 @@ struct Identity {
 
 /// A transactional producer that reports its transactions to the checker.
 pub(super) struct Transactor {
-    setting: Setting,
+    setting: ClientContext,
     partitions: i32,
     number: u32,
     flow: Flow,
@@ -132,7 +132,7 @@ pub(super) struct Transactor {
 }
 
 impl Transactor {
-    pub(super) fn new(setting: &Setting, partitions: i32, number: u32, flow: Flow) -> Self {
+    pub(super) fn new(setting: &ClientContext, partitions: i32, number: u32, flow: Flow) -> Self {
         let id = format!("copier-{number}");
         let client = &setting.client;
         Self {
@@ -140,8 +140,8 @@ impl Transactor {
             number,
             flow,
             timeout: SHORTEST_TIMEOUT,
-            coordinator: Coordinator::new(client, Coordinates::Transactions, &id),
-            group: Coordinator::new(client, Coordinates::Group, &id),
+            coordinator: Coordinator::new(client, CoordinatorType::Transactions, &id),
+            group: Coordinator::new(client, CoordinatorType::Group, &id),
             identity: Identity { id: -1, epoch: -1 },
             sequences: BTreeMap::new(),
             next: 0,
@@ -163,7 +163,7 @@ impl Transactor {
             if random().is_multiple_of(8) {
                 self.haunt().await;
             }
-            while !self.setting.is_quiet.get() && self.transact().await == After::GoesOn {
+            while !self.setting.is_quiet.get() && self.transact().await == NextStep::GoesOn {
                 sleep(Duration::from_millis(random() % 20)).await;
             }
             self.coordinator.forget();
@@ -207,13 +207,13 @@ impl Transactor {
         self.sequences.clear();
     }
 
-    async fn transact(&mut self) -> After {
+    async fn transact(&mut self) -> NextStep {
         let (plan, begun) = (Plan::draw(), now());
         let name = self.next_name();
         tracing::debug!(?name, ?plan, flow = ?self.flow, "a transaction begins");
         let written = self.write(name, plan).await;
         if plan == Plan::Die {
-            return After::BeginsAnew;
+            return NextStep::BeginsAnew;
         }
         if let Err(code) = written {
             self.excuse(code, elapsed(begun));
@@ -229,7 +229,7 @@ impl Transactor {
             let coordinator = self.coordinator.broker();
             self.coordinator.tell(self.flow.end(), request).await;
             self.strike(coordinator).await;
-            return After::BeginsAnew;
+            return NextStep::BeginsAnew;
         }
         self.end(name, plan != Plan::Abort, begun).await
     }
@@ -274,15 +274,15 @@ impl Transactor {
 
     /// Aborts a transaction that cannot be committed. If batches may or may not have arrived, only
     /// a new epoch restores known sequences.
-    async fn recover(&mut self, name: Name, begun: Instant) -> After {
+    async fn recover(&mut self, name: Name, begun: Instant) -> NextStep {
         let after = self.end(name, false, begun).await;
-        if after == After::GoesOn && self.flow == Flow::Tv1 {
+        if after == NextStep::GoesOn && self.flow == Flow::Tv1 {
             self.begin(self.identity).await;
         }
         after
     }
 
-    async fn end(&mut self, name: Name, commits: bool, begun: Instant) -> After {
+    async fn end(&mut self, name: Name, commits: bool, begun: Instant) -> NextStep {
         if commits {
             self.setting.transactions.asks_to_commit(name);
         }
@@ -298,7 +298,7 @@ impl Transactor {
         if !is_done {
             // The transaction may have timed out while the coordinator was unreachable.
             self.excuse(code, elapsed(begun));
-            return After::BeginsAnew;
+            return NextStep::BeginsAnew;
         }
         if self.flow == Flow::Tv2 {
             self.become_next(ended.producer_id, ended.producer_epoch);
@@ -306,7 +306,7 @@ impl Transactor {
         if commits && random().is_multiple_of(4) {
             self.look_at_offset().await;
         }
-        After::GoesOn
+        NextStep::GoesOn
     }
 
     fn end_request(&self, who: Identity, committed: bool) -> EndTxnRequest {
@@ -360,7 +360,7 @@ impl Transactor {
                 *next += i32::try_from(len).expect("batches are short");
                 Batch { sequence, records }
             });
-            sendings.push(Sending::new(partition, batches.collect()));
+            sendings.push(PendingBatches::new(partition, batches.collect()));
         }
         let terms = Terms {
             transactional_id: &self.id,

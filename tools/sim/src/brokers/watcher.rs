@@ -9,7 +9,7 @@ use millrace_kafka::{
 use millrace_runtime::{random, sleep};
 
 use super::client::{Link, PATIENCE};
-use super::setting::Setting;
+use super::setting::ClientContext;
 
 const LIST_OFFSETS: i16 = 6;
 const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
@@ -25,7 +25,7 @@ pub(super) const EARLIEST: i64 = -2;
 
 /// A client that polls one partition's end offset and reports it to the ledger.
 pub(super) struct Watcher {
-    pub(super) setting: Setting,
+    pub(super) setting: ClientContext,
     pub(super) partition: i32,
 }
 

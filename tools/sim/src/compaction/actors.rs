@@ -18,7 +18,7 @@ use super::ledger::{Batch, Ledger};
 use super::records;
 use crate::frames::batch_of;
 use crate::trace::{Violation, ensure};
-use crate::world::{Allowed, World, trace};
+use crate::world::{AllowedFaults, World, trace};
 
 /// The number of distinct keys.
 const KEYS: u64 = 12;
@@ -30,7 +30,7 @@ const HEALING_ATTEMPTS: u32 = 60;
 #[derive(Clone)]
 pub(super) struct Subject {
     pub(super) world: World,
-    pub(super) allowed: Allowed,
+    pub(super) allowed: AllowedFaults,
     pub(super) log: Log<MemoryDisk>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) settings: Rc<TopicSettings>,

@@ -29,7 +29,7 @@ use self::ledger::Ledger;
 use super::history::world;
 use super::life::Life;
 use super::trace::{Trace, Violation, ensure};
-use super::world::{Allowed, World, trace};
+use super::world::{AllowedFaults, World, trace};
 
 const ID: LogId = LogId {
     topic: TopicId([9; 16]),
@@ -54,7 +54,7 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
             disk: disk.clone(),
             epoch: LeaderEpoch(life as u32),
             tasks: LocalTasks::new(rng.u64(..)),
-            allowed: Allowed {
+            allowed: AllowedFaults {
                 errors: !last && world.one_in(5),
                 full: !last && world.one_in(6),
             },

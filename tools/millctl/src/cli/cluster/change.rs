@@ -45,7 +45,7 @@ pub(in crate::cli) struct Reassign {
 }
 
 #[derive(Serialize)]
-struct Emptied {
+struct DrainStatus {
     broker: u32,
     replicas: u32,
 }
@@ -70,7 +70,7 @@ pub(super) async fn decommission(
         tokio::time::sleep(LOOK_INTERVAL).await;
         left = held_by(client, broker).await?;
     }
-    let emptied = Emptied {
+    let emptied = DrainStatus {
         broker: broker.0,
         replicas: left,
     };

@@ -15,7 +15,7 @@ const LOOKS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
-pub(super) struct Shown {
+pub(super) struct CopySummary {
     broker: u32,
     answers: bool,
     founding: Option<String>,
@@ -39,10 +39,10 @@ pub(super) async fn look(client: &Client) -> Vec<MetadataCopy> {
     copies
 }
 
-pub(super) fn shown(copies: &[MetadataCopy]) -> Vec<Shown> {
+pub(super) fn shown(copies: &[MetadataCopy]) -> Vec<CopySummary> {
     let shown = |it: &MetadataCopy| {
         let state = it.state.as_ref();
-        Shown {
+        CopySummary {
             broker: it.broker.0,
             answers: state.is_some(),
             founding: state.and_then(|state| state.founding.clone()),

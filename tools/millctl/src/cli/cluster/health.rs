@@ -22,7 +22,7 @@ struct Health {
     healthy: bool,
     problems: Vec<String>,
     partitions: Partitions,
-    metadata: Vec<copies::Shown>,
+    metadata: Vec<copies::CopySummary>,
 }
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure> {

@@ -76,7 +76,7 @@ impl Broker {
 }
 
 pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
-    let mut ends = Ends::listen().map_err(other)?;
+    let mut ends = StopSignals::listen().map_err(other)?;
     let ports = match up.usual_ports {
         true => Ports::Usual,
         false => Ports::Free,
@@ -232,7 +232,7 @@ impl Nodes {
 
     /// Waits for a signal, and reports brokers that exit in the meantime. The remaining brokers
     /// keep running.
-    async fn watch(&mut self, ends: &mut Ends) {
+    async fn watch(&mut self, ends: &mut StopSignals) {
         while !self.0.is_empty() {
             self.0.retain_mut(|node| match node.ended() {
                 Ok(None) => true,
@@ -283,9 +283,9 @@ impl Drop for Nodes {
 }
 
 /// The signals that stop the cluster: SIGINT, SIGTERM and SIGHUP.
-struct Ends([Signal; 3]);
+struct StopSignals([Signal; 3]);
 
-impl Ends {
+impl StopSignals {
     fn listen() -> io::Result<Self> {
         Ok(Self([
             signal(SignalKind::interrupt())?,

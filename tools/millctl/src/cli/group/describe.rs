@@ -7,7 +7,7 @@ use millrace_client::Client;
 use millrace_wire::{DescribedGroup, DescribedMember, TopicPartitions};
 use serde::Serialize;
 
-use super::offsets::{self, Place};
+use super::offsets::{self, TopicPartition};
 use super::{headed, number_or_dash, or_dash};
 use crate::cli::connect::failure;
 use crate::cli::exit::Failure;
@@ -101,7 +101,7 @@ pub(super) async fn run(
 async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failure> {
     let committed = offsets::committed(client, &group.group).await?;
     let readers = readers(&group.members);
-    let places: BTreeSet<&Place> = committed.keys().chain(readers.keys()).collect();
+    let places: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys()).collect();
     let topics = offsets::topics(client, places.iter().map(|(topic, _)| topic.as_str())).await?;
     let mut rows = Vec::with_capacity(places.len());
     for place in places {
@@ -125,9 +125,9 @@ async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failu
 }
 
 /// Maps each assigned partition to its member.
-fn readers(members: &[DescribedMember]) -> BTreeMap<Place, &DescribedMember> {
-    let places = |member: &DescribedMember| -> Vec<Place> {
-        let of_topic = |of: &TopicPartitions| -> Vec<Place> {
+fn readers(members: &[DescribedMember]) -> BTreeMap<TopicPartition, &DescribedMember> {
+    let places = |member: &DescribedMember| -> Vec<TopicPartition> {
+        let of_topic = |of: &TopicPartitions| -> Vec<TopicPartition> {
             let partitions = of.partitions.iter();
             partitions.map(|&one| (of.topic.clone(), one)).collect()
         };

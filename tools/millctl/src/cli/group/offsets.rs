@@ -10,13 +10,13 @@ use crate::cli::connect::failure;
 use crate::cli::exit::{Exit, Failure};
 
 /// Topic and partition.
-pub(super) type Place = (String, u32);
+pub(super) type TopicPartition = (String, u32);
 
 /// Returns all committed offsets of a group.
 pub(super) async fn committed(
     client: &Client,
     group: &str,
-) -> Result<BTreeMap<Place, Offset>, Failure> {
+) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let fetched = client.group_offsets(group, None).await;
     let mut committed = BTreeMap::new();
     for offset in fetched.map_err(|error| failure(&error))? {
@@ -58,7 +58,7 @@ pub(super) async fn topics<'a>(
 pub(super) async fn ends(
     client: &Client,
     topics: &HashMap<String, Topic>,
-    (topic, partition): &Place,
+    (topic, partition): &TopicPartition,
 ) -> Result<Option<PartitionState>, Failure> {
     let Some(topic) = topics
         .get(topic)

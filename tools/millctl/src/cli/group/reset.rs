@@ -8,7 +8,7 @@ use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_wire::{OffsetSpec, PartitionState, Topic};
 use serde::Serialize;
 
-use super::offsets::{self, Place};
+use super::offsets::{self, TopicPartition};
 use super::scope::{Scope, parse_scope};
 use super::{all_done, headed, number_or_dash};
 use crate::cli::connect::{failure, unknown_topic};
@@ -24,9 +24,9 @@ pub(in crate::cli) struct Reset {
     /// The group.
     group: String,
     #[command(flatten)]
-    which: Which,
+    which: TopicSelection,
     #[command(flatten)]
-    to: To,
+    to: ResetTarget,
     /// Apply the reset. Without this flag, only show the new offsets.
     #[arg(long)]
     execute: bool,
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Reset {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct TopicSelection {
     /// A topic, or some of its partitions as in orders:0,3. Repeatable.
     #[arg(long = "topic", value_name = "TOPIC[:P,..]", value_parser = parse_scope)]
     topics: Vec<Scope>,
@@ -45,7 +45,7 @@ struct Which {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct To {
+struct ResetTarget {
     /// Reset to the earliest offset.
     #[arg(long)]
     to_earliest: bool,
@@ -137,8 +137,8 @@ async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
 async fn places(
     client: &Client,
     reset: &Reset,
-    committed: &BTreeMap<Place, Offset>,
-) -> Result<(Vec<Place>, HashMap<String, Topic>), Failure> {
+    committed: &BTreeMap<TopicPartition, Offset>,
+) -> Result<(Vec<TopicPartition>, HashMap<String, Topic>), Failure> {
     if reset.which.all_topics {
         if committed.is_empty() {
             let message = format!("group '{}' has no committed offsets", reset.group);
@@ -147,7 +147,7 @@ async fn places(
         let names = committed.keys().map(|(topic, _)| topic.as_str());
         let topics = offsets::topics(client, names).await?;
         // Skip the offsets of deleted topics.
-        let exists = |(topic, partition): &&Place| {
+        let exists = |(topic, partition): &&TopicPartition| {
             let topic = topics.get(topic);
             topic.is_some_and(|topic| *partition < topic.partitions())
         };
@@ -174,11 +174,11 @@ async fn places(
 /// Returns a partition's new offset, clamped to its log start offset and high watermark.
 async fn target(
     client: &Client,
-    to: &To,
+    to: &ResetTarget,
     topic: &Topic,
     ends: PartitionState,
     committed: Option<Offset>,
-    (name, partition): &Place,
+    (name, partition): &TopicPartition,
 ) -> Result<Offset, Failure> {
     let within = |offset: u64| Offset(offset.clamp(ends.log_start.0, ends.high_watermark.0));
     if to.to_earliest {

@@ -16,7 +16,7 @@ use millrace_storage::read_only::{self, Found, Summary};
 
 use self::directories::{LogDirectory, Logs};
 use self::files::Files;
-use self::repair::Remedy;
+use self::repair::RepairMethod;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 
@@ -71,8 +71,8 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
                 logs.only(name)?;
             }
             let remedy = match (skip, cut) {
-                (true, _) => Some(Remedy::Skip),
-                (_, true) => Some(Remedy::Cut),
+                (true, _) => Some(RepairMethod::Skip),
+                (_, true) => Some(RepairMethod::Cut),
                 _ => None,
             };
             repair::run(&logs, remedy, output)

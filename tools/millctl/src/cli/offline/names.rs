@@ -8,7 +8,7 @@ use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicId};
 use millrace_replication::cluster::{Cluster, Command};
 use millrace_replication::quorum::Payload;
 
-use super::rehearsal::Rehearsal;
+use super::rehearsal::OverlayDisk;
 
 /// The metadata's location in a data directory.
 const METADATA_DIR: &str = "metadata";
@@ -29,7 +29,7 @@ impl Names {
             return Self::default();
         };
         // Open the journal as a broker would, but keep all writes in memory.
-        let disk = Rehearsal::default();
+        let disk = OverlayDisk::default();
         let opening = LogJournal::open(disk, directory, LeaderEpoch(0), || Timestamp(0));
         let Ok((_, recovered)) = runtime.block_on(opening) else {
             return Self::default();

@@ -18,14 +18,14 @@ const BLOCK: u64 = BLOCK_LEN as u64;
 
 /// A file system that reads from disk and keeps writes in memory. Clones share their state.
 #[derive(Clone, Default)]
-pub(super) struct Rehearsal {
+pub(super) struct OverlayDisk {
     /// The opened files by path; `None` for removed files.
-    known: Rc<RefCell<HashMap<PathBuf, Option<Rehearsed>>>>,
+    known: Rc<RefCell<HashMap<PathBuf, Option<OverlayFile>>>>,
 }
 
 /// An open file. Clones share their content.
 #[derive(Clone)]
-pub(super) struct Rehearsed {
+pub(super) struct OverlayFile {
     content: Rc<RefCell<Content>>,
 }
 
@@ -38,8 +38,8 @@ struct Content {
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Rehearsal {
-    fn find(&self, path: &Path, operation: &'static str) -> Result<Rehearsed, DiskError> {
+impl OverlayDisk {
+    fn find(&self, path: &Path, operation: &'static str) -> Result<OverlayFile, DiskError> {
         let mut known = self.known.borrow_mut();
         if let Some(file) = known.get(path) {
             let missing = || failed(operation, path)(io::ErrorKind::NotFound.into());
@@ -47,13 +47,13 @@ impl Rehearsal {
         }
         let stored = fs::File::open(path).map_err(failed(operation, path))?;
         let len = stored.metadata().map_err(failed(operation, path))?.len();
-        let file = Rehearsed::new(path, Some((stored, len)), len);
+        let file = OverlayFile::new(path, Some((stored, len)), len);
         known.insert(path.to_owned(), Some(file.clone()));
         Ok(file)
     }
 }
 
-impl Rehearsed {
+impl OverlayFile {
     fn new(path: &Path, stored: Option<(fs::File, u64)>, len: u64) -> Self {
         let content = Content {
             stored,
@@ -67,8 +67,8 @@ impl Rehearsed {
     }
 }
 
-impl Disk for Rehearsal {
-    type File = Rehearsed;
+impl Disk for OverlayDisk {
+    type File = OverlayFile;
     type Buf = Vec<u8>;
     type Page = Bytes;
 
@@ -81,14 +81,14 @@ impl Disk for Rehearsal {
         Bytes::from(buf)
     }
 
-    async fn open(&self, path: &Path, mode: OpenMode) -> Result<Rehearsed, DiskError> {
+    async fn open(&self, path: &Path, mode: OpenMode) -> Result<OverlayFile, DiskError> {
         let found = self.find(path, "open");
         let OpenMode::CreateNew(_) = mode else {
             return found;
         };
         match found {
             Err(error) if error.is_not_found() => {
-                let file = Rehearsed::new(path, None, 0);
+                let file = OverlayFile::new(path, None, 0);
                 let mut known = self.known.borrow_mut();
                 known.insert(path.to_owned(), Some(file.clone()));
                 Ok(file)
@@ -172,7 +172,7 @@ impl Content {
     }
 }
 
-impl File for Rehearsed {
+impl File for OverlayFile {
     type Buf = Vec<u8>;
     type Page = Bytes;
 
@@ -237,7 +237,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, vec![1; 3 * BLOCK_LEN]).unwrap();
-        let disk = Rehearsal::default();
+        let disk = OverlayDisk::default();
         let mode = OpenMode::Write(Durability::OnSync);
         let file = disk.open(&path, mode).await.unwrap();
         let page = Bytes::from(vec![2; BLOCK_LEN]);

@@ -19,11 +19,11 @@ use super::super::output::{Output, table};
 use super::directories::{LogDirectory, Logs};
 use super::files::Files;
 use super::look;
-use super::rehearsal::Rehearsal;
+use super::rehearsal::OverlayDisk;
 
 /// The method of repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum RepairMethod {
     /// Skip the damaged records.
     Skip,
     /// Truncate the log before the first damage.
@@ -56,7 +56,11 @@ struct LostRecords {
     before: Option<i64>,
 }
 
-pub(super) fn run(logs: &Logs, remedy: Option<Remedy>, output: &Output) -> Result<(), Failure> {
+pub(super) fn run(
+    logs: &Logs,
+    remedy: Option<RepairMethod>,
+    output: &Output,
+) -> Result<(), Failure> {
     let mut repaired = Vec::new();
     for log in &logs.logs {
         repaired.extend(repair(log, remedy)?);
@@ -77,7 +81,7 @@ pub(super) fn run(logs: &Logs, remedy: Option<Remedy>, output: &Output) -> Resul
 }
 
 /// Repairs a log, or does a dry run if `remedy` is `None`. Returns `None` if the log is undamaged.
-fn repair(log: &LogDirectory, remedy: Option<Remedy>) -> Result<Option<Repaired>, Failure> {
+fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
     look(log, |file, found| {
         if let (Found::Problem { .. }, Some(base)) = (found, base_of_segment(file))
@@ -93,7 +97,7 @@ fn repair(log: &LogDirectory, remedy: Option<Remedy>) -> Result<Option<Repaired>
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
     let outcome = match remedy {
-        None => runtime.block_on(mend(Rehearsal::default(), &root, log, &suspects, None)),
+        None => runtime.block_on(mend(OverlayDisk::default(), &root, log, &suspects, None)),
         Some(_) => runtime.block_on(mend(Files::writable(), &root, log, &suspects, remedy)),
     };
     outcome.map(Some).map_err(|error| {
@@ -129,7 +133,7 @@ async fn mend<D: Disk>(
     root: &Path,
     log: &LogDirectory,
     suspects: &[Offset],
-    remedy: Option<Remedy>,
+    remedy: Option<RepairMethod>,
 ) -> Result<Repaired, String> {
     let storage = Storage::new(disk, root.to_owned(), StorageLimits::default());
     let settings = Rc::new(TopicSettings::default());
@@ -143,7 +147,7 @@ async fn mend<D: Disk>(
     for lost in &lost {
         told.push(tell(&opened, lost).await);
     }
-    if remedy == Some(Remedy::Cut) {
+    if remedy == Some(RepairMethod::Cut) {
         let cut = opened.truncate(first).await;
         cut.map_err(|error| error.to_string())?;
     }
@@ -153,8 +157,8 @@ async fn mend<D: Disk>(
         lost: told,
         cut_costs: end.0 - first.0,
         done: remedy.map(|remedy| match remedy {
-            Remedy::Skip => "skipped",
-            Remedy::Cut => "cut",
+            RepairMethod::Skip => "skipped",
+            RepairMethod::Cut => "cut",
         }),
     })
 }
@@ -210,7 +214,7 @@ async fn timestamp_at<D: Disk>(log: &Log<D>, offset: Offset) -> Option<i64> {
     (timestamp != Timestamp::NONE).then_some(timestamp.0)
 }
 
-fn text(repaired: &[Repaired], remedy: Option<Remedy>) -> String {
+fn text(repaired: &[Repaired], remedy: Option<RepairMethod>) -> String {
     if repaired.is_empty() {
         return "no corruption found\n".to_owned();
     }
@@ -235,8 +239,10 @@ fn text(repaired: &[Repaired], remedy: Option<Remedy>) -> String {
         let name = log.name.as_ref().unwrap_or(&log.log);
         let records: u64 = log.lost.iter().map(|lost| lost.records).sum();
         text.push_str(&match remedy {
-            Some(Remedy::Skip) => format!("{name}: {records} records are lost and skipped\n"),
-            Some(Remedy::Cut) => format!("{name}: truncated, {} offsets are lost\n", log.cut_costs),
+            Some(RepairMethod::Skip) => format!("{name}: {records} records are lost and skipped\n"),
+            Some(RepairMethod::Cut) => {
+                format!("{name}: truncated, {} offsets are lost\n", log.cut_costs)
+            }
             None => format!(
                 "{name}: --skip loses {records} records, --cut loses {} offsets\n",
                 log.cut_costs
@@ -316,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_repair_is_tried_first_and_costs_what_was_told() {
-        for (remedy, left) in [(Remedy::Skip, 20), (Remedy::Cut, 4)] {
+        for (remedy, left) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
             let root = tempfile::tempdir().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = { runtime }.build().unwrap();

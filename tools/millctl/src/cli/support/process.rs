@@ -28,10 +28,10 @@ const LOG_DESCRIPTOR: &str = "fd/2";
 const SECRETS: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
 
 /// A file's name, and its content or the reason it is missing.
-type Made = (&'static str, Result<Vec<u8>, String>);
+type ArchiveEntry = (&'static str, Result<Vec<u8>, String>);
 
 /// Collects the files for a running broker.
-pub(super) fn of_process(id: u32) -> Vec<Made> {
+pub(super) fn of_process(id: u32) -> Vec<ArchiveEntry> {
     let process = PathBuf::from(format!("/proc/{id}"));
     let about = ["limits", "status"].map(|name| fs::read(process.join(name)));
     let about = about.into_iter().collect::<Result<Vec<_>, _>>();
@@ -56,7 +56,7 @@ pub(super) fn of_process(id: u32) -> Vec<Made> {
 
 /// Collects the files when no local broker is found, including the settings that a new broker would
 /// start with.
-pub(super) fn of_nobody() -> Vec<Made> {
+pub(super) fn without_process() -> Vec<ArchiveEntry> {
     let installed = || {
         let program = find_installed().map_err(|error| error.to_string())?;
         Ok((Command::new(program), Vec::new()))

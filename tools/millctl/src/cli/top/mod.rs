@@ -19,7 +19,7 @@ use super::connect::{BrokerOptions, failure};
 use super::exit::{Exit, Failure};
 use super::interrupt::Interrupt;
 use super::output::Output;
-use screen::{Pressed, Screen};
+use screen::{KeyAction, Screen};
 use view::View;
 
 /// The query for per-shard statistics since the broker started.
@@ -51,9 +51,9 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
         ));
     };
     let interrupt = Interrupt::listen();
-    let mut eye = Eye::default();
+    let mut sampler = Sampler::default();
     loop {
-        let shown = match eye.look(broker).await {
+        let shown = match sampler.look(broker).await {
             Ok(Some(view)) => view.text(screen.width()),
             Ok(None) => "collecting statistics\n".to_owned(),
             Err(failure) => format!("the broker is unavailable: {failure}\n"),
@@ -61,29 +61,29 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
         screen.show(&shown)?;
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
-            Pressed::Quit = screen.pressed() => return Ok(()),
+            KeyAction::Quit = screen.pressed() => return Ok(()),
             () = interrupt.pressed() => return Ok(()),
         }
     }
 }
 
 async fn once(interval: Duration, broker: &BrokerOptions, output: &Output) -> Result<(), Failure> {
-    let mut eye = Eye::default();
-    eye.look(broker).await?;
+    let mut sampler = Sampler::default();
+    sampler.look(broker).await?;
     tokio::time::sleep(interval).await;
-    let view = eye.look(broker).await?;
+    let view = sampler.look(broker).await?;
     let view = view.ok_or_else(|| Failure::new(Exit::Connection, "the broker restarted"))?;
     output.result(&view, |view| view.text(usize::MAX))
 }
 
 /// Samples a broker's statistics repeatedly.
 #[derive(Default)]
-struct Eye {
+struct Sampler {
     client: Option<Client>,
     before: Option<Document>,
 }
 
-impl Eye {
+impl Sampler {
     /// Returns the activity since the previous sample, or `None` for the first sample.
     async fn look(&mut self, broker: &BrokerOptions) -> Result<Option<View>, Failure> {
         let slow = || Failure::new(Exit::Connection, "the request timed out");

@@ -20,12 +20,12 @@ const REST_OF_SCREEN: &str = "\x1b[J";
 /// The terminal's alternate screen and key input. Dropping it restores the terminal.
 pub(super) struct Screen {
     term: Term,
-    keys: mpsc::Receiver<Pressed>,
+    keys: mpsc::Receiver<KeyAction>,
 }
 
 /// The action for a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pressed {
+pub(super) enum KeyAction {
     /// Quit the program.
     Quit,
 }
@@ -43,7 +43,7 @@ impl Screen {
             while let Ok(key) = input.read_key() {
                 if matches!(key, Key::Char('q' | 'Q') | Key::Escape) {
                     // The receiver may already be gone.
-                    let _ = pressed.blocking_send(Pressed::Quit);
+                    let _ = pressed.blocking_send(KeyAction::Quit);
                     return;
                 }
             }
@@ -77,7 +77,7 @@ impl Screen {
     }
 
     /// Waits for a recognized key.
-    pub(super) async fn pressed(&mut self) -> Pressed {
+    pub(super) async fn pressed(&mut self) -> KeyAction {
         match self.keys.recv().await {
             Some(pressed) => pressed,
             // Without keyboard input, Ctrl-C still works.

@@ -12,7 +12,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_runtime::random;
 
-use super::{Beat, Member, REBALANCE_MS, SESSION_MS};
+use super::{HeartbeatOutcome, Member, REBALANCE_MS, SESSION_MS};
 use crate::brokers::client::{Link, pause};
 
 const JOIN_GROUP: i16 = 7;
@@ -54,7 +54,7 @@ impl Classic {
                 pause().await;
                 continue;
             }
-            while self.beat(&mut link, coordinator).await == Beat::Answered {
+            while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
                 if random().is_multiple_of(2) {
                     let (id, generation) = (self.id.as_str(), self.generation);
                     let _ = self.member.commit(&mut link, id, generation).await;
@@ -71,7 +71,7 @@ impl Classic {
         }
     }
 
-    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> Beat {
+    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
         let asked = self.member.setting.age.get();
         let request = HeartbeatRequest {
             group_id: self.member.protocol.group().to_owned(),
@@ -82,19 +82,19 @@ impl Classic {
         let code = match link.ask(HEARTBEAT, request).await {
             Some(Response::Heartbeat(told)) => ErrorCode::from_i16(told.error_code),
             Some(other) => panic!("expected a Heartbeat response, got {other:?}"),
-            None => return Beat::Unheard,
+            None => return HeartbeatOutcome::Unheard,
         };
         match code {
             ErrorCode::None => {
                 self.member.claim(coordinator, asked);
-                Beat::Answered
+                HeartbeatOutcome::Answered
             }
             _ => self.hear(code),
         }
     }
 
     /// Handles an error response.
-    fn hear(&mut self, code: ErrorCode) -> Beat {
+    fn hear(&mut self, code: ErrorCode) -> HeartbeatOutcome {
         tracing::debug!(
             number = self.member.number,
             ?code,
@@ -103,11 +103,11 @@ impl Classic {
         match code {
             ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId => self.id.clear(),
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {}
-            _ => return Beat::Unheard,
+            _ => return HeartbeatOutcome::Unheard,
         }
         self.generation = -1;
         self.member.gives_up();
-        Beat::Fenced
+        HeartbeatOutcome::Fenced
     }
 
     /// Joins the group and receives an assignment.

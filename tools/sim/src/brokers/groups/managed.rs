@@ -8,7 +8,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, TopicId};
 use millrace_runtime::random;
 
-use super::{Beat, Member, REBALANCE_MS};
+use super::{HeartbeatOutcome, Member, REBALANCE_MS};
 use crate::brokers::client::{Link, pause};
 
 const HEARTBEAT: i16 = 1;
@@ -40,7 +40,7 @@ impl Managed {
             };
             // Check the committed offsets before any member commits again.
             let _ = self.member.look(&mut link).await;
-            while self.beat(&mut link, coordinator).await == Beat::Answered {
+            while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
                 let id = self.member.id();
                 if random().is_multiple_of(2) {
                     let _ = self.member.commit(&mut link, &id, self.epoch).await;
@@ -58,7 +58,7 @@ impl Managed {
     }
 
     /// Sends a heartbeat with the member's full state.
-    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> Beat {
+    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
         let setting = self.member.setting.clone();
         let asked = setting.age.get();
         let owned = &self.member.owned;
@@ -78,7 +78,7 @@ impl Managed {
         let told = match link.ask(HEARTBEAT, request).await {
             Some(Response::ConsumerGroupHeartbeat(told)) => told,
             Some(other) => panic!("expected a ConsumerGroupHeartbeat response, got {other:?}"),
-            None => return Beat::Unheard,
+            None => return HeartbeatOutcome::Unheard,
         };
         match ErrorCode::from_i16(told.error_code) {
             ErrorCode::None => {}
@@ -88,11 +88,11 @@ impl Managed {
             | ErrorCode::StaleMemberEpoch => {
                 self.epoch = 0;
                 self.member.gives_up();
-                return Beat::Fenced;
+                return HeartbeatOutcome::Fenced;
             }
             code => {
                 tracing::debug!(number = self.member.number, ?code, "a heartbeat failed");
-                return Beat::Unheard;
+                return HeartbeatOutcome::Unheard;
             }
         }
         self.epoch = told.member_epoch;
@@ -105,6 +105,6 @@ impl Managed {
             self.member.owned = mine;
         }
         self.member.claim(coordinator, asked);
-        Beat::Answered
+        HeartbeatOutcome::Answered
     }
 }

@@ -14,8 +14,8 @@ use millrace_runtime::{random, sleep};
 
 use super::client::{OFFSETS, pause};
 use super::faults::Fault;
-use super::setting::Setting;
-use super::told::Told;
+use super::setting::ClientContext;
+use super::told::MetadataChecker;
 use crate::trace::Violation;
 use classic::Classic;
 use managed::Managed;
@@ -74,11 +74,11 @@ pub(super) struct Groups {
     offsets: RefCell<BTreeMap<Protocol, Offsets>>,
     members: RefCell<u32>,
     /// Partitions that two members owned under the same coordinator epoch.
-    doubles: RefCell<Vec<Double>>,
+    doubles: RefCell<Vec<DoubleOwnership>>,
 }
 
 /// A case of two members owning the same partition.
-struct Double {
+struct DoubleOwnership {
     epoch: i32,
     at: Duration,
     what: String,
@@ -90,7 +90,7 @@ const NEWS: Duration = Duration::from_secs(5);
 
 /// A live group member.
 struct Member {
-    setting: Setting,
+    setting: ClientContext,
     protocol: Protocol,
     number: u32,
     /// The partitions that it believes it owns.
@@ -99,7 +99,7 @@ struct Member {
 
 /// The outcome of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Beat {
+enum HeartbeatOutcome {
     Answered,
     /// The member must rejoin.
     Fenced,
@@ -108,7 +108,7 @@ enum Beat {
 }
 
 /// Runs one member after another, forever.
-pub(super) async fn live(setting: Setting, protocol: Protocol) {
+pub(super) async fn live(setting: ClientContext, protocol: Protocol) {
     loop {
         let number = {
             let mut members = setting.groups.members.borrow_mut();
@@ -179,7 +179,7 @@ impl Groups {
                     "members {other} and {member} of the {protocol:?} group both read partition {both}: {theirs:?} and {claim:?}"
                 );
                 let epoch = claim.coordinator;
-                let double = Double {
+                let double = DoubleOwnership {
                     epoch,
                     at: now,
                     what,
@@ -193,7 +193,7 @@ impl Groups {
     /// Checks that no two members owned the same partition. Overlaps around a coordinator change
     /// are ignored, because a replaced coordinator may keep responding with stale state, and
     /// members may not know its successor yet.
-    pub(super) fn check(&self, told: &Told) -> Result<(), Violation> {
+    pub(super) fn check(&self, told: &MetadataChecker) -> Result<(), Violation> {
         let doubles = self.doubles.borrow();
         let mut doubles = doubles.iter();
         let bound = doubles.find(|it| !told.is_led_later(OFFSETS, it.epoch, it.at + NEWS));

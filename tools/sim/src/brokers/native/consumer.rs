@@ -11,8 +11,8 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, FrameReader, OffsetSpec, StreamK
 use super::{Leader, NativeLink, Opened, READ_LEN};
 use crate::brokers::client::pause;
 use crate::brokers::consumer::Position;
-use crate::brokers::ledger::Sent;
-use crate::brokers::setting::Setting;
+use crate::brokers::ledger::RecordId;
+use crate::brokers::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 /// The decompression limit in bytes.
@@ -20,7 +20,7 @@ const MAX_UNPACKED: usize = 16 << 20;
 
 /// A native consumer that reports its records to the ledger.
 pub(in crate::brokers) struct NativeConsumer {
-    pub(in crate::brokers) setting: Setting,
+    pub(in crate::brokers) setting: ClientContext,
     pub(in crate::brokers) partition: i32,
     /// The consumer's progress. It learns the high watermark when a stream opens and from the
     /// frames that arrive.
@@ -130,7 +130,7 @@ impl NativeConsumer {
                 .expect("the batch can be decompressed");
             for record in records {
                 let record = record.expect("the broker returns valid records");
-                let sent = record.value.and_then(Sent::parse);
+                let sent = record.value.and_then(RecordId::parse);
                 let sent = sent.expect("the record was sent by a simulated producer");
                 let ledger = &self.setting.ledger;
                 ledger.read(self.partition, record.offset.0, sent);

@@ -14,9 +14,9 @@ use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Respon
 use super::{Leader, NativeLink, Opened, READ_LEN};
 use crate::brokers::client::{NoAnswer, pause, within};
 use crate::brokers::climate::LONGEST_LAG_MS;
-use crate::brokers::ledger::Sent;
+use crate::brokers::ledger::RecordId;
 use crate::brokers::producer::batch_of;
-use crate::brokers::setting::Setting;
+use crate::brokers::setting::ClientContext;
 use crate::trace::Violation;
 
 /// The maximum number of frames in flight.
@@ -38,7 +38,7 @@ struct Batch {
 
 /// An idempotent native producer for one partition.
 pub(in crate::brokers) struct NativeProducer {
-    pub(in crate::brokers) setting: Setting,
+    pub(in crate::brokers) setting: ClientContext,
     pub(in crate::brokers) number: u32,
     pub(in crate::brokers) partition: i32,
 }
@@ -167,10 +167,10 @@ impl NativeProducer {
         }
     }
 
-    fn records(&self, batch: Batch) -> impl Iterator<Item = Sent> + use<> {
+    fn records(&self, batch: Batch) -> impl Iterator<Item = RecordId> + use<> {
         let producer = self.number;
         let numbers = batch.first..batch.first + batch.count;
-        numbers.map(move |number| Sent { producer, number })
+        numbers.map(move |number| RecordId { producer, number })
     }
 
     fn frame(&self, log: LogId, batch: Batch, (id, epoch): (ProducerId, ProducerEpoch)) -> Bytes {
