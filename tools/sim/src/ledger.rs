@@ -205,7 +205,8 @@ impl Ledger {
     /// unwritten batches.
     pub(super) fn accepted(
         &mut self,
-        (base, next): (u64, u64),
+        base: u64,
+        next: u64,
         epoch: u32,
         sent: SentBatch,
         may_drop: bool,
@@ -556,7 +557,7 @@ mod tests {
         });
         for base in [0, 2, 4] {
             ledger
-                .accepted((base, base + 2), 1, sent(None), false)
+                .accepted(base, base + 2, 1, sent(None), false)
                 .unwrap();
         }
         ledger.seen(0, 2, 2).unwrap();
@@ -613,10 +614,10 @@ mod tests {
     #[test]
     fn what_was_shown_is_not_given_up() {
         let mut ledger = ledger();
-        assert!(ledger.accepted((4, 6), 1, sent(None), false).is_err());
-        assert!(ledger.clone().accepted((4, 6), 1, sent(None), true).is_ok());
+        assert!(ledger.accepted(4, 6, 1, sent(None), false).is_err());
+        assert!(ledger.clone().accepted(4, 6, 1, sent(None), true).is_ok());
         ledger.seen(0, 4, 6).unwrap();
-        assert!(ledger.accepted((4, 6), 1, sent(None), true).is_err());
+        assert!(ledger.accepted(4, 6, 1, sent(None), true).is_err());
     }
 
     #[test]
@@ -636,7 +637,7 @@ mod tests {
         for batch in 0..6 {
             let base = 6 + 2 * batch;
             let sent = sent(Some(stamp(0, 2 * batch as i32)));
-            ledger.accepted((base, base + 2), 1, sent, false).unwrap();
+            ledger.accepted(base, base + 2, 1, sent, false).unwrap();
         }
         assert_eq!(
             ledger.verdict(stamp(0, 10)),
@@ -653,7 +654,7 @@ mod tests {
         assert_eq!(ledger.verdict(stamp(1, 3)), Verdict::OutOfOrder);
         assert!(ledger.check_duplicates().is_ok());
         let again = sent(Some(stamp(0, 0)));
-        ledger.accepted((18, 20), 1, again, false).unwrap();
+        ledger.accepted(18, 20, 1, again, false).unwrap();
         assert!(ledger.check_duplicates().is_err());
     }
 }

@@ -114,8 +114,8 @@ fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), B
         return traced(histories, |seed| run(seed, true));
     }
     with_bar(histories, |jobs, bar| {
-        let seeds = (histories.seed, histories.histories);
-        millrace_sim::run_many_of(run, seeds, jobs, || bar.inc(1))
+        let (first, count) = (histories.seed, histories.histories);
+        millrace_sim::run_many_of(run, first, count, jobs, || bar.inc(1))
     })?;
     eprintln!(
         "{} histories from seed {}: all passed",

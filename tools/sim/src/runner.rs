@@ -119,7 +119,7 @@ pub fn run_many(
     jobs: usize,
     done: impl Fn() + Sync,
 ) -> Result<(), Box<Failure>> {
-    run_many_of(run_history, (first, histories), jobs, done)
+    run_many_of(run_history, first, histories, jobs, done)
 }
 
 /// Like [`run_many`], with a custom function for each history.
@@ -128,17 +128,25 @@ pub fn run_many(
 /// Same as [`run_many`].
 pub fn run_many_of(
     run: RunHistory,
-    seeds: (u64, u64),
+    first: u64,
+    histories: u64,
     jobs: usize,
     done: impl Fn() + Sync,
 ) -> Result<(), Box<Failure>> {
-    each_seed(|seed| run(seed, false).map(drop), seeds, jobs, done)
+    each_seed(
+        |seed| run(seed, false).map(drop),
+        first,
+        histories,
+        jobs,
+        done,
+    )
 }
 
 /// Runs a range of seeds in parallel, for any simulator; see [`run_many`].
 pub(super) fn each_seed(
     run: impl Fn(u64) -> Result<(), Box<Failure>> + Sync,
-    (first, histories): (u64, u64),
+    first: u64,
+    histories: u64,
     jobs: usize,
     done: impl Fn() + Sync,
 ) -> Result<(), Box<Failure>> {

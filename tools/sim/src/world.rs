@@ -188,7 +188,7 @@ impl Subject {
         let (base, next) = (appended.base_offset.0, appended.next_offset.0);
         if !appended.duplicate {
             let mut ledger = self.ledger.borrow_mut();
-            let accepted = ledger.accepted((base, next), epoch, sent.clone(), self.may_drop());
+            let accepted = ledger.accepted(base, next, epoch, sent.clone(), self.may_drop());
             accepted.map_err(AppendFailure::Violation)?;
             if self.retains() {
                 ledger.may_start_at(next);

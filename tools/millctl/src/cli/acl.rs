@@ -162,13 +162,16 @@ pub(super) async fn run(
             operation,
             resource,
             host,
-        } => explain(client, (&user, operation, resource, host), output).await,
+        } => explain(client, &user, operation, resource, host, output).await,
     }
 }
 
 async fn explain(
     client: &Client,
-    (user, operation, resource, address): (&str, Operation, Resource, Option<String>),
+    user: &str,
+    operation: Operation,
+    resource: Resource,
+    address: Option<String>,
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]

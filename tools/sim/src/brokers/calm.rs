@@ -25,7 +25,7 @@ pub(super) async fn delete_at_once(setting: ClientContext) {
     }
     let mut link = leader_that_takes(&setting.client, NAME, 0).await;
     for _ in 0..20 {
-        let Some(Response::Produce(done)) = link.ask(PRODUCE, batch((NAME, 0), 1, 1)).await else {
+        let Some(Response::Produce(done)) = link.ask(PRODUCE, batch(NAME, 0, 1, 1)).await else {
             return;
         };
         let done = &done.responses[0].partition_responses[0];
@@ -65,16 +65,16 @@ pub(super) async fn flood(setting: ClientContext) {
     let first = leader_that_takes(client, NAME, 0).await;
     let second = leader_that_takes(client, NAME, 1).await;
     let third = leader_that_takes(client, NAME, 2).await;
-    let pour = async |link, partition| setting.note(pour(link, (NAME, partition)).await);
+    let pour = async |link, partition| setting.note(pour(link, NAME, partition).await);
     zip(pour(first, 0), zip(pour(second, 1), pour(third, 2))).await;
     while !delete(client, NAME).await {
         pause().await;
     }
 }
 
-async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
+async fn pour(mut link: Link, topic: &str, partition: i32) -> Result<(), Violation> {
     let (batches, len) = FLOOD;
-    let request = batch(to, -1, len);
+    let request = batch(topic, partition, -1, len);
     for _ in 0..batches {
         let sent = link.send(PRODUCE, &request).await;
         ensure!(
@@ -99,7 +99,7 @@ async fn pour(mut link: Link, to: (&str, i32)) -> Result<(), Violation> {
 async fn leader_that_takes(client: &Client, topic: &str, partition: i32) -> Link {
     loop {
         if let Some((mut link, _)) = client.leader(topic, partition).await
-            && let Some(answer) = link.ask(PRODUCE, batch((topic, partition), -1, 1)).await
+            && let Some(answer) = link.ask(PRODUCE, batch(topic, partition, -1, 1)).await
             && code_of(&answer) == ErrorCode::None
         {
             return link;

@@ -102,12 +102,7 @@ impl Consumer {
     /// Continues at the current log start offset, and checks that only deleted records are skipped.
     async fn skip_deleted(&self, mut link: Link, leader_epoch: i32) {
         let (setting, partition) = (&self.setting, self.partition);
-        let asked = offset_at(
-            &mut link,
-            setting.topic,
-            (partition, leader_epoch),
-            EARLIEST,
-        );
+        let asked = offset_at(&mut link, setting.topic, partition, leader_epoch, EARLIEST);
         let Some(start) = asked.await else { return };
         let mut position = self.position.get();
         if start <= position.next {

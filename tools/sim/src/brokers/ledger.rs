@@ -128,7 +128,7 @@ impl Ledger {
 
     /// Checks that a leader reports no end offset below `start`, the start of its epoch. An earlier
     /// leader may have reported any end up to that offset (KIP-207).
-    pub(super) fn begins(&self, (partition, epoch): (i32, i32), start: u64, end: u64) {
+    pub(super) fn begins(&self, partition: i32, epoch: i32, start: u64, end: u64) {
         // If an epoch's first records are deleted, it starts at the log start offset.
         if end < start && self.kept_from(partition) < start {
             self.note(Err(Violation(format!(

@@ -323,7 +323,7 @@ impl Nemesis {
                 machine.end(world, End::PowerLoss, &mut self.random);
                 let topic = self.rotting.as_deref().unwrap_or_default();
                 self.rot
-                    .extend(Rot::turn(&machine, (topic, &self.ledger), &mut self.random));
+                    .extend(Rot::turn(&machine, topic, &self.ledger, &mut self.random));
                 self.later(world, 2_500, move |world| machine.start(world));
             }
             Fault::ClockStep => {

@@ -83,7 +83,7 @@ fn record(len: usize) -> BatchBuilder {
 }
 
 /// Builds a Produce request with one such record.
-pub(super) fn batch((topic, partition): (&str, i32), acks: i16, len: usize) -> Request {
+pub(super) fn batch(topic: &str, partition: i32, acks: i16, len: usize) -> Request {
     let records = record(len).build(&BatchSpec::default());
     let records = records.expect("there is a record");
     let request = ProduceRequest {
@@ -165,7 +165,7 @@ const MOST_BATCHES: usize = 200;
 /// Keeps several batches in flight until one is rejected.
 async fn write(setting: &ClientContext, name: &str) -> Option<()> {
     let (mut link, _) = setting.client.leader(name, 0).await?;
-    let request = batch((name, 0), -1, 1);
+    let request = batch(name, 0, -1, 1);
     for sent in 1..=MOST_BATCHES {
         link.send(PRODUCE, &request).await?;
         if sent < UNDER_WAY {

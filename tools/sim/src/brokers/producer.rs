@@ -273,7 +273,7 @@ impl Producer {
             producer: self.number,
             number,
         });
-        request(&self.setting, self.partition, (None, producer), records)
+        request(&self.setting, self.partition, None, producer, records)
     }
 }
 
@@ -297,7 +297,8 @@ pub(super) fn batch_of(
 pub(super) fn request(
     setting: &ClientContext,
     partition: i32,
-    (transactional_id, producer): (Option<&str>, Option<ProducerStamp>),
+    transactional_id: Option<&str>,
+    producer: Option<ProducerStamp>,
     records: impl Iterator<Item = RecordId>,
 ) -> Request {
     let mut builder = batch_of(setting, records);

@@ -26,7 +26,8 @@ impl Rot {
     /// by design.
     pub(super) fn turn(
         machine: &Rc<Machine>,
-        (topic, ledger): (&str, &Ledger),
+        topic: &str,
+        ledger: &Ledger,
         random: &mut fastrand::Rng,
     ) -> Option<Self> {
         let disk = machine.disk();

@@ -65,8 +65,8 @@ impl PendingBatches {
                 ..terms.stamp
             };
             let records = batch.records.iter().copied();
-            let producer = (Some(terms.transactional_id), Some(stamp));
-            let request = request(setting, self.partition, producer, records);
+            let id = Some(terms.transactional_id);
+            let request = request(setting, self.partition, id, Some(stamp), records);
             if link.send(terms.version, &request).await.is_none() {
                 return;
             }

@@ -158,7 +158,7 @@ impl History {
         let mut sets = InSyncSets::default();
         self.watch(HEALTHY, &mut sets)?;
         let (began, retries) = (self.world.age(), producers.retries.get());
-        self.begin_trial(trial, (sick, other), &producers);
+        self.begin_trial(trial, sick, other, &producers);
         self.watch(
             if trial == Trial::QuietPeriod {
                 QUIET
@@ -218,12 +218,7 @@ impl History {
         Ok(producers.waits.borrow().len() as u64)
     }
 
-    fn begin_trial(
-        &self,
-        trial: Trial,
-        (sick, other): (&Machine, &Machine),
-        producers: &Producers,
-    ) {
+    fn begin_trial(&self, trial: Trial, sick: &Machine, other: &Machine, producers: &Producers) {
         let cut = |other: &Machine| {
             self.world.cut(sick.process, other.process);
             self.world.cut(other.process, sick.process);
@@ -338,7 +333,7 @@ async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) 
         Some(link) => link,
         None => setting.client.leader(setting.topic, partition).await?.0,
     };
-    let mut request = batch((setting.topic, partition), -1, RECORD_LEN);
+    let mut request = batch(setting.topic, partition, -1, RECORD_LEN);
     if let Request::Produce(produce) = &mut request {
         produce.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     }

@@ -47,7 +47,7 @@ pub(super) async fn run<Done: FnOnce()>(
         };
         for partition in 0..setting.partitions {
             let name = Name { producer, number };
-            while write(&setting, partition, (&id, stamp), name).await != Some(ErrorCode::None) {
+            while write(&setting, partition, &id, stamp, name).await != Some(ErrorCode::None) {
                 pause().await;
             }
         }
@@ -69,11 +69,12 @@ pub(super) async fn run<Done: FnOnce()>(
 async fn write(
     setting: &ClientContext,
     partition: i32,
-    (id, stamp): (&str, ProducerStamp),
+    id: &str,
+    stamp: ProducerStamp,
     name: Name,
 ) -> Option<ErrorCode> {
     let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
     let records = std::iter::once(name.record(0));
-    let request = request(setting, partition, (Some(id), Some(stamp)), records);
+    let request = request(setting, partition, Some(id), Some(stamp), records);
     Some(code_of(&link.ask(PRODUCE, request).await?))
 }

@@ -62,14 +62,14 @@ impl MetadataChecker {
         for topic in &told.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
-                let place = (partition.partition_index, partition.leader_epoch);
-                self.leads(name, place, partition.leader_id);
+                let (index, epoch) = (partition.partition_index, partition.leader_epoch);
+                self.leads(name, index, epoch, partition.leader_id);
             }
         }
     }
 
     /// Checks a report that `leader` leads a partition in an epoch.
-    pub(super) fn leads(&self, topic: &str, (partition, epoch): (i32, i32), leader: i32) {
+    pub(super) fn leads(&self, topic: &str, partition: i32, epoch: i32, leader: i32) {
         let key = (topic.to_owned(), partition, epoch);
         let heard = (leader, self.age.get());
         let (known, _) = *self.state.borrow_mut().leaders.entry(key).or_insert(heard);

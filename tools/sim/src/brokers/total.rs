@@ -67,6 +67,6 @@ pub fn run_many(
         total.lock().expect(UNPOISONED).add(&summary);
         Ok(())
     };
-    each_seed(run, (first, histories), jobs, done)?;
+    each_seed(run, first, histories, jobs, done)?;
     Ok(total.into_inner().expect(UNPOISONED))
 }

@@ -494,9 +494,14 @@ impl Transactor {
             base_sequence: Sequence(sequence),
             ..before.stamp()
         };
-        let producer = (Some(self.id.as_str()), Some(stamp));
         let records = std::iter::once(name.record(0));
-        let request = request(&self.setting, 0, producer, records);
+        let request = request(
+            &self.setting,
+            0,
+            Some(self.id.as_str()),
+            Some(stamp),
+            records,
+        );
         let version = self.flow.produce();
         if link.send(version, &request).await.is_none() {
             return;

@@ -57,7 +57,7 @@ impl Watcher {
             (OFFSET_FOR_LEADER_EPOCH, self.start_of(epoch).into()),
             (
                 LIST_OFFSETS,
-                question(setting.topic, (*partition, epoch), LATEST).into(),
+                question(setting.topic, *partition, epoch, LATEST).into(),
             ),
         ];
         for (version, question) in &questions {
@@ -73,7 +73,7 @@ impl Watcher {
         self.note(epoch, end);
         let start = start.topics.first()?.partitions.first()?;
         if let (0, Ok(start)) = (start.error_code, u64::try_from(start.end_offset)) {
-            setting.ledger.begins((*partition, epoch), start, end);
+            setting.ledger.begins(*partition, epoch, start, end);
         }
         Some((link, epoch))
     }
@@ -81,8 +81,8 @@ impl Watcher {
     async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
         for _ in 0..QUESTIONS {
             self.rest().await;
-            let at = (self.partition, epoch);
-            let end = offset_at(&mut link, self.setting.topic, at, LATEST).await?;
+            let topic = self.setting.topic;
+            let end = offset_at(&mut link, topic, self.partition, epoch, LATEST).await?;
             self.note(epoch, end);
         }
         Some(())
@@ -113,13 +113,17 @@ impl Watcher {
 pub(super) async fn offset_at(
     link: &mut Link,
     topic: &str,
-    led: (i32, i32),
+    partition: i32,
+    epoch: i32,
     at: i64,
 ) -> Option<u64> {
-    offset_of(link.ask(LIST_OFFSETS, question(topic, led, at)).await?)
+    offset_of(
+        link.ask(LIST_OFFSETS, question(topic, partition, epoch, at))
+            .await?,
+    )
 }
 
-fn question(topic: &str, (partition, epoch): (i32, i32), at: i64) -> ListOffsetsRequest {
+fn question(topic: &str, partition: i32, epoch: i32, at: i64) -> ListOffsetsRequest {
     ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic {

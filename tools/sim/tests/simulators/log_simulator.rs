@@ -19,7 +19,7 @@ fn every_history_keeps_what_was_promised() {
 fn every_history_with_a_journal_keeps_what_was_promised() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     let run = millrace_sim::run_journaled_history;
-    if let Err(failure) = millrace_sim::run_many_of(run, (0, HISTORIES), jobs, || {}) {
+    if let Err(failure) = millrace_sim::run_many_of(run, 0, HISTORIES, jobs, || {}) {
         panic!("{failure}");
     }
 }

@@ -24,7 +24,7 @@ use millrace_transactions::planted as transactions;
 const UNTIL_CAUGHT: u64 = 1000;
 
 /// What is noticed first, from this seed on, while `plant` has planted a fault.
-fn caught((load, first): (Load, u64), plant: impl Fn(), take_away: impl Fn()) {
+fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
     plant();
     let mut seeds = first..first + UNTIL_CAUGHT;
     let failure = seeds.find_map(|seed| brokers::run_history(load, seed).err());
@@ -57,7 +57,7 @@ macro_rules! noticed {
         #[test]
         $(#[$how])*
         fn $test() {
-            caught((Load::$load, $first), || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
+            caught(Load::$load, $first, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
         }
     )*};
 }

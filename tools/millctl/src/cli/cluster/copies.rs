@@ -82,7 +82,7 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     let mut problems = Vec::new();
     for ((me, own), (id, other)) in pairs(copies) {
         if is_apart(own, other) {
-            problems.push(apart((me, own), (id, other)));
+            problems.push(apart(me, own, id, other));
         } else if own.applied == other.applied && own.fingerprint != other.fingerprint {
             problems.push(format!(
                 "brokers {me} and {id} have different metadata, although both have applied up to \
@@ -101,7 +101,7 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     problems
 }
 
-fn apart((me, own): (u32, &CopyState), (id, other): (u32, &CopyState)) -> String {
+fn apart(me: u32, own: &CopyState, id: u32, other: &CopyState) -> String {
     let what = format!(
         "broker {id} has this cluster's id but belongs to another cluster, which was created \
          separately from broker {me}. The clusters stay isolated, and no data is lost"

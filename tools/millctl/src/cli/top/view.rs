@@ -68,8 +68,8 @@ impl View {
         let row = |shard: &ShardDocument| {
             let mut known = ever.shards.iter();
             let ever = known.find(|known| known.shard == shard.shard);
-            let of = (shard, ever.unwrap_or(&nothing));
-            Row::new(&shard.shard.to_string(), of, seconds, 1)
+            let ever = ever.unwrap_or(&nothing);
+            Row::new(&shard.shard.to_string(), shard, ever, seconds, 1)
         };
         Self {
             uptime_seconds: document.uptime_seconds,
@@ -77,7 +77,8 @@ impl View {
             shards: document.shards.iter().map(row).collect(),
             all: Row::new(
                 "all",
-                (&sum(document), &sum(ever)),
+                &sum(document),
+                &sum(ever),
                 seconds,
                 document.shards.len(),
             ),
@@ -106,7 +107,8 @@ impl Row {
     /// Builds the row for `shards` shards from their counters for the interval and since startup.
     fn new(
         name: &str,
-        (shard, ever): (&ShardDocument, &ShardDocument),
+        shard: &ShardDocument,
+        ever: &ShardDocument,
         seconds: f64,
         shards: usize,
     ) -> Self {

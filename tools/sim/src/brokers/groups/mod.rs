@@ -156,7 +156,7 @@ impl Member {
         };
         tracing::trace!(number = self.number, ?claim, "a member reads");
         let groups = &self.setting.groups;
-        groups.claim((self.protocol, self.number), claim, self.setting.age.get());
+        groups.claim(self.protocol, self.number, claim, self.setting.age.get());
     }
 
     /// Gives up all partitions.
@@ -167,7 +167,7 @@ impl Member {
 }
 
 impl Groups {
-    fn claim(&self, (protocol, member): (Protocol, u32), claim: Claim, now: Duration) {
+    fn claim(&self, protocol: Protocol, member: u32, claim: Claim, now: Duration) {
         let mut all = self.claims.borrow_mut();
         let claims = all.entry(protocol).or_default();
         let is_sure = |claim: &Claim| claim.heard + LEASE > now;

@@ -39,7 +39,7 @@ impl NativeConsumer {
             {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
                     newest = epoch;
-                    self.consume((link, log)).await;
+                    self.consume(link, log).await;
                     pause().await;
                 }
                 _ => pause().await,
@@ -48,7 +48,7 @@ impl NativeConsumer {
     }
 
     /// Reads from one leader until the stream ends.
-    async fn consume(&self, (link, log): (NativeLink, LogId)) -> Option<()> {
+    async fn consume(&self, link: NativeLink, log: LogId) -> Option<()> {
         let next = self.position.get().next;
         let from = OffsetSpec::At(Offset(next));
         let opened = match self.open(&link, log, from).await? {

@@ -176,8 +176,8 @@ impl Client {
         let leader = known.leaders.get(at)?;
         let (broker, epoch) = (leader.broker?, leader.epoch.0);
         let number = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
-        let place = (partition, number(epoch));
-        self.told.leads(topic, place, number(broker.0));
+        self.told
+            .leads(topic, partition, number(epoch), number(broker.0));
         let log = LogId {
             topic: known.id,
             partition: PartitionId(u32::try_from(partition).unwrap_or(0)),

@@ -58,7 +58,7 @@ impl NativeProducer {
                     newest = epoch;
                     let sighted = i32::try_from(epoch).unwrap_or(i32::MAX);
                     self.setting.ledger.sighted(self.partition, sighted);
-                    self.produce((link, log), stamp, &mut waiting, &mut next)
+                    self.produce(link, log, stamp, &mut waiting, &mut next)
                         .await;
                     pause().await;
                 }
@@ -84,7 +84,8 @@ impl NativeProducer {
     /// Sends to one leader until an error occurs. Returns `None` when the stream has ended.
     async fn produce(
         &self,
-        (link, log): (NativeLink, LogId),
+        link: NativeLink,
+        log: LogId,
         stamp: (ProducerId, ProducerEpoch),
         waiting: &mut VecDeque<Batch>,
         next: &mut u64,
