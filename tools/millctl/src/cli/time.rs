@@ -7,6 +7,7 @@
 use std::time::{Duration, SystemTime};
 
 use millrace_model::{Timestamp, spelling};
+use time::{Date, Month, OffsetDateTime};
 
 const SECOND_MS: i64 = 1_000;
 const DAY_SECONDS: i64 = 86_400;
@@ -177,44 +178,32 @@ fn rfc3339(text: &str) -> Option<i64> {
     (valid && ms >= 0).then_some(ms)
 }
 
-/// Converts a date to days since the Unix epoch, using Howard Hinnant's `days_from_civil`
-/// algorithm.
+/// Converts a date such as `2026-11-22` to days since the Unix epoch. Earlier dates are rejected.
 fn days(date: &str) -> Option<i64> {
     let [year, month, day] = fields::<3>(date, '-', &[4, 2, 2])?;
-    if year < 1970 || !(1..=12).contains(&month) || day < 1 || day > month_days(year, month) {
-        return None;
-    }
-    let shifted_year = if month <= 2 { year - 1 } else { year };
-    let era = shifted_year / 400;
-    let year_of_era = shifted_year % 400;
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    Some(era * 146_097 + day_of_era - 719_468)
+    let year = i32::try_from(year).ok().filter(|year| *year >= 1970)?;
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let date = Date::from_calendar_date(year, month, u8::try_from(day).ok()?).ok()?;
+    Some(date.midnight().assume_utc().unix_timestamp() / DAY_SECONDS)
 }
 
-/// Formats the UTC date of a time after 1970 as `2026-11-22`, using Howard Hinnant's
-/// `civil_from_days` algorithm.
+/// Formats the UTC date of a time after 1970 as `2026-11-22`.
 pub(super) fn date_of(ms: i64) -> String {
-    let shifted = ms.max(0) / (DAY_SECONDS * SECOND_MS) + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = (shifted_month + 2) % 12 + 1;
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}")
+    utc(ms.max(0)).chars().take_while(|c| *c != ' ').collect()
 }
 
-fn month_days(year: i64, month: i64) -> i64 {
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    match month {
-        2 if leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
+/// Formats any time as `2026-11-22 13:29:15Z`.
+pub(super) fn utc(ms: i64) -> String {
+    // Records can have any timestamp, but `time` supports only four-digit years. The calendar
+    // repeats every 400 years.
+    const CYCLE_SECONDS: i64 = 146_097 * DAY_SECONDS;
+    let seconds = ms.div_euclid(SECOND_MS);
+    let at = OffsetDateTime::from_unix_timestamp(seconds.rem_euclid(CYCLE_SECONDS))
+        .expect("the year is between 1970 and 2370");
+    let year = i64::from(at.year()) + 400 * seconds.div_euclid(CYCLE_SECONDS);
+    let (month, day) = (u8::from(at.month()), at.day());
+    let (hour, minute, second) = at.to_hms();
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
 }
 
 fn zone_seconds(zone: &str) -> Option<i64> {
@@ -340,6 +329,13 @@ mod tests {
             assert_eq!(date_of(ms), date);
             assert_eq!(date_of(ms + DAY_SECONDS * SECOND_MS - 1), date);
         }
+    }
+
+    #[test]
+    fn extreme_timestamps_are_formatted() {
+        assert_eq!(utc(-1), "1969-12-31 23:59:59Z");
+        assert_eq!(utc(i64::MAX), "292278994-08-17 07:12:55Z");
+        assert_eq!(utc(i64::MIN), "-292275055-05-16 16:47:04Z");
     }
 
     #[test]
