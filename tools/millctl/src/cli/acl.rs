@@ -94,9 +94,9 @@ pub(super) struct RemovedRules {
     /// Remove deny rules instead of allow rules.
     #[arg(long, conflicts_with = "all")]
     deny: bool,
-    /// Remove the rules for this address or range.
-    #[arg(long, default_value = ALL)]
-    host: String,
+    /// Remove only the rules for this address or range. Defaults to *, or with --all to every host.
+    #[arg(long)]
+    host: Option<String>,
     /// Remove all rules for the user.
     #[arg(long, conflicts_with = "operations")]
     all: bool,
@@ -310,6 +310,7 @@ impl RemovedRules {
         if self.all {
             return vec![RuleFilter {
                 principal: Some(principal(&self.user)),
+                host: self.host,
                 ..RuleFilter::default()
             }];
         }
@@ -318,7 +319,7 @@ impl RemovedRules {
             operations: self.operations.unwrap_or_default(),
             resources: self.resources,
             deny: self.deny,
-            host: self.host,
+            host: self.host.unwrap_or_else(|| ALL.to_owned()),
         };
         let exactly = |rule: AccessRule| RuleFilter {
             resource: rule.resource,

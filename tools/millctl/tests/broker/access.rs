@@ -111,3 +111,27 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     let listed = millctl.output().unwrap();
     assert!(text(listed.stdout).contains("carol"));
 }
+
+#[test]
+fn removing_all_acls_of_a_user_obeys_the_host() {
+    let broker = TestBroker::start();
+    let run = |line: &str| broker.ok(&line.split(' ').collect::<Vec<_>>(), b"");
+    let hosts = || -> Vec<String> {
+        let rows: Vec<Value> = serde_json::from_slice(&run("acl list --json")).unwrap();
+        let host = |row: &Value| row["host"].as_str().unwrap().to_owned();
+        let mut hosts: Vec<String> = rows.iter().map(host).collect();
+        hosts.sort();
+        hosts
+    };
+    run("acl add alice read topic:orders");
+    run("acl add alice read,write topic:orders --host 10.0.0.1");
+    run("acl add alice read topic:orders --host 10.0.0.2");
+    run("acl add alice read topic:orders --host 10.0.0.3");
+
+    run("acl remove alice --all --host 10.0.0.1");
+    assert_eq!(hosts(), ["*", "10.0.0.2", "10.0.0.3"]);
+    run("acl remove alice --all --host *");
+    assert_eq!(hosts(), ["10.0.0.2", "10.0.0.3"]);
+    run("acl remove alice --all");
+    assert!(hosts().is_empty());
+}
