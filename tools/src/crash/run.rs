@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use millctl::broker::{BrokerCommand, BrokerProcess};
 use millrace_client::{Client, ClientError, ConnectOptions, LogId, PartitionId, Topic, Trust};
 use tokio::task::JoinHandle;
 
@@ -18,7 +19,6 @@ use super::follower::Followers;
 use super::plan::{Check, Cycle};
 use super::reader::check_everything;
 use super::writers::{SharedLedger, Writers, WrittenTopic};
-use crate::broker::{BrokerCommand, BrokerProcess};
 
 /// Number of cycles per generation of topics.
 const GENERATION_CYCLES: u64 = 12;
@@ -302,7 +302,7 @@ impl CrashTest {
         self.totals.records_checked += read;
         if read != sent {
             return Err(format!(
-                "{sent} records were acknowledged and {read} are there"
+                "{sent} records were acknowledged and {read} were read"
             ));
         }
         for topic in topics {
@@ -368,7 +368,7 @@ impl Generation {
         while self.ledger.with(|ledger| ledger.acknowledged()) == before {
             self.writers.failure().await?;
             if Instant::now() > deadline {
-                return Err("nothing is acknowledged any more".into());
+                return Err("acknowledgements have stopped".into());
             }
             tokio::time::sleep(WRITE_POLL).await;
         }

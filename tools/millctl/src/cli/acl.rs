@@ -1,0 +1,556 @@
+//! `millctl acl`: manages access rules.
+//!
+//! A rule is written like a sentence: `alice read topic:orders`. A trailing `*` makes a name a
+//! prefix.
+
+use std::fmt;
+
+use clap::{Args, Subcommand};
+use millrace_client::{AccessAsk, AccessRule, Client, DecidedBy, Explained, RuleFilter};
+use millrace_replication::cluster::{Acl, Operation, PatternType, Permission, ResourceType};
+use serde::Serialize;
+
+use super::connect::failure;
+use super::exit::Failure;
+use super::output::{Output, table};
+
+/// The wildcard for names, hosts and users.
+const ALL: &str = "*";
+
+/// The principal prefix for users.
+const USER: &str = "User:";
+
+/// The filter pattern type that matches all rules applying to a name.
+const MATCH: i8 = 2;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum AclCommand {
+    /// Add allow or deny rules for a user. They take effect with the next request.
+    Add(Rules),
+    /// List the rules.
+    #[command(alias = "ls")]
+    List {
+        /// Show only this user's rules.
+        #[arg(long)]
+        user: Option<String>,
+        /// Show only the rules that apply to this resource, such as topic:orders.
+        #[arg(long, value_parser = parse_resource)]
+        resource: Option<Resource>,
+    },
+    /// Remove rules. Specify them as they were added.
+    #[command(alias = "rm")]
+    Remove {
+        #[command(flatten)]
+        rules: RemovedRules,
+    },
+    /// Explain why a user is allowed or denied an operation, and show the command to change that.
+    Explain {
+        /// The user.
+        user: String,
+        /// The operation, such as read or write.
+        #[arg(value_parser = parse_operation)]
+        operation: Operation,
+        /// The resource, such as topic:orders, group:readers, transactional-id:billing or cluster.
+        #[arg(value_parser = parse_resource)]
+        resource: Resource,
+        /// The client address to check. Defaults to your own.
+        #[arg(long, value_name = "ADDRESS")]
+        host: Option<String>,
+    },
+}
+
+/// Rules for a user, one for each combination of operation and resource.
+#[derive(Debug, Args)]
+pub(super) struct Rules {
+    /// The user, or * for all users.
+    user: String,
+    /// Comma-separated operations: read, write, create, delete, alter, describe, describe-configs,
+    /// alter-configs, cluster-action, idempotent-write, or all.
+    #[arg(value_parser = parse_operations)]
+    operations: Operations,
+    /// The resources: topic:orders, topic:pay* for a prefix, topic:* for all topics, group:readers,
+    /// transactional-id:billing, or cluster.
+    #[arg(required = true, value_parser = parse_resource)]
+    resources: Vec<Resource>,
+    /// Deny the operations. Deny rules override allow rules.
+    #[arg(long)]
+    deny: bool,
+    /// Apply the rules only to this client address or range, such as 10.0.0.0/8.
+    #[arg(long, default_value = ALL)]
+    host: String,
+}
+
+/// The rules to remove.
+#[derive(Debug, Args)]
+pub(super) struct RemovedRules {
+    /// The user.
+    user: String,
+    /// Comma-separated operations.
+    #[arg(required_unless_present = "all", value_parser = parse_operations)]
+    operations: Option<Operations>,
+    /// The resources.
+    #[arg(required_unless_present = "all", value_parser = parse_resource)]
+    resources: Vec<Resource>,
+    /// Remove deny rules instead of allow rules.
+    #[arg(long, conflicts_with = "all")]
+    deny: bool,
+    /// Remove only the rules for this address or range. Defaults to *, or with --all to every host.
+    #[arg(long)]
+    host: Option<String>,
+    /// Remove all rules for the user.
+    #[arg(long, conflicts_with = "operations")]
+    all: bool,
+}
+
+/// A comma-separated list of operations in one argument.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Operations(Vec<Operation>);
+
+/// A resource name or prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Resource {
+    kind: ResourceType,
+    name: String,
+    pattern: PatternType,
+}
+
+/// A rule as JSON.
+#[derive(Serialize)]
+struct Row {
+    principal: String,
+    permission: &'static str,
+    operation: String,
+    resource_type: &'static str,
+    resource_name: String,
+    pattern_type: &'static str,
+    host: String,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    command: AclCommand,
+    output: &Output,
+) -> Result<(), Failure> {
+    match command {
+        AclCommand::Add(rules) => {
+            let rules = rules.all();
+            let added = client.exchange_access_rules(Vec::new(), rules.clone());
+            added.await.map_err(|error| failure(&error))?;
+            show("added", &rules, output)
+        }
+        AclCommand::List { user, resource } => {
+            let filter = RuleFilter {
+                principal: user.as_deref().map(principal),
+                ..resource.map_or_else(RuleFilter::default, |it| it.applying())
+            };
+            let found = client.access_rules(filter).await;
+            let found = found.map_err(|error| failure(&error))?;
+            output.result(&rows(&found), |rows| listed(rows, &found))
+        }
+        AclCommand::Remove { rules } => {
+            let removed = client.exchange_access_rules(rules.filters(), Vec::new());
+            let removed = removed.await.map_err(|error| failure(&error))?.concat();
+            match removed.is_empty() {
+                false => show("removed", &removed, output),
+                true => Err(Failure::not_found(
+                    "no matching ACL exists; run `millctl acl list` to see the ACLs",
+                )),
+            }
+        }
+        AclCommand::Explain {
+            user,
+            operation,
+            resource,
+            host,
+        } => explain(client, &user, operation, resource, host, output).await,
+    }
+}
+
+async fn explain(
+    client: &Client,
+    user: &str,
+    operation: Operation,
+    resource: Resource,
+    address: Option<String>,
+    output: &Output,
+) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Explanation {
+        allowed: bool,
+        rules_hold: bool,
+        reason: String,
+        commands: Vec<String>,
+    }
+
+    let what = format!("{} {}", spelled(operation), resource);
+    let ask = AccessAsk::Explain {
+        principal: principal(user),
+        address,
+        operation: operation.number(),
+        resource: resource.kind.number(),
+        name: resource.name,
+    };
+    let explained = client.explain_access(ask).await;
+    let explained = explained.map_err(|error| failure(&error))?;
+    let told = Explanation {
+        allowed: explained.is_allowed,
+        rules_hold: explained.rules_hold,
+        reason: reason(&explained),
+        commands: commands(&explained),
+    };
+    output.result(&told, |told| {
+        let may = if told.allowed { "may" } else { "may not" };
+        let mut text = format!("{user} {may} {what}: {}\n", told.reason);
+        for command in &told.commands {
+            text += &format!("to change this, run: {command}\n");
+        }
+        if !told.rules_hold {
+            text += "ACLs are not enforced because the broker does not require authentication\n";
+        }
+        text
+    })
+}
+
+fn reason(explained: &Explained) -> String {
+    match &explained.decided_by {
+        DecidedBy::SuperUsers => "the user is listed in super.users".to_owned(),
+        DecidedBy::Rule(rule) => format!("the ACL `{}` applies", RuleArguments(rule)),
+        DecidedBy::NoRuleAllows => "no ACL allows it".to_owned(),
+        DecidedBy::NoRules if explained.is_allowed => {
+            "the resource has no ACLs, and allow.everyone.if.no.acl.found = true".to_owned()
+        }
+        DecidedBy::NoRules => "the resource has no ACLs".to_owned(),
+    }
+}
+
+/// Returns the commands that would reverse the decision.
+fn commands(explained: &Explained) -> Vec<String> {
+    let removal = |rule: &AccessRule| format!("millctl acl remove {}", RuleArguments(rule));
+    let addition = |rule: &AccessRule| format!("millctl acl add {}", RuleArguments(rule));
+    if let (true, DecidedBy::Rule(rule)) = (explained.is_allowed, &explained.decided_by) {
+        return vec![removal(rule)];
+    }
+    let removed = explained.in_the_way.iter().map(removal);
+    removed
+        .chain(explained.missing.iter().map(addition))
+        .collect()
+}
+
+fn show(done: &'static str, rules: &[AccessRule], output: &Output) -> Result<(), Failure> {
+    output.result(&rows(rules), |_| {
+        let line = |rule: &AccessRule| format!("{done}: {}\n", RuleArguments(rule));
+        rules.iter().map(line).collect()
+    })
+}
+
+fn rows(rules: &[AccessRule]) -> Vec<Row> {
+    let row = |rule: &AccessRule| Row {
+        principal: rule.principal.clone(),
+        permission: if allows(rule) { "allow" } else { "deny" },
+        operation: Operation::from_number(rule.operation).map_or_else(unknown, spelled),
+        resource_type: ResourceType::from_number(rule.resource).map_or("unknown", |it| it.name()),
+        resource_name: rule.name.clone(),
+        pattern_type: PatternType::from_number(rule.pattern).map_or("unknown", |it| it.name()),
+        host: rule.host.clone(),
+    };
+    rules.iter().map(row).collect()
+}
+
+fn unknown() -> String {
+    "unknown".to_owned()
+}
+
+fn listed(rows: &[Row], rules: &[AccessRule]) -> String {
+    let heading = ["USER", "MAY", "OPERATION", "RESOURCE", "FROM"].map(String::from);
+    let cells = rows.iter().zip(rules).map(|(row, rule)| {
+        let may = if allows(rule) { "may" } else { "may not" };
+        vec![
+            user_of(&rule.principal).to_owned(),
+            may.to_owned(),
+            row.operation.clone(),
+            Resource::of(rule).map_or_else(unknown, |it| it.to_string()),
+            rule.host.clone(),
+        ]
+    });
+    table(
+        &std::iter::once(heading.into())
+            .chain(cells)
+            .collect::<Vec<_>>(),
+    )
+}
+
+fn allows(rule: &AccessRule) -> bool {
+    rule.permission == Permission::Allow.number()
+}
+
+impl Rules {
+    fn all(&self) -> Vec<AccessRule> {
+        let permission = match self.deny {
+            true => Permission::Deny,
+            false => Permission::Allow,
+        };
+        let with = |resource: &Resource| {
+            let rule = |operation: &Operation| AccessRule {
+                resource: resource.kind.number(),
+                name: resource.name.clone(),
+                pattern: resource.pattern.number(),
+                principal: principal(&self.user),
+                host: self.host.clone(),
+                operation: operation.number(),
+                permission: permission.number(),
+            };
+            self.operations.0.iter().map(rule).collect::<Vec<_>>()
+        };
+        self.resources.iter().flat_map(with).collect()
+    }
+}
+
+impl RemovedRules {
+    fn filters(self) -> Vec<RuleFilter> {
+        if self.all {
+            return vec![RuleFilter {
+                principal: Some(principal(&self.user)),
+                host: self.host,
+                ..RuleFilter::default()
+            }];
+        }
+        let rules = Rules {
+            user: self.user,
+            operations: self.operations.unwrap_or_default(),
+            resources: self.resources,
+            deny: self.deny,
+            host: self.host.unwrap_or_else(|| ALL.to_owned()),
+        };
+        let exactly = |rule: AccessRule| RuleFilter {
+            resource: rule.resource,
+            name: Some(rule.name),
+            pattern: rule.pattern,
+            principal: Some(rule.principal),
+            host: Some(rule.host),
+            operation: rule.operation,
+            permission: rule.permission,
+        };
+        rules.all().into_iter().map(exactly).collect()
+    }
+}
+
+impl Resource {
+    fn of(rule: &AccessRule) -> Option<Self> {
+        Some(Self {
+            kind: ResourceType::from_number(rule.resource)?,
+            name: rule.name.clone(),
+            pattern: PatternType::from_number(rule.pattern)?,
+        })
+    }
+
+    /// Returns a filter for the rules that apply to this resource.
+    fn applying(self) -> RuleFilter {
+        let pattern = match self.pattern {
+            PatternType::Literal => MATCH,
+            PatternType::Prefixed => PatternType::Prefixed.number(),
+        };
+        RuleFilter {
+            resource: self.kind.number(),
+            name: Some(self.name),
+            pattern,
+            ..RuleFilter::default()
+        }
+    }
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.kind, self.pattern) {
+            (ResourceType::Cluster, _) => write!(f, "{}", self.kind),
+            (kind, PatternType::Literal) => write!(f, "{kind}:{}", self.name),
+            (kind, PatternType::Prefixed) => write!(f, "{kind}:{}{ALL}", self.name),
+        }
+    }
+}
+
+/// Formats a rule as the arguments that create it.
+struct RuleArguments<'a>(&'a AccessRule);
+
+impl fmt::Display for RuleArguments<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(rule) = self;
+        let operation = Operation::from_number(rule.operation).map_or_else(unknown, spelled);
+        let resource = Resource::of(rule).map_or_else(unknown, |it| it.to_string());
+        write!(
+            f,
+            "{} {operation} {}",
+            word(user_of(&rule.principal)),
+            word(&resource)
+        )?;
+        if !allows(rule) {
+            write!(f, " --deny")?;
+        }
+        match rule.host.as_str() {
+            ALL => Ok(()),
+            host => write!(f, " --host {}", word(host)),
+        }
+    }
+}
+
+/// Quotes an argument for a shell and escapes control characters.
+pub(super) fn word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/=,@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    let escaped = text.chars().map(|c| match c {
+        '\'' => "'\\''".to_owned(),
+        c if c.is_control() => c.escape_default().to_string(),
+        c => c.to_string(),
+    });
+    format!("'{}'", escaped.collect::<String>())
+}
+
+/// Converts a user name to a principal.
+fn principal(user: &str) -> String {
+    match user.starts_with(USER) {
+        true => user.to_owned(),
+        false => format!("{USER}{user}"),
+    }
+}
+
+fn user_of(principal: &str) -> &str {
+    principal.strip_prefix(USER).unwrap_or(principal)
+}
+
+/// Converts an operation's name to kebab case, such as `describe-configs`.
+fn spelled(operation: Operation) -> String {
+    let mut spelled = String::new();
+    for c in operation.name().chars() {
+        if c.is_ascii_uppercase() && !spelled.is_empty() {
+            spelled.push('-');
+        }
+        spelled.push(c.to_ascii_lowercase());
+    }
+    spelled
+}
+
+fn parse_operations(text: &str) -> Result<Operations, String> {
+    let operations = text
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
+    let operations: Vec<_> = operations.map(parse_operation).collect::<Result<_, _>>()?;
+    match operations.is_empty() {
+        true => Err("expected at least one operation".to_owned()),
+        false => Ok(Operations(operations)),
+    }
+}
+
+fn parse_operation(text: &str) -> Result<Operation, String> {
+    let plain = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
+    let mut all = Operation::ALL.iter().copied();
+    all.find(|operation| plain(operation.name()) == plain(text))
+        .ok_or_else(|| {
+            let all = Operation::ALL.iter().copied().map(spelled);
+            format!("expected one of {}", all.collect::<Vec<_>>().join(", "))
+        })
+}
+
+fn parse_resource(text: &str) -> Result<Resource, String> {
+    let kind = |name: &str| {
+        let mut all = ResourceType::ALL.iter().copied();
+        all.find(|kind| kind.name() == name)
+    };
+    if kind(text) == Some(ResourceType::Cluster) {
+        return Ok(Resource {
+            kind: ResourceType::Cluster,
+            name: Acl::CLUSTER.to_owned(),
+            pattern: PatternType::Literal,
+        });
+    }
+    let parts = text.split_once(':').filter(|(_, name)| !name.is_empty());
+    let parts = parts.and_then(|(named, name)| Some((kind(named)?, name)));
+    let Some((kind, name)) = parts.filter(|(kind, _)| *kind != ResourceType::Cluster) else {
+        return Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster".to_owned());
+    };
+    let (name, pattern) = match name.strip_suffix(ALL) {
+        Some(start) if !start.is_empty() => (start, PatternType::Prefixed),
+        _ => (name, PatternType::Literal),
+    };
+    Ok(Resource {
+        kind,
+        name: name.to_owned(),
+        pattern,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    /// A command line that has only the rule arguments.
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        rules: Rules,
+    }
+
+    #[test]
+    fn a_rule_is_made_for_each_operation_with_each_resource() {
+        let line = "add alice read,write topic:orders group:readers";
+        let rules = Line::parse_from(line.split(' ')).rules.all();
+        let written = rules.iter().map(|rule| RuleArguments(rule).to_string());
+        assert_eq!(
+            written.collect::<Vec<_>>(),
+            [
+                "alice read topic:orders",
+                "alice write topic:orders",
+                "alice read group:readers",
+                "alice write group:readers",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_rule_is_written_as_it_is_read() {
+        for written in [
+            "topic:orders",
+            "topic:pay*",
+            "topic:*",
+            "group:a:b",
+            "cluster",
+        ] {
+            let read = parse_resource(written).unwrap();
+            assert_eq!(read.to_string(), written);
+        }
+        let pay = parse_resource("topic:pay*").unwrap();
+        assert_eq!(
+            (pay.name.as_str(), pay.pattern),
+            ("pay", PatternType::Prefixed)
+        );
+        for wrong in ["", "orders", "topic:", "topics:a", "cluster:x", ":a"] {
+            assert!(parse_resource(wrong).is_err(), "{wrong}");
+        }
+        for operation in Operation::ALL {
+            assert_eq!(parse_operation(&spelled(*operation)), Ok(*operation));
+            assert_eq!(parse_operation(operation.name()), Ok(*operation));
+        }
+        assert!(parse_operation("any").is_err());
+        let both = vec![Operation::Write, Operation::Create];
+        for written in ["write,create", "Write, CREATE,"] {
+            assert_eq!(parse_operations(written).unwrap().0, both);
+        }
+        assert!(parse_operations(",").is_err());
+        let rule = AccessRule {
+            resource: 2,
+            name: "pay".to_owned(),
+            pattern: 4,
+            principal: "User:CN=o'neil".to_owned(),
+            host: "10.0.0.0/8".to_owned(),
+            operation: 10,
+            permission: 2,
+        };
+        assert_eq!(
+            RuleArguments(&rule).to_string(),
+            "'CN=o'\\''neil' describe-configs 'topic:pay*' --deny --host 10.0.0.0/8"
+        );
+    }
+}

@@ -1,0 +1,278 @@
+//! `millctl certs`: creates the certificates that a cluster's brokers use to authenticate each
+//! other.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use clap::Args;
+use millrace_model::{BrokerId, ClusterId};
+use serde::Serialize;
+
+use super::exit::{Exit, Failure};
+use super::output::{Output, table};
+use crate::cluster::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
+use crate::cluster::local::parse_cluster_id;
+
+#[derive(Debug, Args)]
+pub(super) struct Certs {
+    /// Directory for the certificates. Created if it does not exist.
+    #[arg(long, value_name = "DIR", default_value = "certs")]
+    dir: PathBuf,
+    /// The cluster id, as 32 hexadecimal digits. Generated for a new directory if omitted.
+    ///
+    /// To grow a single broker into a cluster, use the id shown by `millctl cluster describe`.
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
+    cluster_id: Option<ClusterId>,
+    /// The node.id of each broker to create a certificate for, such as 1,2,3.
+    #[arg(long, value_name = "IDS", value_delimiter = ',', required = true)]
+    nodes: Vec<u32>,
+    /// A host name or address for all brokers, or for one as in 2=broker-2.example.com. Repeatable.
+    ///
+    /// Brokers identify each other by id. These names are for clients that verify host names.
+    #[arg(long = "host", value_name = "[NODE=]HOST")]
+    hosts: Vec<Host>,
+    /// Validity period of the certificates, in days.
+    #[arg(long, value_name = "DAYS", default_value_t = 730)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3650))]
+    days: u64,
+    /// Issue new certificates for the existing keys. Without this flag, nothing is overwritten.
+    #[arg(long)]
+    renew: bool,
+}
+
+/// A host name for one broker or for all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Host {
+    node: Option<u32>,
+    host: String,
+}
+
+impl FromStr for Host {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (node, host) = match text.split_once('=') {
+            None => (None, text),
+            Some((node, host)) => {
+                let node = node
+                    .parse()
+                    .map_err(|_| format!("`{node}` is not a valid node.id"))?;
+                (Some(node), host)
+            }
+        };
+        let host = host.to_owned();
+        match host.is_empty() {
+            true => Err("the host name is empty".to_owned()),
+            false => Ok(Self { node, host }),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct CertificateReport {
+    cluster_id: String,
+    authority: Files,
+    brokers: Vec<Broker>,
+    /// The value of `controller.quorum.voters` for these brokers.
+    voters: String,
+}
+
+#[derive(Serialize)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+#[derive(Serialize)]
+struct Broker {
+    id: u32,
+    name: String,
+    certificate: PathBuf,
+    key: PathBuf,
+    /// The last day of validity, such as `2028-11-24`.
+    until: String,
+}
+
+pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
+    let nodes: BTreeSet<u32> = certs.nodes.iter().copied().collect();
+    if let Some(stray) = certs
+        .hosts
+        .iter()
+        .filter_map(|host| host.node)
+        .find(|node| !nodes.contains(node))
+    {
+        return Err(Failure::usage(format!(
+            "--host names broker {stray}, which is not in --nodes"
+        )));
+    }
+    let joins = match (Authority::exists(&certs.dir), certs.cluster_id) {
+        (true, _) => VoterChoice::Existing,
+        (false, Some(_)) => VoterChoice::First,
+        (false, None) => VoterChoice::AllNew,
+    };
+    let authority =
+        Authority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
+    if !certs.renew {
+        // Check first, so that either all certificates are created or none.
+        let brokers = nodes.iter().map(|node| BrokerId(*node));
+        authority
+            .expect_none(brokers)
+            .map_err(|error| failed(&error))?;
+    }
+    let mut brokers = Vec::new();
+    for node in nodes {
+        let hosts = certs
+            .hosts
+            .iter()
+            .filter(|host| host.node.is_none_or(|of| of == node));
+        let terms = Terms {
+            hosts: hosts.map(|host| host.host.clone()).collect(),
+            days: certs.days,
+        };
+        let made = match certs.renew {
+            true => authority.renew(BrokerId(node), &terms),
+            false => authority.issue(BrokerId(node), &terms),
+        };
+        brokers.push(shown(made.map_err(|error| failed(&error))?));
+    }
+    let made = CertificateReport {
+        cluster_id: authority.cluster().to_string(),
+        authority: Files {
+            certificate: authority.file(),
+            key: authority.key_file(),
+        },
+        voters: joins.voters(&brokers),
+        brokers,
+    };
+    output.result(&made, |made| text(made, joins))
+}
+
+/// The brokers that the new brokers should list as quorum voters. Listing a broker that has not
+/// joined yet would create a second cluster alongside any existing one.
+#[derive(Clone, Copy)]
+enum VoterChoice {
+    /// There is no cluster to join; all of the new brokers create one together.
+    AllNew,
+    /// The first broker, which already has a cluster or creates it alone.
+    First,
+    /// Any existing broker with a certificate from this CA.
+    Existing,
+}
+
+impl VoterChoice {
+    fn voters(self, brokers: &[Broker]) -> String {
+        let voter = |broker: &Broker| format!("{}@HOST:9644", broker.id);
+        match self {
+            Self::AllNew => brokers.iter().map(voter).collect::<Vec<_>>().join(","),
+            Self::First => brokers.first().map(voter).unwrap_or_default(),
+            Self::Existing => "ID@HOST:9644".to_owned(),
+        }
+    }
+
+    const fn explanation(self) -> &'static str {
+        match self {
+            Self::AllNew => "",
+            Self::First => {
+                "   # the same on all brokers: list only the existing broker, because listing \
+                 new brokers would create a second cluster"
+            }
+            Self::Existing => "   # one or more brokers that are already in the cluster",
+        }
+    }
+}
+
+fn failed(error: &CertificateError) -> Failure {
+    Failure::new(Exit::Other, error.to_string())
+}
+
+fn shown(made: BrokerCertificate) -> Broker {
+    let (year, month, day) = made.until;
+    Broker {
+        id: made.name.broker.0,
+        name: made.name.to_string(),
+        certificate: made.certificate,
+        key: made.key,
+        until: format!("{year:04}-{month:02}-{day:02}"),
+    }
+}
+
+fn text(made: &CertificateReport, joins: VoterChoice) -> String {
+    let mut rows = vec![
+        ["BROKER", "CERTIFICATE", "KEY", "UNTIL"]
+            .map(String::from)
+            .to_vec(),
+    ];
+    rows.extend(made.brokers.iter().map(|broker| {
+        let (certificate, key) = (broker.certificate.display(), broker.key.display());
+        vec![
+            broker.id.to_string(),
+            certificate.to_string(),
+            key.to_string(),
+            broker.until.clone(),
+        ]
+    }));
+    let (voters, whose) = (&made.voters, joins.explanation());
+    let settings = made.brokers.first().map_or_else(String::new, |first| {
+        format!(
+            "\nSettings for broker {} (the other brokers are similar):\n\
+             \x20 node.id = {}\n\
+             \x20 cluster.id = \"{}\"\n\
+             \x20 controller.quorum.voters = \"{}\"{whose}\n\
+             \x20 tls.certificate.file = \"{}\"\n\
+             \x20 tls.key.file = \"{}\"\n\
+             \x20 tls.ca.file = \"{}\"\n",
+            first.id,
+            first.id,
+            made.cluster_id,
+            voters,
+            first.certificate.display(),
+            first.key.display(),
+            made.authority.certificate.display(),
+        )
+    });
+    format!(
+        "cluster {}\n{}\nThe CA certificate is {}. Store its key {} separately: brokers do not \
+         need it, and anyone who has it can issue broker certificates.\n{settings}",
+        made.cluster_id,
+        table(&rows),
+        made.authority.certificate.display(),
+        made.authority.key.display(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_is_founded_by_all_or_joined_through_one() {
+        let broker = |id: u32| Broker {
+            id,
+            name: String::new(),
+            certificate: PathBuf::new(),
+            key: PathBuf::new(),
+            until: String::new(),
+        };
+        let brokers = [broker(0), broker(1)];
+        assert_eq!(
+            VoterChoice::AllNew.voters(&brokers),
+            "0@HOST:9644,1@HOST:9644"
+        );
+        assert_eq!(VoterChoice::First.voters(&brokers), "0@HOST:9644");
+        assert_eq!(VoterChoice::Existing.voters(&brokers), "ID@HOST:9644");
+    }
+
+    #[test]
+    fn a_host_is_of_all_brokers_or_of_one() {
+        let host = |node, host: &str| {
+            let host = host.to_owned();
+            Ok(Host { node, host })
+        };
+        assert_eq!("10.0.0.1".parse(), host(None, "10.0.0.1"));
+        assert_eq!("2=b2".parse(), host(Some(2), "b2"));
+        for text in ["", "x=b2", "2="] {
+            assert!(text.parse::<Host>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,442 @@
+//! Connects `millctl` to a broker, verifies its certificate, and maps client errors to exit codes.
+
+use std::ffi::OsString;
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
+use millrace_client::{Client, ClientError, ConnectOptions, Credentials, Trust};
+use millrace_model::ErrorCode;
+use millrace_model::text::{hex, unhex};
+
+use super::exit::{Exit, Failure};
+use super::time::parse_seconds;
+use super::trust::Pins;
+
+/// Environment variable that overrides the path of the known brokers file.
+const KNOWN_BROKERS_VARIABLE: &str = "MILLRACE_KNOWN_BROKERS";
+
+/// Environment variable with the broker address, used if no option sets it.
+const BROKER_VARIABLE: &str = "MILLRACE_BROKER";
+
+/// Environment variable with the file of trusted certificates, used if no option sets it.
+const CA_VARIABLE: &str = "MILLRACE_CA";
+
+/// Timeout for checking whether an unresponsive address accepts TCP connections.
+const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Ports that are often mistaken for the native protocol's, with their descriptions.
+const OTHER_PORTS: [(u16, &str); 2] = [(9092, "the Kafka port"), (9645, "the HTTP port")];
+
+/// Options for connecting to a broker and verifying it.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Connection")]
+pub struct BrokerOptions {
+    /// The broker, as host:port. The default port is 9644.
+    ///
+    /// For a cluster, give a comma-separated list. The first broker that responds is used to
+    /// discover the others.
+    #[arg(long, global = true, value_name = "ADDR[,..]", env = BROKER_VARIABLE)]
+    #[arg(default_value = "127.0.0.1:9644")]
+    broker: String,
+
+    /// Trust only the certificates in this PEM file and those signed by a CA in it.
+    ///
+    /// The file can also be set with MILLRACE_CA. If neither is set and --fingerprint is not given,
+    /// a broker's first certificate is pinned in ~/.config/millrace/known_brokers (or the file in
+    /// MILLRACE_KNOWN_BROKERS), and a different one is rejected later. `millctl trust forget`
+    /// removes the pin. A broker that you run on this machine may change its certificate.
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        conflicts_with = "fingerprint"
+    )]
+    ca: Option<PathBuf>,
+
+    /// Trust only the certificate with this SHA-256 fingerprint (64 hexadecimal digits).
+    #[arg(long, global = true, value_name = "HEX", value_parser = parse_fingerprint)]
+    fingerprint: Option<Fingerprint>,
+
+    /// Log in with the name:password in this file, which must be readable only by you.
+    ///
+    /// The file can also be set with MILLRACE_CREDENTIALS. Otherwise MILLRACE_USER and
+    /// MILLRACE_PASSWORD are used.
+    #[arg(long, global = true, value_name = "FILE")]
+    credentials: Option<PathBuf>,
+
+    /// Request timeout, in seconds or with a unit, such as 30 or 5m.
+    // Whole seconds, because subcommands override this with an option of the same name and type.
+    #[arg(long, global = true, value_name = "SECONDS", default_value = "30")]
+    #[arg(value_parser = parse_timeout)]
+    timeout: u64,
+
+    /// The source of the broker address.
+    #[arg(skip)]
+    source: Source,
+}
+
+/// The source of the broker address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Source {
+    #[default]
+    BuiltIn,
+    Environment,
+    Option,
+}
+
+/// A certificate's SHA-256 fingerprint. It is a newtype because `clap` treats an array as a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Fingerprint([u8; 32]);
+
+impl BrokerOptions {
+    /// Records where the broker address came from, for error messages.
+    pub(super) fn learn_sources(&mut self, matches: &ArgMatches) {
+        self.source = match matches.value_source("broker") {
+            Some(ValueSource::EnvVariable) => Source::Environment,
+            Some(ValueSource::CommandLine) => Source::Option,
+            _ => Source::BuiltIn,
+        };
+    }
+
+    /// Connects to the first broker that responds.
+    ///
+    /// # Errors
+    /// The most informative error if no broker can be resolved, reached or trusted.
+    pub async fn connect(&self) -> Result<Client, Failure> {
+        if self.source == Source::Environment && self.broker.trim().is_empty() {
+            return Err(Failure::usage(format!(
+                "{BROKER_VARIABLE} is set but empty: set it to host:port, or unset it to use the \
+                 broker on this machine"
+            )));
+        }
+        let mut options = ConnectOptions::trusting(self.trust()?);
+        options.credentials = self.credentials()?;
+        options.request_timeout = Duration::from_secs(self.timeout);
+        options.connect_timeout = options.connect_timeout.min(options.request_timeout);
+        let pins = self.pins();
+        let client = Client::connect_to(&self.broker, options).await;
+        let client = client.map_err(|error| self.not_connected(&error))?;
+        pins.tell_changes();
+        Ok(client)
+    }
+
+    /// Returns the user's credentials, if any are configured.
+    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
+        let found = match &self.credentials {
+            Some(file) => Credentials::from_file(file).map(Some),
+            None => Credentials::from_environment(),
+        };
+        found.map_err(|error| failure(&error))
+    }
+
+    /// Returns the broker list as given.
+    pub(super) fn named(&self) -> &str {
+        &self.broker
+    }
+
+    /// Returns the arguments that give another `millctl` the same trust, credentials and timeout.
+    pub(super) fn arguments(&self) -> Vec<OsString> {
+        let timeout = self.timeout.to_string();
+        let mut arguments: Vec<OsString> = vec!["--timeout".into(), timeout.into()];
+        if let Some(file) = &self.ca {
+            arguments.extend(["--ca".into(), file.into()]);
+        }
+        if let Some(file) = &self.credentials {
+            arguments.extend(["--credentials".into(), file.into()]);
+        }
+        if let Some(Fingerprint(fingerprint)) = &self.fingerprint {
+            arguments.extend(["--fingerprint".into(), hex(fingerprint).into()]);
+        }
+        arguments
+    }
+
+    /// Returns the currently pinned certificates.
+    pub(super) fn pins(&self) -> Pins {
+        match self.trust() {
+            Ok(Trust::FirstUse(file)) => Pins::of(Some(file)),
+            _ => Pins::of(None),
+        }
+    }
+
+    fn trust(&self) -> Result<Trust, Failure> {
+        if let Some(Fingerprint(fingerprint)) = self.fingerprint {
+            return Ok(Trust::Fingerprint(fingerprint));
+        }
+        let file = self.ca.clone().or_else(|| variable(CA_VARIABLE));
+        match file {
+            Some(file) => Ok(Trust::File(file)),
+            None => known_brokers_file().map(Trust::FirstUse),
+        }
+    }
+
+    /// Explains a connection failure and suggests a fix. The usual cause is a wrong address.
+    fn not_connected(&self, error: &ClientError) -> Failure {
+        let ClientError::Connect { broker, .. } = error else {
+            return failure(error);
+        };
+        let other = OTHER_PORTS.iter().find(|(port, _)| *port == broker.port());
+        let port = match other {
+            Some((port, what)) => {
+                let native = SocketAddr::new(broker.ip(), millrace_wire::DEFAULT_PORT);
+                format!(" {port} is {what}; the native port is 9644, as in --broker {native}.")
+            }
+            None if TcpStream::connect_timeout(broker, TCP_PROBE_TIMEOUT).is_ok() => {
+                " That port accepts TCP connections, so it may be a broker's Kafka or HTTP port. \
+                 Use the native address, which follows `quic=` in the line that the broker \
+                 prints at startup."
+                    .to_owned()
+            }
+            None => String::new(),
+        };
+        let source = match self.source {
+            Source::Environment => {
+                format!(
+                    " The address comes from {BROKER_VARIABLE}: change or unset it, or use --broker."
+                )
+            }
+            Source::BuiltIn => {
+                format!(
+                    " Run `millrace` to start a broker there, or select another with --broker or \
+                     {BROKER_VARIABLE}."
+                )
+            }
+            Source::Option => String::new(),
+        };
+        let error = error.to_string();
+        let end = if error.ends_with('?') { "" } else { "." };
+        let message = format!("{error}{end}{port}{source}");
+        Failure::new(Exit::Connection, message)
+    }
+}
+
+/// Returns the path in an environment variable, unless it is unset or empty.
+fn variable(name: &str) -> Option<PathBuf> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(value.into())
+}
+
+/// Returns the path of the file of certificates trusted on first use.
+pub(super) fn known_brokers_file() -> Result<PathBuf, Failure> {
+    let in_folder = |name, below: &str| variable(name).map(|folder| folder.join(below));
+    variable(KNOWN_BROKERS_VARIABLE)
+        .or_else(|| in_folder("XDG_CONFIG_HOME", "millrace/known_brokers"))
+        .or_else(|| in_folder("HOME", ".config/millrace/known_brokers"))
+        .ok_or_else(|| {
+            Failure::usage(format!(
+                "neither HOME nor {KNOWN_BROKERS_VARIABLE} is set, so the broker's certificate \
+                 cannot be saved; set one of them, or use --ca or --fingerprint"
+            ))
+        })
+}
+
+/// Parses a timeout, rounding up to whole seconds.
+fn parse_timeout(text: &str) -> Result<u64, String> {
+    parse_seconds(text).map(|time| time.as_secs() + u64::from(time.subsec_nanos() > 0))
+}
+
+fn parse_fingerprint(text: &str) -> Result<Fingerprint, String> {
+    let text = text.strip_prefix("sha256:").unwrap_or(text);
+    unhex(text)
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(Fingerprint)
+        .ok_or_else(|| "expected a fingerprint of 64 hexadecimal digits".into())
+}
+
+/// Converts a client error to an exit code and a message with a hint.
+#[must_use]
+pub(super) fn failure(error: &ClientError) -> Failure {
+    let (exit, hint) = match error {
+        ClientError::Connect { .. } => (Exit::Connection, "; try again"),
+        ClientError::UnknownHost { .. } => (
+            Exit::Connection,
+            "; --broker and MILLRACE_BROKER take host:port",
+        ),
+        ClientError::Disconnected { .. } => (Exit::Connection, "; try again"),
+        ClientError::TimedOut { .. } => (
+            Exit::Connection,
+            "; the request may or may not have taken effect; check the result, or try again with \
+             a larger --timeout",
+        ),
+        ClientError::CertificateChanged(change) => {
+            let message = format!(
+                "{error} To trust the new certificate, run `millctl trust forget {}`. If a CA \
+                 signs the brokers' certificates, pass its certificate with --ca or \
+                 {CA_VARIABLE} instead.",
+                change.broker
+            );
+            return Failure::new(Exit::Connection, message);
+        }
+        ClientError::CertificateUntrusted { .. } => (
+            Exit::Connection,
+            "; check --broker, and --ca or --fingerprint",
+        ),
+        ClientError::Broker { code, message } if is_anonymous_denial(*code, message) => (
+            Exit::Refused,
+            "; authenticate with --credentials, MILLRACE_CREDENTIALS, or MILLRACE_USER and \
+             MILLRACE_PASSWORD",
+        ),
+        ClientError::Broker { code, .. } | ClientError::Refused { code, .. } => refusal(*code),
+        ClientError::Options { .. } => (Exit::Usage, ""),
+        _ => (Exit::Other, ""),
+    };
+    Failure::new(exit, format!("{error}{hint}"))
+}
+
+/// Returns whether an anonymous client was denied access.
+fn is_anonymous_denial(code: ErrorCode, message: &str) -> bool {
+    is_about_rights(code) && message.starts_with("User:ANONYMOUS ")
+}
+
+pub(super) fn is_about_rights(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed
+    )
+}
+
+fn refusal(code: ErrorCode) -> (Exit, &'static str) {
+    match code {
+        ErrorCode::ResourceNotFound => (
+            Exit::NotFound,
+            "; `millctl user list` shows the existing users",
+        ),
+        code if is_about_rights(code) => (
+            Exit::Refused,
+            "; `millctl acl explain USER OPERATION RESOURCE` shows how to grant access",
+        ),
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => (
+            Exit::NotFound,
+            "; `millctl topic list` shows the existing topics",
+        ),
+        ErrorCode::OffsetOutOfRange => (
+            Exit::NotFound,
+            "; `millctl offsets TOPIC` shows the offsets that exist",
+        ),
+        // The message already describes the disk problem.
+        ErrorCode::KafkaStorageError => (Exit::Refused, ""),
+        ErrorCode::GroupIdNotFound => (
+            Exit::NotFound,
+            "; `millctl group list` shows the existing groups",
+        ),
+        ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => (
+            Exit::Refused,
+            "; stop its members first (`millctl group describe GROUP --members` lists them)",
+        ),
+        code if code.is_retriable() => (Exit::Refused, "; a retry may succeed"),
+        _ => (Exit::Refused, ""),
+    }
+}
+
+/// Returns the failure for a topic that does not exist.
+#[must_use]
+pub(super) fn unknown_topic(name: &str) -> Failure {
+    Failure::not_found(format!(
+        "there is no topic '{name}'; `millctl topic list` shows the existing topics, and \
+         `millctl topic create {name}` creates it"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(line: &[&str]) -> BrokerOptions {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            broker: BrokerOptions,
+        }
+        <Line as clap::Parser>::parse_from([&["x"], line].concat()).broker
+    }
+
+    #[test]
+    fn who_named_an_address_that_does_not_answer_is_told() {
+        let error = |port| ClientError::Connect {
+            broker: SocketAddr::from(([127, 0, 0, 1], port)),
+            reason: "no process listens at this port".into(),
+        };
+        let mut options = options(&["--broker", "x"]);
+        options.source = Source::Environment;
+        let message = options.not_connected(&error(9000)).message;
+        assert!(
+            message.contains("at this port. The address comes from MILLRACE_BROKER"),
+            "{message}"
+        );
+        options.source = Source::Option;
+        let message = options.not_connected(&error(9000)).message;
+        assert!(message.ends_with("at this port."), "{message}");
+        let message = options.not_connected(&error(9092)).message;
+        assert!(
+            message.contains("9092 is the Kafka port; the native port is 9644"),
+            "{message}"
+        );
+    }
+
+    #[test]
+    fn who_names_the_port_of_another_protocol_is_told() {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let broker = other.local_addr().expect("it is bound");
+        let options = options(&["--broker", "x"]);
+        let reason = "no process listens at this port".into();
+        let message = options.not_connected(&ClientError::Connect { broker, reason });
+        let message = message.message;
+        assert!(
+            message.contains("accepts TCP") && message.contains("quic="),
+            "{message}"
+        );
+    }
+
+    #[test]
+    fn another_millctl_is_told_the_same() {
+        let fingerprint = "0f".repeat(32);
+        let options = options(&["--timeout", "2m", "--fingerprint", &fingerprint]);
+        let arguments = ["--timeout", "120", "--fingerprint", &fingerprint];
+        assert_eq!(options.arguments(), arguments.map(OsString::from));
+    }
+
+    #[test]
+    fn fingerprints_are_64_digits() {
+        let digits = "0f".repeat(32);
+        assert_eq!(parse_fingerprint(&digits), Ok(Fingerprint([15; 32])));
+        assert_eq!(
+            parse_fingerprint(&format!("sha256:{digits}")),
+            Ok(Fingerprint([15; 32]))
+        );
+        for text in ["", "0f", &"0g".repeat(32), &"0f".repeat(33)] {
+            assert!(parse_fingerprint(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_of_the_client_have_their_exit_codes() {
+        let broker = |code| ClientError::Broker {
+            code,
+            message: "no".into(),
+        };
+        let cases = [
+            (broker(ErrorCode::UnknownTopicOrPartition), Exit::NotFound),
+            (broker(ErrorCode::OffsetOutOfRange), Exit::NotFound),
+            (broker(ErrorCode::GroupIdNotFound), Exit::NotFound),
+            (broker(ErrorCode::NonEmptyGroup), Exit::Refused),
+            (broker(ErrorCode::TopicAlreadyExists), Exit::Refused),
+            (broker(ErrorCode::KafkaStorageError), Exit::Refused),
+            (
+                ClientError::TimedOut {
+                    what: "x",
+                    after: Duration::from_secs(1),
+                },
+                Exit::Connection,
+            ),
+            (ClientError::Protocol("x".into()), Exit::Other),
+        ];
+        for (error, exit) in cases {
+            assert_eq!(failure(&error).exit, exit, "{error}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! `millctl`: see [`millctl::cli`].
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    millctl::cli::main().into()
+}

@@ -1,0 +1,279 @@
+//! A minimal Kafka protocol client for the simulator.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_lite::future::or;
+use millrace_kafka::{
+    ApiKey, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    Request, RequestHeader, Response, decode_response, encode_request_contiguous,
+};
+use millrace_model::BrokerId;
+use millrace_runtime::simulated::network::{Call, Incoming, Outgoing, Transport, connect};
+use millrace_runtime::{random, sleep};
+
+use super::told::MetadataChecker;
+
+/// The timeout for connecting, and for a response in addition to the time that the request allows
+/// the broker.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Bytes read at a time.
+const READ_LEN: usize = 64 << 10;
+
+/// The API versions that the simulated clients use.
+pub(super) const METADATA: i16 = 12;
+const FIND_COORDINATOR: i16 = 2;
+
+/// The group coordinators' topic.
+pub(super) const OFFSETS: &str = "__consumer_offsets";
+
+/// The reason why no response arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoAnswer {
+    /// The connection is lost.
+    Lost,
+    /// The connection is open, but the response timed out.
+    Silence,
+}
+
+/// A connection to a broker.
+pub(super) struct Link {
+    send: Outgoing,
+    recv: Incoming,
+    received: BytesMut,
+    next: i32,
+    /// Whether a response timed out. The connection is then unusable, because that response could
+    /// be mistaken for the next.
+    is_given_up: bool,
+    name: String,
+    to: SocketAddr,
+}
+
+impl Link {
+    /// Connects, or returns `None` on failure or timeout.
+    pub(super) async fn connect(to: SocketAddr, name: &str) -> Option<Self> {
+        let connecting = async {
+            let call = connect(Call {
+                to,
+                shard: None,
+                transport: Transport::Tcp,
+                name: None,
+                timeout: Duration::MAX,
+            });
+            let (send, recv) = call.await.ok()?.accept().await.ok()?;
+            Some(Self {
+                send,
+                recv,
+                received: BytesMut::new(),
+                next: 0,
+                is_given_up: false,
+                name: name.to_owned(),
+                to,
+            })
+        };
+        within(PATIENCE, connecting).await
+    }
+
+    /// Returns the broker's address.
+    pub(super) fn to(&self) -> SocketAddr {
+        self.to
+    }
+
+    /// Sends a request. Requests may be pipelined.
+    pub(super) async fn send(&mut self, version: i16, request: &Request) -> Option<()> {
+        if self.is_given_up {
+            return None;
+        }
+        let header = RequestHeader {
+            api: request.api(),
+            version,
+            correlation_id: self.next,
+            client_id: Some(self.name.clone()),
+        };
+        self.next += 1;
+        let frame = encode_request_contiguous(&header, request)
+            .expect("the request can be encoded in its version");
+        within(PATIENCE, async { self.send.write(&frame).await.ok() }).await
+    }
+
+    /// Receives the next response within `time`.
+    pub(super) async fn receive(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        time: Duration,
+    ) -> Result<Response, NoAnswer> {
+        if self.is_given_up {
+            return Err(NoAnswer::Lost);
+        }
+        let frame = async { Some(self.frame().await.ok_or(NoAnswer::Lost)) };
+        let frame = within(time, frame).await;
+        self.is_given_up = frame.is_none();
+        let frame = frame.ok_or(NoAnswer::Silence)??;
+        let decoded = decode_response(api, version, frame);
+        Ok(decoded.expect("the response can be decoded").1)
+    }
+
+    async fn frame(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(len) = self.received.first_chunk() {
+                let len = usize::try_from(i32::from_be_bytes(*len)).expect("a length is positive");
+                if self.received.len() >= 4 + len {
+                    self.received.advance(4);
+                    return Some(self.received.split_to(len).freeze());
+                }
+            }
+            let more = self.recv.read(READ_LEN).await.ok()??;
+            self.received.extend_from_slice(&more);
+        }
+    }
+
+    /// Sends a request and waits for the response.
+    pub(super) async fn ask(
+        &mut self,
+        version: i16,
+        request: impl Into<Request>,
+    ) -> Option<Response> {
+        self.ask_for(version, request, Duration::ZERO).await
+    }
+
+    /// Like `ask`, but allows the broker an additional `time`.
+    pub(super) async fn ask_for(
+        &mut self,
+        version: i16,
+        request: impl Into<Request>,
+        time: Duration,
+    ) -> Option<Response> {
+        let request = request.into();
+        self.send(version, &request).await?;
+        self.receive(request.api(), version, time + PATIENCE)
+            .await
+            .ok()
+    }
+}
+
+/// The coordinator type, with Kafka's key type numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CoordinatorType {
+    Group = 0,
+    Transactions = 1,
+}
+
+/// Runs `work` with a timeout.
+pub(super) async fn within<T>(time: Duration, work: impl Future<Output = Option<T>>) -> Option<T> {
+    let over = async {
+        sleep(time).await;
+        None
+    };
+    or(work, over).await
+}
+
+/// Sleeps for a short random backoff before a retry.
+pub(super) async fn pause() {
+    sleep(Duration::from_millis(20 + random() % 100)).await;
+}
+
+/// A client's knowledge of the cluster.
+#[derive(Clone)]
+pub(super) struct Client {
+    /// The bootstrap addresses, ordered by broker id from 1.
+    pub(super) brokers: Vec<SocketAddr>,
+    /// The number of those brokers that have ever run. Clients do not know about the others.
+    pub(super) known: Rc<Cell<usize>>,
+    pub(super) name: String,
+    pub(super) told: Rc<MetadataChecker>,
+}
+
+impl Client {
+    /// Returns a random known broker.
+    pub(super) fn some_broker(&self) -> BrokerId {
+        let count = self.known.get() as u64;
+        BrokerId(u32::try_from(1 + random() % count).unwrap_or(1))
+    }
+
+    /// Connects to a random known broker.
+    pub(super) async fn any(&self) -> Option<Link> {
+        let at = self.some_broker().0 as usize - 1;
+        Link::connect(self.brokers[at], &self.name).await
+    }
+
+    /// Fetches a topic's metadata from a random broker.
+    pub(super) async fn metadata(&self, topic: &str) -> Option<MetadataResponse> {
+        let topic = MetadataRequestTopic {
+            name: Some(topic.to_owned()),
+            ..MetadataRequestTopic::default()
+        };
+        self.metadata_of(Some(vec![topic])).await
+    }
+
+    /// Fetches the metadata of these topics, or of all topics, from a random broker.
+    pub(super) async fn metadata_of(
+        &self,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Option<MetadataResponse> {
+        let request = MetadataRequest {
+            topics,
+            allow_auto_topic_creation: false,
+            ..MetadataRequest::default()
+        };
+        match self.any().await?.ask(METADATA, request).await? {
+            Response::Metadata(response) => {
+                self.told.metadata(&response);
+                Some(response)
+            }
+            other => panic!("expected a Metadata response, got {other:?}"),
+        }
+    }
+
+    /// Connects to a partition's leader, according to a random broker's metadata, and returns the
+    /// leader epoch too.
+    pub(super) async fn leader(&self, topic: &str, partition: i32) -> Option<(Link, i32)> {
+        let metadata = self.metadata(topic).await?;
+        let partitions = &metadata.topics.first()?.partitions;
+        tracing::trace!(?metadata, "received metadata");
+        let partition = partitions
+            .iter()
+            .find(|known| known.partition_index == partition)?;
+        let leader = metadata
+            .brokers
+            .iter()
+            .find(|broker| broker.node_id == partition.leader_id)?;
+        let link = self.at(&leader.host, leader.port).await?;
+        Some((link, partition.leader_epoch))
+    }
+
+    /// Connects to the coordinator of a group or transactional id, according to a random broker.
+    pub(super) async fn coordinator(&self, what: CoordinatorType, key: &str) -> Option<Link> {
+        let request = FindCoordinatorRequest {
+            key: key.to_owned(),
+            key_type: what as i8,
+            ..FindCoordinatorRequest::default()
+        };
+        let mut link = self.any().await?;
+        let Response::FindCoordinator(found) = link.ask(FIND_COORDINATOR, request).await? else {
+            return None;
+        };
+        if found.error_code != 0 {
+            return None;
+        }
+        self.at(&found.host, found.port).await
+    }
+
+    /// Connects to a group's coordinator and returns the leader epoch of the single offsets
+    /// partition too.
+    pub(super) async fn coordinator_of(&self, group: &str) -> Option<(Link, i32)> {
+        let link = self.coordinator(CoordinatorType::Group, group).await?;
+        let (leader, epoch) = self.leader(OFFSETS, 0).await?;
+        (leader.to() == link.to()).then_some((link, epoch))
+    }
+
+    async fn at(&self, host: &str, port: i32) -> Option<Link> {
+        let address = host.parse().expect("advertised hosts are IP addresses");
+        let port = u16::try_from(port).expect("a port");
+        Link::connect(SocketAddr::new(address, port), &self.name).await
+    }
+}

@@ -1,0 +1,110 @@
+//! Commits a group's offsets sequentially and reads back the committed offset.
+
+use std::time::Duration;
+
+use millrace_kafka::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetFetchRequest, OffsetFetchRequestTopic, Response,
+};
+use millrace_model::ErrorCode;
+use millrace_runtime::{random, sleep};
+
+use super::client::{CoordinatorType, Link, pause};
+use super::setting::{ClientContext, TOPIC};
+
+const OFFSET_COMMIT: i16 = 7;
+const OFFSET_FETCH: i16 = 7;
+
+/// A client that commits increasing offsets and checks what the coordinator returns.
+pub(super) struct Committer {
+    pub(super) setting: ClientContext,
+    pub(super) group: String,
+}
+
+impl Committer {
+    /// Commits until the quiet phase, then reads back the last committed offset.
+    pub(super) async fn run(self) {
+        let mut next = 0;
+        loop {
+            let client = &self.setting.client;
+            match client
+                .coordinator(CoordinatorType::Group, &self.group)
+                .await
+            {
+                Some(link) => {
+                    if self.commit(link, &mut next).await {
+                        return;
+                    }
+                }
+                None => pause().await,
+            }
+        }
+    }
+
+    /// Commits on one connection. Returns whether the work is finished.
+    async fn commit(&self, mut link: Link, next: &mut i64) -> bool {
+        let ledger = &self.setting.ledger;
+        loop {
+            let Some(Response::OffsetFetch(found)) = link.ask(OFFSET_FETCH, self.question()).await
+            else {
+                return false;
+            };
+            let told = found
+                .topics
+                .first()
+                .and_then(|topic| topic.partitions.first());
+            if let (0, Some(told)) = (found.error_code, told)
+                && told.error_code == 0
+            {
+                ledger.found(&self.group, told.committed_offset);
+                if self.setting.is_quiet.get() {
+                    return true;
+                }
+            } else {
+                pause().await;
+                return false;
+            }
+            ledger.committed(&self.group, *next, false);
+            let Some(Response::OffsetCommit(done)) =
+                link.ask(OFFSET_COMMIT, self.request(*next)).await
+            else {
+                return false;
+            };
+            match ErrorCode::from_i16(done.topics[0].partitions[0].error_code) {
+                ErrorCode::None => ledger.committed(&self.group, *next, true),
+                _ => {
+                    pause().await;
+                    return false;
+                }
+            }
+            *next += 1;
+            sleep(Duration::from_millis(random() % 60)).await;
+        }
+    }
+
+    fn question(&self) -> OffsetFetchRequest {
+        OffsetFetchRequest {
+            group_id: self.group.clone(),
+            topics: Some(vec![OffsetFetchRequestTopic {
+                name: TOPIC.to_owned(),
+                partition_indexes: vec![0],
+            }]),
+            ..OffsetFetchRequest::default()
+        }
+    }
+
+    fn request(&self, offset: i64) -> OffsetCommitRequest {
+        OffsetCommitRequest {
+            group_id: self.group.clone(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![OffsetCommitRequestPartition {
+                    partition_index: 0,
+                    committed_offset: offset,
+                    ..OffsetCommitRequestPartition::default()
+                }],
+            }],
+            ..OffsetCommitRequest::default()
+        }
+    }
+}

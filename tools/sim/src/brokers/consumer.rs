@@ -1,0 +1,145 @@
+//! A simulated Kafka consumer that reads one partition from its start.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::PartitionData;
+use millrace_model::ErrorCode;
+
+use super::client::{Link, pause};
+use super::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
+use super::setting::ClientContext;
+use super::watcher::{EARLIEST, offset_at};
+use crate::trace::Violation;
+
+/// The maximum wait of a Fetch request.
+const WAIT: Duration = Duration::from_millis(200);
+
+/// The maximum size of a Fetch response in bytes.
+const MAX_BYTES: i32 = 64 << 10;
+
+/// A consumer's progress.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Position {
+    pub(super) next: u64,
+    /// The high watermark that a leader last reported.
+    pub(super) high_watermark: u64,
+}
+
+/// A consumer that reads one partition and reports its records to the checkers.
+pub(super) struct Consumer {
+    pub(super) setting: ClientContext,
+    pub(super) partition: i32,
+    pub(super) view: IsolationLevel,
+    pub(super) position: Rc<Cell<Position>>,
+}
+
+impl Consumer {
+    /// Reads forever.
+    pub(super) async fn run(self) {
+        let mut newest = 0;
+        loop {
+            let ClientContext { client, topic, .. } = &self.setting;
+            match client.leader(topic, self.partition).await {
+                Some((_, epoch)) if epoch < newest => pause().await,
+                Some((link, epoch)) => {
+                    newest = epoch;
+                    self.setting.ledger.sighted(self.partition, epoch);
+                    self.consume(link, epoch).await;
+                }
+                None => pause().await,
+            }
+        }
+    }
+
+    async fn consume(&self, mut link: Link, leader_epoch: i32) {
+        let mut before = 0;
+        loop {
+            let question = FetchParams {
+                topic: self.setting.topic,
+                partition: self.partition,
+                from: self.position.get().next,
+                view: self.view,
+                leader_epoch,
+                max_bytes: MAX_BYTES,
+                wait: WAIT,
+            };
+            let Some(response) = link.ask_for(FETCH, question.request(), WAIT).await else {
+                tracing::debug!(partition = self.partition, "a fetch got no response");
+                return;
+            };
+            let Some(data) = partition_of(response) else {
+                continue;
+            };
+            let code = ErrorCode::from_i16(data.error_code);
+            if code != ErrorCode::None {
+                tracing::debug!(partition = self.partition, ?code, "a fetch was rejected");
+                if code == ErrorCode::OffsetOutOfRange {
+                    return self.skip_deleted(link, leader_epoch).await;
+                }
+                if !code.is_retriable() {
+                    let next = self.position.get().next;
+                    self.setting.ledger.note(Err(Violation(format!(
+                        "a consumer of partition {} at {next} got {code:?}",
+                        self.partition
+                    ))));
+                }
+                return pause().await;
+            }
+            let told = u64::try_from(data.high_watermark).unwrap_or(0);
+            if told < before {
+                self.setting.ledger.note(Err(Violation(format!(
+                    "partition {}: the high watermark falls from {before} to {told} in epoch {leader_epoch}",
+                    self.partition
+                ))));
+            }
+            before = told;
+            self.take(data);
+        }
+    }
+
+    /// Continues at the current log start offset, and checks that only deleted records are skipped.
+    async fn skip_deleted(&self, mut link: Link, leader_epoch: i32) {
+        let (setting, partition) = (&self.setting, self.partition);
+        let asked = offset_at(&mut link, setting.topic, partition, leader_epoch, EARLIEST);
+        let Some(start) = asked.await else { return };
+        let mut position = self.position.get();
+        if start <= position.next {
+            let next = position.next;
+            return setting.ledger.note(Err(Violation(format!(
+                "a consumer of partition {partition} cannot continue at {next}, although the log \
+                 starts at {start}"
+            ))));
+        }
+        setting.ledger.starts(partition, start);
+        position.next = start;
+        self.position.set(position);
+    }
+
+    fn take(&self, data: PartitionData) {
+        let Self {
+            setting, partition, ..
+        } = self;
+        let mut position = self.position.get();
+        position.high_watermark = u64::try_from(data.high_watermark).unwrap_or(0);
+        let fetched = match Fetched::take(data, position.next, self.view) {
+            Ok(fetched) => fetched,
+            Err(Violation(why)) => {
+                let why = format!("partition {partition}: {why}");
+                return setting.ledger.note(Err(Violation(why)));
+            }
+        };
+        for taken in &fetched.records {
+            setting.ledger.read(*partition, taken.offset, taken.sent);
+        }
+        setting.note(setting.transactions.take(
+            *partition,
+            self.view,
+            position.high_watermark,
+            &fetched,
+        ));
+        position.next = fetched.next;
+        self.position.set(position);
+    }
+}

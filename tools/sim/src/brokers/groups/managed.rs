@@ -1,0 +1,110 @@
+//! A member of a group whose coordinator assigns the partitions (KIP-848).
+
+use std::collections::BTreeSet;
+
+use millrace_kafka::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopicPartitions, Response,
+};
+use millrace_model::{ErrorCode, TopicId};
+use millrace_runtime::random;
+
+use super::{HeartbeatOutcome, Member, REBALANCE_MS};
+use crate::brokers::client::{Link, pause};
+
+const HEARTBEAT: i16 = 1;
+
+/// A group member that uses the KIP-848 protocol.
+pub(super) struct Managed {
+    member: Member,
+    epoch: i32,
+    topic: TopicId,
+}
+
+impl Managed {
+    pub(super) fn new(member: Member) -> Self {
+        Self {
+            member,
+            epoch: 0,
+            topic: TopicId::default(),
+        }
+    }
+
+    /// Runs until the member disappears without leaving the group.
+    pub(super) async fn run(mut self) {
+        loop {
+            let setting = self.member.setting.clone();
+            let group = self.member.protocol.group();
+            let Some((mut link, coordinator)) = setting.client.coordinator_of(group).await else {
+                pause().await;
+                continue;
+            };
+            // Check the committed offsets before any member commits again.
+            let _ = self.member.look(&mut link).await;
+            while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
+                let id = self.member.id();
+                if random().is_multiple_of(2) {
+                    let _ = self.member.commit(&mut link, &id, self.epoch).await;
+                }
+                if random().is_multiple_of(3) {
+                    let _ = self.member.look(&mut link).await;
+                }
+                if self.member.goes() {
+                    return;
+                }
+                Member::rest().await;
+            }
+            pause().await;
+        }
+    }
+
+    /// Sends a heartbeat with the member's full state.
+    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
+        let setting = self.member.setting.clone();
+        let asked = setting.age.get();
+        let owned = &self.member.owned;
+        let owned = (!owned.is_empty()).then(|| ConsumerGroupHeartbeatRequestTopicPartitions {
+            topic_id: self.topic,
+            partitions: owned.iter().copied().collect(),
+        });
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: self.member.protocol.group().to_owned(),
+            member_id: self.member.id(),
+            member_epoch: self.epoch,
+            rebalance_timeout_ms: REBALANCE_MS,
+            subscribed_topic_names: Some(vec![setting.topic.to_owned()]),
+            topic_partitions: Some(owned.into_iter().collect()),
+            ..ConsumerGroupHeartbeatRequest::default()
+        };
+        let told = match link.ask(HEARTBEAT, request).await {
+            Some(Response::ConsumerGroupHeartbeat(told)) => told,
+            Some(other) => panic!("expected a ConsumerGroupHeartbeat response, got {other:?}"),
+            None => return HeartbeatOutcome::Unheard,
+        };
+        match ErrorCode::from_i16(told.error_code) {
+            ErrorCode::None => {}
+            ErrorCode::FencedMemberEpoch
+            | ErrorCode::UnknownMemberId
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::StaleMemberEpoch => {
+                self.epoch = 0;
+                self.member.gives_up();
+                return HeartbeatOutcome::Fenced;
+            }
+            code => {
+                tracing::debug!(number = self.member.number, ?code, "a heartbeat failed");
+                return HeartbeatOutcome::Unheard;
+            }
+        }
+        self.epoch = told.member_epoch;
+        if let Some(assignment) = told.assignment {
+            let mut mine = BTreeSet::new();
+            for topic in assignment.topic_partitions {
+                self.topic = topic.topic_id;
+                mine.extend(topic.partitions);
+            }
+            self.member.owned = mine;
+        }
+        self.member.claim(coordinator, asked);
+        HeartbeatOutcome::Answered
+    }
+}

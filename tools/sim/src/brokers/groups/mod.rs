@@ -1,0 +1,233 @@
+//! Consumer groups of both protocols. Members are assigned the topic's partitions, commit offsets,
+//! and disappear without leaving. No two members may own the same partition, and a committed offset
+//! must persist until a later commit.
+
+mod classic;
+mod managed;
+mod offsets;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use millrace_runtime::{random, sleep};
+
+use super::client::{OFFSETS, pause};
+use super::faults::Fault;
+use super::setting::ClientContext;
+use super::told::MetadataChecker;
+use crate::trace::Violation;
+use classic::Classic;
+use managed::Managed;
+use offsets::Offsets;
+
+/// The session timeout.
+pub(super) const SESSION_MS: u32 = 3_000;
+
+/// The maximum interval between a member's heartbeats.
+pub(super) const HEARTBEAT_MS: u32 = 300;
+
+/// How long after a successful heartbeat a member is sure of its partitions. This is shorter than
+/// the session timeout because clocks drift and messages can be reordered.
+const LEASE: Duration = Duration::from_millis(SESSION_MS as u64 * 7 / 10);
+
+/// The rebalance timeout. It is long enough that a connected member is not evicted while it still
+/// claims its partitions.
+const REBALANCE_MS: i32 = 10_000;
+
+const _: () = assert!(REBALANCE_MS as i64 * 7 / 10 > SESSION_MS as i64 * 17 / 10);
+
+/// The number of members in each group.
+const MEMBERS: u32 = 3;
+
+/// The group protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Protocol {
+    /// The group leader assigns the partitions.
+    Classic,
+    /// The coordinator assigns the partitions.
+    Managed,
+}
+
+impl Protocol {
+    fn group(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Managed => "managed",
+        }
+    }
+}
+
+/// The partitions that a member believes it owns.
+#[derive(Clone, Debug, Default)]
+struct Claim {
+    partitions: BTreeSet<i32>,
+    /// The leader epoch of the coordinator's log, as far as the member knows it.
+    coordinator: i32,
+    heard: Duration,
+}
+
+/// Checks the assignments and committed offsets that members received.
+#[derive(Default)]
+pub(super) struct Groups {
+    claims: RefCell<BTreeMap<Protocol, BTreeMap<u32, Claim>>>,
+    offsets: RefCell<BTreeMap<Protocol, Offsets>>,
+    members: RefCell<u32>,
+    /// Partitions that two members owned under the same coordinator epoch.
+    doubles: RefCell<Vec<DoubleOwnership>>,
+}
+
+/// A case of two members owning the same partition.
+struct DoubleOwnership {
+    epoch: i32,
+    at: Duration,
+    what: String,
+}
+
+/// The time within which clients learn of a leader change, and members of a new coordinator's
+/// decisions.
+const NEWS: Duration = Duration::from_secs(5);
+
+/// A live group member.
+struct Member {
+    setting: ClientContext,
+    protocol: Protocol,
+    number: u32,
+    /// The partitions that it believes it owns.
+    owned: BTreeSet<i32>,
+}
+
+/// The outcome of a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum HeartbeatOutcome {
+    Answered,
+    /// The member must rejoin.
+    Fenced,
+    /// There was no response, or the broker is not the coordinator.
+    Unheard,
+}
+
+/// Runs one member after another, forever.
+pub(super) async fn live(setting: ClientContext, protocol: Protocol) {
+    loop {
+        let number = {
+            let mut members = setting.groups.members.borrow_mut();
+            *members += 1;
+            *members
+        };
+        let member = Member {
+            setting: setting.clone(),
+            protocol,
+            number,
+            owned: BTreeSet::new(),
+        };
+        match protocol {
+            Protocol::Classic => Classic::new(member).run().await,
+            Protocol::Managed => Managed::new(member).run().await,
+        }
+        // The member has disappeared without leaving the group.
+        setting.faults.borrow_mut().add(Fault::LostMember);
+        pause().await;
+    }
+}
+
+impl Member {
+    fn id(&self) -> String {
+        format!("member-{}", self.number)
+    }
+
+    /// Decides whether the member disappears now. None does in the quiet phase.
+    fn goes(&self) -> bool {
+        !self.setting.is_quiet.get() && random().is_multiple_of(32)
+    }
+
+    async fn rest() {
+        let most = u64::from(HEARTBEAT_MS);
+        sleep(Duration::from_millis(most / 2 + random() % (most / 2))).await;
+    }
+
+    /// Records the member's partitions, as confirmed by the coordinator of this epoch for a request
+    /// sent at `asked`.
+    fn claim(&self, coordinator: i32, asked: Duration) {
+        let claim = Claim {
+            partitions: self.owned.clone(),
+            coordinator,
+            heard: asked,
+        };
+        tracing::trace!(number = self.number, ?claim, "a member reads");
+        let groups = &self.setting.groups;
+        groups.claim(self.protocol, self.number, claim, self.setting.age.get());
+    }
+
+    /// Gives up all partitions.
+    fn gives_up(&mut self) {
+        self.owned.clear();
+        self.claim(0, self.setting.age.get());
+    }
+}
+
+impl Groups {
+    fn claim(&self, protocol: Protocol, member: u32, claim: Claim, now: Duration) {
+        let mut all = self.claims.borrow_mut();
+        let claims = all.entry(protocol).or_default();
+        let is_sure = |claim: &Claim| claim.heard + LEASE > now;
+        for (other, theirs) in claims.iter().filter(|(other, _)| **other != member) {
+            let both = theirs.partitions.intersection(&claim.partitions).next();
+            let bind = theirs.coordinator == claim.coordinator;
+            if let Some(both) = both.filter(|_| bind && is_sure(theirs) && is_sure(&claim)) {
+                let what = format!(
+                    "members {other} and {member} of the {protocol:?} group both read partition {both}: {theirs:?} and {claim:?}"
+                );
+                let epoch = claim.coordinator;
+                let double = DoubleOwnership {
+                    epoch,
+                    at: now,
+                    what,
+                };
+                self.doubles.borrow_mut().push(double);
+            }
+        }
+        claims.insert(member, claim);
+    }
+
+    /// Checks that no two members owned the same partition. Overlaps around a coordinator change
+    /// are ignored, because a replaced coordinator may keep responding with stale state, and
+    /// members may not know its successor yet.
+    pub(super) fn check(&self, told: &MetadataChecker) -> Result<(), Violation> {
+        let doubles = self.doubles.borrow();
+        let mut doubles = doubles.iter();
+        let bound = doubles.find(|it| !told.is_led_later(OFFSETS, it.epoch, it.at + NEWS));
+        bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
+    }
+
+    /// Describes how the groups differ from the healthy state, in which each partition has exactly
+    /// one owner.
+    pub(super) fn missing(&self, partitions: i32, now: Duration) -> Option<String> {
+        let all = self.claims.borrow();
+        for protocol in [Protocol::Classic, Protocol::Managed] {
+            let Some(claims) = all.get(&protocol) else {
+                return Some(format!("the {protocol:?} group has no member"));
+            };
+            let alive = claims.values().filter(|claim| claim.heard + LEASE > now);
+            let mut read: Vec<i32> = alive
+                .flat_map(|claim| claim.partitions.iter().copied())
+                .collect();
+            read.sort_unstable();
+            if !read.iter().copied().eq(0..partitions) {
+                return Some(format!("the {protocol:?} group reads {read:?}: {claims:?}"));
+            }
+        }
+        None
+    }
+
+    /// Returns the number of acknowledged commits.
+    pub(super) fn commits(&self) -> u64 {
+        let offsets = self.offsets.borrow();
+        offsets.values().map(Offsets::acknowledged).sum()
+    }
+}
+
+/// Returns the protocol of each member to start, for both groups.
+pub(super) fn members() -> impl Iterator<Item = Protocol> {
+    (0..MEMBERS).flat_map(|_| [Protocol::Classic, Protocol::Managed])
+}

@@ -1,0 +1,617 @@
+//! Runs one history: the brokers start, faults are injected under load, the faults are healed, and
+//! the cluster must recover completely.
+
+use std::cell::Cell;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::BrokerId;
+use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
+
+use super::calm;
+use super::client::{Client, pause};
+use super::climate::{self, Climate};
+use super::cluster;
+use super::committer::Committer;
+use super::consumer::{Consumer, Position};
+use super::faults::Faults;
+use super::fetched::IsolationLevel;
+use super::heirs::ElectabilityChecker;
+use super::ledger::Ledger;
+use super::machine::Machine;
+use super::nemesis::Nemesis;
+use super::passing;
+use super::producer::Producer;
+use super::replicas;
+use super::setting::{ClientContext, TOPIC};
+use super::told::MetadataChecker;
+use super::transactions::FIRST_PRODUCER;
+use super::transactor::{Flow, Transactor};
+use super::watcher::Watcher;
+use crate::Failure;
+use crate::runner::message;
+use crate::trace::{Violation, ensure};
+
+/// The timeout for the cluster to start and create its topic.
+const SETUP: Duration = Duration::from_secs(30);
+
+/// The fault-free time before the first fault.
+const CALM: Duration = Duration::from_secs(1);
+
+/// The duration of the fault phase.
+pub(super) const CHAOS: Duration = Duration::from_secs(8);
+
+/// The maximum interval between faults, in milliseconds.
+const FAULT_EVERY: u64 = 900;
+
+/// The time after the last fault within which the cluster must be healthy.
+const HEAL: Duration = Duration::from_secs(60);
+
+/// The interval between checks.
+pub(super) const LOOK: Duration = Duration::from_millis(20);
+
+/// The interval between checks in the fault phase with transactions. A fault that a client requests
+/// between two steps must happen immediately.
+const CLOSE_LOOK: Duration = Duration::from_millis(1);
+
+/// Partitions of the topic.
+const PARTITIONS: i32 = 3;
+
+/// The first process id for clients.
+pub(super) const CLIENTS: u32 = 1000;
+
+/// The number of transactional producers, which alternate between the two protocol versions.
+const TRANSACTORS: u32 = 4;
+
+/// Makes brokers check for compaction frequently.
+const COMPACTS_SOON: &str = "log.retention.check.interval.ms = 500\n";
+
+/// The client workload of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Clients produce, consume, commit offsets, and create and delete topics.
+    Records,
+    /// Transactional and non-transactional producers write concurrently, and some consumers use
+    /// `read_committed`.
+    Transactions,
+    /// Clients use both protocols and join groups while an operator changes the cluster; see
+    /// [`super::operator`].
+    Cluster,
+    /// Clients produce steadily through one lasting fault; see [`super::stalls`].
+    Stalls,
+}
+
+/// The summary of a successful history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// A hash of the run, which is the same for every run of a seed.
+    pub hash: u64,
+    /// Virtual time.
+    pub time: Duration,
+    /// Records acknowledged to producers.
+    pub acknowledged: u64,
+    /// Offsets whose record a client has read or had acknowledged.
+    pub read: u64,
+    /// Offsets that groups committed outside transactions.
+    pub commits: u64,
+    /// Transactions whose commit was acknowledged.
+    pub transactions: u64,
+    /// The faults and operator actions.
+    pub faults: Faults,
+}
+
+/// Runs the history for `seed`.
+///
+/// # Errors
+/// [`Failure`] with the first violation, or the message of a panic.
+pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
+    let ran = catch_unwind(AssertUnwindSafe(|| History::run(load, seed)));
+    let violation = match ran {
+        Ok(Ok(summary)) => return Ok(summary),
+        Ok(Err(violation)) => violation.0,
+        Err(panic) => format!("panic: {}", message(panic.as_ref())),
+    };
+    let lines = Vec::new();
+    Err(Box::new(Failure {
+        seed,
+        violation,
+        lines,
+    }))
+}
+
+/// A handle to a consumer of one partition.
+pub(super) struct Reader {
+    pub(super) partition: i32,
+    pub(super) view: IsolationLevel,
+    pub(super) position: Rc<Cell<Position>>,
+    pub(super) ledger: Rc<Ledger>,
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            partition, view, ..
+        } = self;
+        write!(f, "{view:?} of {partition} at {:?}", self.position.get())
+    }
+}
+
+impl Reader {
+    /// Whether the consumer has not reached the high watermark. An open transaction keeps a
+    /// `read_committed` consumer behind.
+    fn is_behind(&self) -> bool {
+        let Position {
+            next,
+            high_watermark,
+        } = self.position.get();
+        // Not every consumer learns of later high watermarks.
+        let end = high_watermark.max(self.ledger.acknowledged_end(self.partition));
+        next < end || high_watermark == 0
+    }
+}
+
+/// The client tasks that will finish, and the consumers.
+pub(super) type Clients = (Vec<Outcome<()>>, Vec<Reader>);
+
+/// The first producer number for native producers.
+pub(super) const FIRST_NATIVE: u32 = 50;
+
+/// Whether the ledger checks this producer's sequence. Every third Kafka producer has no producer
+/// id, and transactional producers may abort.
+pub(super) fn is_idempotent(number: u32) -> bool {
+    number < FIRST_PRODUCER && (number >= FIRST_NATIVE || !number.is_multiple_of(3))
+}
+
+pub(super) struct History {
+    load: Load,
+    pub(super) world: World,
+    pub(super) machines: Vec<Rc<Machine>>,
+    pub(super) setting: ClientContext,
+    /// The climate of a history with an operator.
+    climate: Option<Climate>,
+    heirs: ElectabilityChecker,
+    /// The number of faults injected into replicas that were about to join the ISR.
+    pub(super) ambushed: Cell<usize>,
+    /// The setting for the clients of the unreplicated topic, if there is one.
+    pub(super) alone: ClientContext,
+    /// The process id of the most recent client.
+    clients: Rc<Cell<u32>>,
+}
+
+impl History {
+    fn run(load: Load, seed: u64) -> Result<Summary, Violation> {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let shards = random.u8(1..=2);
+        let climate = (load == Load::Cluster).then(|| Climate::draw(&mut random));
+        let of_three = |memory| {
+            format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
+        };
+        let (settings, padding, long_records) = match climate {
+            Some(climate) => (climate.settings(), climate::LONG, 0),
+            None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
+            // Some histories combine little memory with large records.
+            None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
+            None => (of_three("8MiB"), 0, 0),
+        };
+        let (voters, machines) = match load {
+            Load::Records | Load::Transactions | Load::Stalls => (3, 3),
+            // One or two more brokers may join.
+            Load::Cluster if random.u8(..8) == 0 => (5, 6),
+            Load::Cluster => (3, 5),
+        };
+        let machine = |id| Machine::new(id, shards, voters, settings.clone(), random.u64(..));
+        let machines: Vec<_> = (1..=machines).map(machine).collect();
+        let age = Rc::new(Cell::default());
+        let setting = ClientContext {
+            client: Client {
+                brokers: machines.iter().map(|machine| machine.kafka()).collect(),
+                known: Rc::new(Cell::new(voters as usize)),
+                name: "sim".to_owned(),
+                told: Rc::new(MetadataChecker::new(&age)),
+            },
+            topic: TOPIC,
+            ledger: Rc::default(),
+            transactions: Rc::default(),
+            groups: Rc::default(),
+            wishes: Rc::default(),
+            faults: Rc::default(),
+            age,
+            partitions: PARTITIONS,
+            is_quiet: Rc::default(),
+            struck: Rc::default(),
+            strikes_coordinators: climate.is_some_and(|it| it.strikes_coordinators),
+            padding,
+            long_records: Rc::new(Cell::new(long_records)),
+            // With transactions, the plain producers only provide background load.
+            longest_pause_ms: match load {
+                Load::Records | Load::Stalls => 15,
+                Load::Cluster => 40,
+                Load::Transactions => 200,
+            },
+        };
+        setting.wishes.begins(voters as usize);
+        let clients = Rc::new(Cell::new(CLIENTS));
+        let nemesis = Nemesis::new(&machines, random.u64(..), &setting.faults, &clients);
+        let history = Self {
+            load,
+            world: World::new(random.u64(..)),
+            machines,
+            climate,
+            heirs: ElectabilityChecker::default(),
+            ambushed: Cell::default(),
+            alone: cluster::alone(&setting, climate),
+            setting,
+            clients,
+        };
+        history.set_up()?;
+        if load != Load::Stalls {
+            return history.pass_through(nemesis, &mut random);
+        }
+        Ok(Summary {
+            acknowledged: history.try_one_fault(seed, &mut random)?,
+            hash: history.world.trace(),
+            time: history.world.age(),
+            faults: history.setting.faults.borrow().clone(),
+            ..Summary::default()
+        })
+    }
+
+    /// Returns the process id of the most recent client.
+    pub(super) fn last_client(&self) -> u32 {
+        self.clients.get()
+    }
+
+    pub(super) fn machine(&self, broker: BrokerId) -> Rc<Machine> {
+        Rc::clone(&self.machines[broker.0 as usize - 1])
+    }
+
+    /// Returns the number of running brokers.
+    pub(super) fn brokers(&self) -> usize {
+        let running = self.machines.iter().filter(|machine| machine.is_up());
+        running.count()
+    }
+
+    /// Starts a client in its own process.
+    pub(super) fn client<T: 'static>(
+        &self,
+        client: impl Future<Output = T> + 'static,
+    ) -> Outcome<T> {
+        self.clients.set(self.clients.get() + 1);
+        let process = ProcessId(self.clients.get());
+        self.world.start(process, ShardId(0), client)
+    }
+
+    fn pass_through(
+        &self,
+        mut nemesis: Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<Summary, Violation> {
+        let (working, readers) = match self.climate {
+            Some(climate) => self.trouble_cluster(climate, &mut nemesis, random)?,
+            None => self.trouble_three(&mut nemesis, random)?,
+        };
+        nemesis.end(&self.world);
+        self.setting.is_quiet.set(true);
+        let heal = match self.load {
+            Load::Records | Load::Transactions | Load::Stalls => HEAL,
+            Load::Cluster => cluster::HEAL,
+        };
+        let end = self.world.age() + heal;
+        loop {
+            nemesis.mend_due(&self.world);
+            let at_work = working.iter().filter(|outcome| !outcome.is_there()).count();
+            let behind = readers.iter().filter(|reader| reader.is_behind());
+            let behind: Vec<_> = behind.collect();
+            if at_work == 0 && behind.is_empty() {
+                break;
+            }
+            ensure!(
+                self.world.age() < end,
+                "{heal:?} after the last fault, {at_work} clients have not finished, and these \
+                 are lagging: {behind:?}"
+            );
+            self.pass(LOOK)?;
+            if self.world.age() + heal / 2 > end {
+                self.restart_failed(&mut nemesis)?;
+            }
+        }
+        self.wait_for_replicas(&mut nemesis, end)?;
+        // Consumers may have reached the end before the last record was acknowledged.
+        while readers.iter().any(Reader::is_behind) {
+            ensure!(
+                self.world.age() < end,
+                "{heal:?} after the last fault there are still records that cannot be read: {readers:?}"
+            );
+            nemesis.mend_due(&self.world);
+            self.pass(LOOK)?;
+        }
+        for reader in readers
+            .iter()
+            .filter(|reader| reader.view == IsolationLevel::All)
+        {
+            let end = reader.position.get().next;
+            reader.ledger.audit(reader.partition, end, is_idempotent);
+        }
+        self.check()?;
+        match self.load {
+            Load::Records | Load::Stalls => {}
+            Load::Transactions => {
+                self.setting.transactions.audit(&self.setting.ledger)?;
+                self.compare_replicas(&mut nemesis, end)?;
+            }
+            Load::Cluster => {
+                self.wait_for_cluster(&mut nemesis, end)?;
+                let topics = self.topics(end)?;
+                self.check_silence()?;
+                for machine in self.machines.iter().filter(|machine| machine.is_up()) {
+                    passing::check_files(machine, &topics)?;
+                }
+            }
+        }
+        let (acknowledged, read, commits) = self.setting.ledger.sums();
+        Ok(Summary {
+            hash: self.world.trace(),
+            time: self.world.age(),
+            acknowledged,
+            read,
+            commits: commits + self.setting.groups.commits(),
+            transactions: self.setting.transactions.committed(),
+            faults: self.setting.faults.borrow().clone(),
+        })
+    }
+
+    /// Injects faults into a three-broker cluster. Returns the tasks that will finish, and the
+    /// consumers.
+    fn trouble_three(
+        &self,
+        nemesis: &mut Nemesis,
+        random: &mut fastrand::Rng,
+    ) -> Result<Clients, Violation> {
+        let has_transactions = self.load == Load::Transactions;
+        if !has_transactions {
+            self.client(calm::delete_at_once(self.setting.clone()));
+        }
+        self.pass(CALM)?;
+        let mut working = self.produce(random);
+        let readers = self.consume();
+        let (more, look) = match has_transactions {
+            true => (self.transact(), CLOSE_LOOK),
+            false => (self.commit(), LOOK),
+        };
+        working.extend(more);
+        let chaos_ends = self.world.age() + CHAOS;
+        while self.world.age() < chaos_ends {
+            let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
+            while self.world.age() < next {
+                self.pass(look)?;
+                nemesis.mend_due(&self.world);
+                if let Some(broker) = self.setting.struck.take() {
+                    nemesis.strike_at(&self.world, broker);
+                }
+            }
+            nemesis.strike(&self.world);
+        }
+        Ok((working, readers))
+    }
+
+    /// Starts one or two non-transactional producers for each partition.
+    pub(super) fn produce(&self, random: &mut fastrand::Rng) -> Vec<Outcome<()>> {
+        let mut working = Vec::new();
+        let mut number = 0;
+        for partition in 0..PARTITIONS {
+            for _ in 0..1 + random.u32(..2) {
+                number += 1;
+                let producer = Producer {
+                    setting: self.setting.clone(),
+                    number,
+                    partition,
+                    is_idempotent: is_idempotent(number),
+                };
+                working.push(self.client(producer.run()));
+            }
+        }
+        working
+    }
+
+    /// Starts the consumers, and the clients that query partition end offsets.
+    pub(super) fn consume(&self) -> Vec<Reader> {
+        let mut readers = Vec::new();
+        for partition in 0..PARTITIONS {
+            readers.push(self.read(&self.setting, partition, IsolationLevel::All));
+            match self.load {
+                Load::Records | Load::Cluster | Load::Stalls => {
+                    let setting = self.setting.clone();
+                    self.client(Watcher { setting, partition }.run());
+                }
+                Load::Transactions => {
+                    readers.push(self.read(&self.setting, partition, IsolationLevel::Committed));
+                }
+            }
+        }
+        readers
+    }
+
+    pub(super) fn read(
+        &self,
+        setting: &ClientContext,
+        partition: i32,
+        view: IsolationLevel,
+    ) -> Reader {
+        let position = Rc::new(Cell::new(Position::default()));
+        let consumer = Consumer {
+            setting: setting.clone(),
+            partition,
+            view,
+            position: Rc::clone(&position),
+        };
+        self.client(consumer.run());
+        Reader {
+            partition,
+            view,
+            position,
+            ledger: Rc::clone(&setting.ledger),
+        }
+    }
+
+    /// Starts groups that commit offsets, and a client that creates and deletes topics.
+    fn commit(&self) -> Vec<Outcome<()>> {
+        let passing = self.client(passing::come_and_go(self.setting.clone()));
+        let groups = ["billing", "shipping"].into_iter();
+        let committers = groups.map(|group| {
+            let committer = Committer {
+                setting: self.setting.clone(),
+                group: group.to_owned(),
+            };
+            self.client(committer.run())
+        });
+        committers.chain([passing]).collect()
+    }
+
+    /// Starts the transactional producers, and a client that samples all replicas.
+    fn transact(&self) -> Vec<Outcome<()>> {
+        self.client(replicas::sample(self.setting.clone(), PARTITIONS));
+        let all = (0..TRANSACTORS).map(|at| {
+            let flow = match at.is_multiple_of(2) {
+                true => Flow::Tv1,
+                false => Flow::Tv2,
+            };
+            let number = FIRST_PRODUCER + at;
+            let transactor = Transactor::new(&self.setting, PARTITIONS, number, flow);
+            self.client(transactor.run())
+        });
+        all.collect()
+    }
+
+    /// Reads and checks all committed records from every replica.
+    fn compare_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
+        let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
+        while !compared.is_there() {
+            // A broker may have been in sync just before it stopped.
+            nemesis.mend_due(&self.world);
+            ensure!(
+                self.world.age() < end,
+                "a replica does not serve all committed records"
+            );
+            self.pass(LOOK)?;
+        }
+        Ok(())
+    }
+
+    /// Restarts the brokers that have a log made read-only by a failed write, as their log messages
+    /// advise.
+    pub(super) fn restart_failed(&self, nemesis: &mut Nemesis) -> Result<(), Violation> {
+        let ask = |machine: &Rc<Machine>| {
+            let asked = machine.needs_restart(&self.world)?;
+            Some((Rc::clone(machine), asked))
+        };
+        let asked: Vec<_> = self.machines.iter().filter_map(ask).collect();
+        self.pass(LOOK)?;
+        for (machine, asked) in asked {
+            if asked.take() == Some(true) {
+                nemesis.restart(&self.world, &machine);
+            }
+        }
+        Ok(())
+    }
+
+    /// Advances time until every replica is in sync.
+    fn wait_for_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
+        loop {
+            nemesis.mend_due(&self.world);
+            let client = self.setting.client.clone();
+            let asked = self.client(async move { client.metadata(TOPIC).await });
+            // The last read may predate the last acknowledgement.
+            self.pass(Duration::from_secs(1))?;
+            let known = asked.take().flatten();
+            let partitions = known.and_then(|mut known| Some(known.topics.pop()?.partitions));
+            let missing = partitions.map(|partitions| {
+                let missing = partitions
+                    .iter()
+                    .filter(|partition| partition.isr_nodes.len() < 3);
+                missing
+                    .map(|partition| partition.partition_index)
+                    .collect::<Vec<_>>()
+            });
+            if missing.as_ref().is_some_and(Vec::is_empty) {
+                return Ok(());
+            }
+            self.restart_failed(nemesis)?;
+            ensure!(
+                self.world.age() < end,
+                "replicas of partitions {missing:?} did not recover"
+            );
+        }
+    }
+
+    fn check(&self) -> Result<(), Violation> {
+        let told = self.setting.client.told.violation();
+        let ledgers = [&self.setting.ledger, &self.alone.ledger];
+        let violation = ledgers.into_iter().find_map(|ledger| ledger.violation());
+        told.or(violation).map_or(Ok(()), Err)
+    }
+
+    /// Advances virtual time.
+    pub(super) fn pass(&self, time: Duration) -> Result<(), Violation> {
+        let end = self.world.age() + time;
+        // Advance in steps, because the clients' view of the world's age is updated only at each
+        // check.
+        while self.world.age() < end {
+            self.pass_until(LOOK.min(end - self.world.age()), || false)?;
+        }
+        Ok(())
+    }
+
+    /// Advances time by `time` or until `holds` returns true, then runs the checks.
+    pub(super) fn pass_until(
+        &self,
+        time: Duration,
+        holds: impl FnMut() -> bool,
+    ) -> Result<(), Violation> {
+        self.world.run_until(time, holds);
+        self.setting.age.set(self.world.age());
+        let known = self.machines.iter().filter(|machine| machine.belongs());
+        self.setting.client.known.set(known.count());
+        for machine in &self.machines {
+            if let Err(error) = machine.serves() {
+                return Err(Violation(format!(
+                    "broker {} does not start: {error}",
+                    machine.id
+                )));
+            }
+        }
+        if self.load == Load::Cluster {
+            self.heirs.check(&self.machines, &self.setting)?;
+        }
+        self.check()
+    }
+
+    fn set_up(&self) -> Result<(), Violation> {
+        for machine in self.machines.iter().filter(|machine| machine.belongs()) {
+            machine.start(&self.world);
+        }
+        let client = self.setting.client.clone();
+        // Use short segments, so that transactions span segments and reads use the segments'
+        // transaction indexes.
+        let segment_ms = match self.load {
+            Load::Records | Load::Stalls => "604800000",
+            Load::Transactions | Load::Cluster => "400",
+        };
+        let settings = [("min.insync.replicas", "2"), ("segment.ms", segment_ms)];
+        let created = self.client(async move {
+            while !passing::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
+                pause().await;
+            }
+        });
+        let end = self.world.age() + SETUP;
+        while !created.is_there() {
+            ensure!(
+                self.world.age() < end,
+                "the cluster has no topic after {SETUP:?}"
+            );
+            self.pass(LOOK)?;
+        }
+        Ok(())
+    }
+}

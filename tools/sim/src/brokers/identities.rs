@@ -1,0 +1,50 @@
+//! The peer certificates of simulated brokers. The simulation does not encrypt, but each broker
+//! still needs a certificate.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use millctl::cluster::certificates::{Authority, Terms};
+use millrace_model::{BrokerId, ClusterId};
+use millrace_net::{PeerFiles, PeerIdentity};
+
+/// The maximum number of brokers.
+pub(super) const MOST: u32 = 6;
+
+/// The cluster id of all histories.
+pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
+
+/// Returns a broker's identity. Identities are generated once per process.
+pub(super) fn of(broker: BrokerId) -> PeerIdentity {
+    static ALL: OnceLock<Vec<PeerIdentity>> = OnceLock::new();
+    let all = ALL.get_or_init(|| {
+        let dir = std::env::temp_dir().join(format!("millrace-sim-{}", std::process::id()));
+        let made = make(&dir);
+        // A failure leaves only a few kilobytes in the temporary directory.
+        let _ = std::fs::remove_dir_all(&dir);
+        made
+    });
+    all[broker.0 as usize - 1].clone()
+}
+
+fn make(dir: &Path) -> Vec<PeerIdentity> {
+    let authority = Authority::open(dir, Some(CLUSTER))
+        .expect("the CA can be created in the temporary directory");
+    let terms = Terms {
+        hosts: Vec::new(),
+        days: 30,
+    };
+    let identity = |id| {
+        let broker = authority
+            .issue(BrokerId(id), &terms)
+            .expect("a certificate can be created next to the CA");
+        let authority = authority.file();
+        let files = PeerFiles {
+            certificate: &broker.certificate,
+            key: &broker.key,
+            authority: &authority,
+        };
+        PeerIdentity::from_files(files, broker.name).expect("the new certificates are valid")
+    };
+    (1..=MOST).map(identity).collect()
+}

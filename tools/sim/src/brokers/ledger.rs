@@ -1,0 +1,315 @@
+//! Records the responses that clients received and checks them for consistency.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::trace::{Violation, ensure};
+
+/// A record's identity: its producer and its number in that producer's sequence. The record's value
+/// contains both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordId {
+    pub(super) producer: u32,
+    pub(super) number: u64,
+}
+
+impl RecordId {
+    pub(super) fn text(self) -> String {
+        format!("{}/{}", self.producer, self.number)
+    }
+
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        // Ignore the trailing padding.
+        let text = text.split(|byte| *byte == b' ').next()?;
+        let (producer, number) = std::str::from_utf8(text).ok()?.split_once('/')?;
+        Some(Self {
+            producer: producer.parse().ok()?,
+            number: number.parse().ok()?,
+        })
+    }
+}
+
+/// The observations of one partition.
+#[derive(Default)]
+struct Partition {
+    /// The record at each offset, as read or acknowledged.
+    at: BTreeMap<u64, RecordId>,
+    /// The acknowledged records, with their offsets if reported.
+    acknowledged: BTreeMap<RecordId, Option<u64>>,
+    /// The log start offset when each record was acknowledged, if the topic has retention.
+    started: BTreeMap<RecordId, u64>,
+    /// The end of the acknowledged records.
+    end: u64,
+    /// For each leader epoch that was observed before all later ones, the acknowledged end at that
+    /// time. That epoch's leader must have those records.
+    begun: BTreeMap<i32, u64>,
+    /// The lowest and highest end offsets reported to clients in each leader epoch.
+    told_ends: BTreeMap<i32, (u64, u64)>,
+    /// A client has requested the deletion of the records below this offset.
+    deleted_to: u64,
+}
+
+/// The checker for records and committed offsets, based only on what clients observed.
+#[derive(Default)]
+pub(super) struct Ledger {
+    partitions: RefCell<BTreeMap<i32, Partition>>,
+    violation: RefCell<Option<Violation>>,
+    commits: RefCell<BTreeMap<String, (i64, i64)>>,
+}
+
+impl Ledger {
+    /// Keeps only the first violation, because later ones may be its consequences.
+    pub(super) fn note(&self, result: Result<(), Violation>) {
+        if let Err(violation) = result {
+            self.violation.borrow_mut().get_or_insert(violation);
+        }
+    }
+
+    pub(super) fn violation(&self) -> Option<Violation> {
+        self.violation.borrow().clone()
+    }
+
+    fn of<T>(&self, partition: i32, change: impl FnOnce(&mut Partition) -> T) -> T {
+        change(self.partitions.borrow_mut().entry(partition).or_default())
+    }
+
+    /// Records an acknowledgement, with the offset if it was reported.
+    pub(super) fn acknowledged(&self, partition: i32, sent: RecordId, offset: Option<u64>) {
+        self.note(self.of(partition, |known| {
+            known.acknowledged.insert(sent, offset);
+            known.end = known.end.max(offset.map_or(0, |offset| offset + 1));
+            offset.map_or(Ok(()), |offset| known.stands(partition, offset, sent))
+        }));
+    }
+
+    /// Records the log start offset at the time of an acknowledgement.
+    pub(super) fn acknowledged_from(&self, partition: i32, sent: RecordId, start: u64) {
+        if self.has_retention(partition) {
+            self.of(partition, |known| known.started.insert(sent, start));
+        }
+    }
+
+    /// Whether retention may delete any record at any time. A log need not recognize a duplicate of
+    /// a deleted batch: a new replica never had it, and a full disk has no room for the producer
+    /// snapshot.
+    pub(super) fn has_retention(&self, partition: i32) -> bool {
+        self.kept_from(partition) == u64::MAX
+    }
+
+    /// Records that a record was read at this offset.
+    pub(super) fn read(&self, partition: i32, offset: u64, sent: RecordId) {
+        self.note(self.of(partition, |known| known.stands(partition, offset, sent)));
+    }
+
+    /// Records that a client learned of this leader epoch.
+    pub(super) fn sighted(&self, partition: i32, epoch: i32) {
+        self.of(partition, |known| {
+            if known
+                .begun
+                .last_key_value()
+                .is_none_or(|(last, _)| *last < epoch)
+            {
+                known.begun.insert(epoch, known.end);
+            }
+        });
+    }
+
+    /// Checks the end offset reported by the leader of this epoch.
+    pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
+        let least = self.of(partition, |known| known.begun.get(&epoch).copied());
+        self.note(match least {
+            Some(least) if end < least => Err(Violation(format!(
+                "the leader of partition {partition} in epoch {epoch} reports end offset {end}, \
+                 but {least} was acknowledged earlier"
+            ))),
+            _ => Ok(()),
+        });
+    }
+
+    /// Checks that a leader reports no end offset below `start`, the start of its epoch. An earlier
+    /// leader may have reported any end up to that offset (KIP-207).
+    pub(super) fn begins(&self, partition: i32, epoch: i32, start: u64, end: u64) {
+        // If an epoch's first records are deleted, it starts at the log start offset.
+        if end < start && self.kept_from(partition) < start {
+            self.note(Err(Violation(format!(
+                "the leader of partition {partition} reports end offset {end} in epoch {epoch}, \
+                 which starts at {start}"
+            ))));
+        }
+    }
+
+    /// Checks that the end offsets returned by offset queries do not decrease across epochs. Fetch
+    /// responses are exempt: as in Kafka, a new leader may briefly report a lower high watermark
+    /// there.
+    pub(super) fn commits_to(&self, partition: i32, epoch: i32, end: u64) {
+        self.note(self.of(partition, |known| {
+            let (lowest, highest) = known.told_ends.entry(epoch).or_insert((end, end));
+            (*lowest, *highest) = (end.min(*lowest), end.max(*highest));
+            let (lowest, highest) = (*lowest, *highest);
+            let before = known.told_ends.range(..epoch);
+            let before = before.map(|(_, (_, highest))| *highest).max();
+            let after = known.told_ends.range(epoch + 1..);
+            let after = after.map(|(_, (lowest, _))| *lowest).min();
+            ensure!(
+                before.is_none_or(|before| before <= lowest)
+                    && after.is_none_or(|after| highest <= after),
+                "partition {partition}: the end offset was reported as {lowest} to {highest} in \
+                 epoch {epoch}, {before:?} in an earlier epoch, and {after:?} in a later one"
+            );
+            Ok(())
+        }));
+    }
+
+    /// Records that a client is about to delete the records below `before`.
+    pub(super) fn deletes(&self, partition: i32, before: u64) {
+        self.of(partition, |known| {
+            known.deleted_to = known.deleted_to.max(before);
+        });
+    }
+
+    /// Returns the first offset whose deletion no client has requested.
+    pub(super) fn kept_from(&self, partition: i32) -> u64 {
+        self.of(partition, |known| known.deleted_to)
+    }
+
+    /// Returns the end of the acknowledged records.
+    pub(super) fn acknowledged_end(&self, partition: i32) -> u64 {
+        self.of(partition, |known| known.end)
+    }
+
+    /// Returns the end of the records that were acknowledged or read.
+    pub(super) fn committed_end(&self, partition: i32) -> u64 {
+        let last = self.of(partition, |known| known.at.keys().next_back().copied());
+        last.map_or(0, |last| last + 1)
+    }
+
+    /// Checks a log start offset that was reported to a client.
+    pub(super) fn starts(&self, partition: i32, start: u64) {
+        let deleted_to = self.kept_from(partition);
+        self.note(match start <= deleted_to {
+            true => Ok(()),
+            false => Err(Violation(format!(
+                "partition {partition} reports start offset {start}, but records were deleted \
+                 only up to {deleted_to}"
+            ))),
+        });
+    }
+
+    /// Records a group's commit request and whether it was acknowledged.
+    pub(super) fn committed(&self, group: &str, asked: i64, is_done: bool) {
+        let mut commits = self.commits.borrow_mut();
+        let (done, highest) = commits.entry(group.to_owned()).or_insert((-1, -1));
+        *highest = asked.max(*highest);
+        if is_done {
+            *done = asked.max(*done);
+        }
+    }
+
+    /// Checks the committed offset that was returned to a group.
+    pub(super) fn found(&self, group: &str, offset: i64) {
+        let known = self.commits.borrow().get(group).copied();
+        let (done, highest) = known.unwrap_or((-1, -1));
+        let fits = (done..=highest).contains(&offset);
+        self.note(match fits {
+            true => Ok(()),
+            false => Err(Violation(format!(
+                "{group} committed {done} and requested at most {highest}, but fetched {offset}"
+            ))),
+        });
+    }
+
+    /// Calls `look` for every known record, with its partition and offset.
+    pub(super) fn each(&self, mut look: impl FnMut(i32, u64, RecordId)) {
+        for (partition, known) in &*self.partitions.borrow() {
+            known
+                .at
+                .iter()
+                .for_each(|(offset, sent)| look(*partition, *offset, *sent));
+        }
+    }
+
+    /// Returns the numbers of acknowledged records, read records and commits.
+    pub(super) fn sums(&self) -> (u64, u64, u64) {
+        let partitions = self.partitions.borrow();
+        let acknowledged = partitions
+            .values()
+            .map(|known| known.acknowledged.len() as u64);
+        let read = partitions.values().map(|known| known.at.len() as u64);
+        let commits = self
+            .commits
+            .borrow()
+            .values()
+            .map(|(done, _)| done + 1)
+            .sum::<i64>();
+        (
+            acknowledged.sum(),
+            read.sum(),
+            u64::try_from(commits).unwrap_or(0),
+        )
+    }
+
+    /// Audits a partition after it was read completely, up to `end`. `idempotent` identifies the
+    /// idempotent producers.
+    pub(super) fn audit(&self, partition: i32, end: u64, idempotent: impl Fn(u32) -> bool) {
+        self.note(self.of(partition, |known| known.audit(partition, end, idempotent)));
+    }
+}
+
+impl Partition {
+    fn stands(&mut self, partition: i32, offset: u64, sent: RecordId) -> Result<(), Violation> {
+        let before = *self.at.entry(offset).or_insert(sent);
+        ensure!(
+            before == sent,
+            "partition {partition}: offset {offset} held {before:?} and now holds {sent:?}"
+        );
+        Ok(())
+    }
+
+    fn audit(
+        &self,
+        partition: i32,
+        end: u64,
+        idempotent: impl Fn(u32) -> bool,
+    ) -> Result<(), Violation> {
+        let mut places: BTreeMap<RecordId, u64> = BTreeMap::new();
+        // The number and offset of each producer's last record.
+        let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+        for (offset, sent) in self.at.range(..end) {
+            let twice = places.insert(*sent, *offset);
+            if !idempotent(sent.producer) {
+                continue;
+            }
+            let started = self.started.get(sent);
+            if twice.is_some_and(|first| started.is_some_and(|start| first < *start)) {
+                // Retention had deleted the first copy when the record was resent. All rules still
+                // apply to later records.
+                last.insert(sent.producer, (sent.number, *offset));
+                continue;
+            }
+            ensure!(
+                twice.is_none(),
+                "partition {partition}: {sent:?} is at both {twice:?} and {offset}"
+            );
+            let before = last.insert(sent.producer, (sent.number, *offset));
+            let expected = before.map_or(0, |(number, _)| number + 1);
+            // Deleted records may never have been read.
+            let may_miss = before.map_or(0, |(_, at)| at + 1) < self.deleted_to;
+            ensure!(
+                sent.number == expected || may_miss && sent.number > expected,
+                "partition {partition}: {sent:?} is at {offset}, where number {expected} was expected"
+            );
+        }
+        for (sent, offset) in &self.acknowledged {
+            let is_deleted = match offset {
+                Some(offset) => *offset < self.deleted_to,
+                None => self.deleted_to > 0,
+            };
+            ensure!(
+                places.contains_key(sent) || is_deleted,
+                "partition {partition}: {sent:?} was acknowledged at {offset:?} and is lost; the \
+                 end offset is {end}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! Minimal clients for the native protocol. They use simulated streams with QUIC's guarantees: many
+//! streams per connection, and an idle timeout.
+
+mod consumer;
+mod producer;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId};
+use millrace_runtime::simulated::ProcessId;
+use millrace_runtime::simulated::network::{
+    Call, Connection, Incoming, Outgoing, ReadEnd, Transport, address, connect,
+};
+use millrace_wire::{
+    ChunkQueue, Message, MessageReader, Metadata, Request, Response, StreamKind, encode,
+    reset_error,
+};
+
+pub(super) use consumer::NativeConsumer;
+pub(super) use producer::NativeProducer;
+
+use super::client::{Client, within};
+use super::machine::QUIC;
+
+/// The timeout for a response.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The timeout for connecting. A stopped broker does not reply at all.
+const CONNECTING: Duration = Duration::from_millis(500);
+
+/// The idle timeout after which either end closes a connection.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// Bytes read at a time.
+pub(super) const READ_LEN: usize = 64 << 10;
+
+/// A connection to a broker.
+pub(super) struct NativeLink(Connection);
+
+/// A stream that the broker has accepted.
+pub(super) struct Opened<A> {
+    pub(super) send: Outgoing,
+    pub(super) recv: Incoming,
+    /// The bytes received after the response.
+    pub(super) rest: ChunkQueue,
+    pub(super) answer: A,
+}
+
+/// A connection to a partition's leader.
+pub(super) struct Leader {
+    pub(super) link: NativeLink,
+    pub(super) log: LogId,
+    pub(super) epoch: u32,
+}
+
+impl NativeLink {
+    /// Connects to any shard of a broker, or returns `None` on failure or timeout.
+    pub(super) async fn to(broker: BrokerId) -> Option<Self> {
+        let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC);
+        let call = Call {
+            to,
+            shard: None,
+            transport: Transport::Quic,
+            name: None,
+            timeout: SILENCE,
+        };
+        let connecting = async { connect(call).await.ok() };
+        within(CONNECTING, connecting).await.map(Self)
+    }
+
+    /// Sends a request and waits for the response. `None` means that there was none, and the
+    /// outcome is unknown.
+    pub(super) async fn ask(&self, request: &Request) -> Option<Result<Response, ErrorCode>> {
+        let asking = async {
+            let (send, recv) = self.0.open().ok()?;
+            let message = encode(StreamKind::Control, request);
+            let message = message.expect("the request can be encoded");
+            send.write(&message).await.ok()?;
+            send.finish();
+            let (answer, _) = hear::<Response>(&recv, StreamKind::Control).await?;
+            Some(answer.and_then(|answer| match answer {
+                Response::Error(error) => {
+                    tracing::debug!(?request, ?error, "a request was rejected");
+                    Err(ErrorCode::from_i16(error.code))
+                }
+                answer => Ok(answer),
+            }))
+        };
+        within(PATIENCE, asking).await
+    }
+
+    /// Opens a produce or consume stream.
+    pub(super) async fn open<A: Message>(
+        &self,
+        kind: StreamKind,
+        open: &impl Message,
+    ) -> Option<Result<Opened<A>, ErrorCode>> {
+        let opening = async {
+            let (send, recv) = self.0.open().ok()?;
+            let message = encode(kind, open).expect("the request can be encoded");
+            send.write(&message).await.ok()?;
+            let (answer, rest) = hear::<A>(&recv, kind).await?;
+            Some(answer.map(|answer| Opened {
+                send,
+                recv,
+                rest,
+                answer,
+            }))
+        };
+        within(PATIENCE, opening).await
+    }
+}
+
+/// Reads the broker's response or error from a stream.
+async fn hear<A: Message>(
+    recv: &Incoming,
+    kind: StreamKind,
+) -> Option<(Result<A, ErrorCode>, ChunkQueue)> {
+    const UNDERSTOOD: &str = "the response can be decoded";
+    let mut reader = MessageReader::default();
+    loop {
+        if let Some(preface) = reader.preface().expect(UNDERSTOOD) {
+            if kind != StreamKind::Control && preface.kind == StreamKind::Control {
+                if let Some(refused) = reader.message::<Response>().expect(UNDERSTOOD) {
+                    let Response::Error(error) = refused else {
+                        panic!("opening a {kind:?} stream returned {refused:?}");
+                    };
+                    return Some((Err(ErrorCode::from_i16(error.code)), ChunkQueue::default()));
+                }
+            } else {
+                assert_eq!(
+                    preface.kind, kind,
+                    "the response matches the kind of stream"
+                );
+                if let Some(answer) = reader.message::<A>().expect(UNDERSTOOD) {
+                    return Some((Ok(answer), reader.into_rest()));
+                }
+            }
+        }
+        match recv.read(READ_LEN).await {
+            Ok(chunk) => reader.push(chunk?),
+            Err(ReadEnd::Reset(code)) => {
+                return Some((Err(reset_error(code)), ChunkQueue::default()));
+            }
+            Err(ReadEnd::Lost(_)) => return None,
+        }
+    }
+}
+
+impl Client {
+    /// Opens a native connection to a random broker.
+    pub(super) async fn any_native(&self) -> Option<NativeLink> {
+        NativeLink::to(self.some_broker()).await
+    }
+
+    /// Sends a request to a random broker. An error response is returned as `None`.
+    pub(super) async fn ask_native(&self, request: &Request) -> Option<Response> {
+        self.any_native().await?.ask(request).await?.ok()
+    }
+
+    /// Fetches the cluster's and a topic's metadata from a random broker.
+    pub(super) async fn native_metadata(&self, topic: &str) -> Option<Metadata> {
+        let topics = Some(vec![topic.to_owned()]);
+        match self.ask_native(&Request::Metadata { topics }).await? {
+            Response::Metadata(metadata) => Some(metadata),
+            other => panic!("expected a Metadata response, got {other:?}"),
+        }
+    }
+
+    /// Opens a native connection to a partition's leader, according to a random broker's metadata.
+    pub(super) async fn native_leader(&self, topic: &str, partition: i32) -> Option<Leader> {
+        let metadata = self.native_metadata(topic).await?;
+        let known = metadata.topics.first()?;
+        let at = usize::try_from(partition).expect("partitions are counted from 0");
+        let leader = known.leaders.get(at)?;
+        let (broker, epoch) = (leader.broker?, leader.epoch.0);
+        let number = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
+        self.told
+            .leads(topic, partition, number(epoch), number(broker.0));
+        let log = LogId {
+            topic: known.id,
+            partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
+        };
+        let link = NativeLink::to(broker).await?;
+        Some(Leader { link, log, epoch })
+    }
+}

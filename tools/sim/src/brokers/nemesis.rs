@@ -1,0 +1,396 @@
+//! Injects faults and heals them after a while.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_model::TopicId;
+use millrace_runtime::simulated::network::Weather;
+use millrace_runtime::simulated::{Overload, ProcessId, World};
+use millrace_storage::disk::memory::Operation;
+
+use super::faults::{Fault, Faults};
+use super::history::CLIENTS;
+use super::ledger::Ledger;
+use super::machine::{End, Machine};
+use super::rot::Rot;
+
+/// The approximate wall-clock time at which a world starts.
+const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
+
+/// The operations that can fail on a failing disk.
+const OPERATIONS: [Operation; 5] = [
+    Operation::Write,
+    Operation::Write,
+    Operation::Read,
+    Operation::Sync,
+    Operation::Open,
+];
+
+/// The faults used with every workload.
+const ALL: [Fault; 12] = [
+    Fault::Kill,
+    Fault::PowerLoss,
+    Fault::FailingOpen,
+    Fault::Stop,
+    Fault::Pause,
+    Fault::Cut,
+    Fault::CutOneWay,
+    Fault::CutOff,
+    Fault::Storm,
+    Fault::SlowDisk,
+    Fault::HungDisk,
+    Fault::FullDisk,
+];
+
+/// The additional faults in histories with an operator.
+const IN_CLUSTER: [Fault; 9] = [
+    Fault::Restart,
+    Fault::CrowdedDisk,
+    Fault::Overload,
+    Fault::ClientsCut,
+    Fault::FailingDisk,
+    Fault::BitRot,
+    Fault::ClockStep,
+    Fault::ClockStep,
+    Fault::AddedBroker,
+];
+
+/// The maximum error of a wall clock after a jump.
+const CLOCK_STEP: Duration = Duration::from_secs(60);
+
+/// The task delays of an overloaded broker.
+const OVERLOAD: Overload = Overload {
+    one_in: 6,
+    longest: Duration::from_millis(60),
+};
+
+/// The faults that hit a broker at a moment chosen by a client.
+const SUDDEN: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
+
+/// An action that heals a fault.
+type Repair = Box<dyn FnOnce(&World)>;
+
+/// The fault injector, with its schedule of pending repairs.
+pub(super) struct Nemesis {
+    machines: Vec<Rc<Machine>>,
+    random: fastrand::Rng,
+    mends: BTreeMap<(Duration, u32), Repair>,
+    stopping: Vec<(Duration, Rc<Machine>)>,
+    faults: Rc<RefCell<Faults>>,
+    count: u32,
+    choices: Vec<Fault>,
+    /// The id of the topic whose logs are subject to bit rot.
+    rotting: Option<String>,
+    /// That topic's ledger.
+    ledger: Rc<Ledger>,
+    rot: Vec<Rot>,
+    /// The extra write latency of every disk during the fault phase.
+    slow_disks: Duration,
+    /// The broker that is overloaded and has a crowded disk during the fault phase.
+    burdened: Option<ProcessId>,
+    /// The process id of the most recent client.
+    clients: Rc<Cell<u32>>,
+}
+
+impl Nemesis {
+    pub(super) fn new(
+        machines: &[Rc<Machine>],
+        seed: u64,
+        faults: &Rc<RefCell<Faults>>,
+        clients: &Rc<Cell<u32>>,
+    ) -> Self {
+        Self {
+            machines: machines.to_vec(),
+            random: fastrand::Rng::with_seed(seed),
+            mends: BTreeMap::new(),
+            stopping: Vec::new(),
+            faults: Rc::clone(faults),
+            count: 0,
+            choices: ALL.to_vec(),
+            rotting: None,
+            ledger: Rc::default(),
+            rot: Vec::new(),
+            slow_disks: Duration::ZERO,
+            burdened: None,
+            clients: Rc::clone(clients),
+        }
+    }
+
+    /// Adds the faults of histories with an operator, then keeps a random subset of all faults. Bit
+    /// rot affects the topic `rotting`.
+    pub(super) fn widen(&mut self, rotting: TopicId, ledger: &Rc<Ledger>) {
+        self.ledger = Rc::clone(ledger);
+        self.choices.extend(IN_CLUSTER);
+        self.random.shuffle(&mut self.choices);
+        let all = self.choices.len();
+        self.choices.truncate(self.random.usize(all / 3..=all));
+        // Most operator actions need a fourth broker.
+        self.choices.push(Fault::AddedBroker);
+        self.rotting = Some(rotting.to_string());
+    }
+
+    /// Increases the maximum write latency of every disk until the fault phase ends.
+    pub(super) fn slow_down_disks(&mut self, by: Duration) {
+        self.slow_disks = by;
+        self.machines.iter().for_each(|it| it.pace.slow_down(by));
+    }
+
+    /// Overloads the broker at this address and crowds its disk until the fault phase ends.
+    pub(super) fn burden(&mut self, world: &World, broker: SocketAddr) {
+        let machine = self.machine_at(broker);
+        world.overload(machine.process, Some(OVERLOAD));
+        machine.disk().set_crowded(true);
+        self.burdened = Some(machine.process);
+        self.note(Fault::Overload);
+        self.note(Fault::CrowdedDisk);
+    }
+
+    fn machine_at(&self, broker: SocketAddr) -> Rc<Machine> {
+        let machine = self.machines.iter().find(|it| it.kafka() == broker);
+        Rc::clone(machine.expect("only brokers answer"))
+    }
+
+    fn up_to(&mut self, longest_ms: u64) -> Duration {
+        Duration::from_millis(50 + self.random.u64(..longest_ms))
+    }
+
+    fn later(&mut self, world: &World, longest_ms: u64, mend: impl FnOnce(&World) + 'static) {
+        let at = world.age() + self.up_to(longest_ms);
+        self.mends.insert((at, self.count), Box::new(mend));
+    }
+
+    /// Heals the faults that are due.
+    pub(super) fn mend_due(&mut self, world: &World) {
+        while let Some(first) = self.mends.first_entry() {
+            if first.key().0 > world.age() {
+                break;
+            }
+            first.remove()(world);
+        }
+        let (random, now) = (&mut self.random, world.age());
+        self.stopping.retain(|(start_at, machine)| {
+            // The broker restarts once it has stopped and its start time has come.
+            let waits = !machine.has_stopped(world, random) || now < *start_at;
+            if !waits {
+                machine.start(world);
+            }
+            waits
+        });
+    }
+
+    /// Injects a random fault.
+    pub(super) fn strike(&mut self, world: &World) {
+        let fault = self.choices[self.random.usize(..self.choices.len())];
+        self.strike_with(world, fault);
+    }
+
+    /// Injects `fault` into a random broker.
+    pub(super) fn strike_with(&mut self, world: &World, fault: Fault) {
+        // The machines that belong to the cluster come first.
+        let count = self.machines.iter().filter(|it| it.belongs()).count();
+        let machine = Rc::clone(&self.machines[self.random.usize(..count)]);
+        self.inflict(world, fault, machine);
+    }
+
+    /// Injects a sudden fault into the broker at this address.
+    pub(super) fn strike_at(&mut self, world: &World, broker: SocketAddr) {
+        let fault = SUDDEN[self.random.usize(..SUDDEN.len())];
+        self.inflict(world, fault, self.machine_at(broker));
+    }
+
+    /// Injects `fault` into this broker, if possible.
+    pub(super) fn inflict(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
+        if fault == Fault::AddedBroker {
+            return self.add_broker(world);
+        }
+        if !machine.is_up()
+            || self
+                .stopping
+                .iter()
+                .any(|(_, other)| Rc::ptr_eq(other, &machine))
+        {
+            return;
+        }
+        if fault == Fault::BitRot && !self.may_rot(&machine) {
+            return;
+        }
+        let is_burden = matches!(fault, Fault::Overload | Fault::CrowdedDisk);
+        if is_burden && self.burdened == Some(machine.process) {
+            return;
+        }
+        self.note(fault);
+        tracing::debug!(?fault, broker = %machine.id, "injecting a fault");
+        let process = machine.process;
+        match fault {
+            Fault::Kill | Fault::PowerLoss => {
+                let end = if fault == Fault::Kill {
+                    End::Kill
+                } else {
+                    End::PowerLoss
+                };
+                machine.end(world, end, &mut self.random);
+                self.later(world, 2_500, move |world| machine.start(world));
+            }
+            Fault::FailingOpen => {
+                machine.end(world, End::Kill, &mut self.random);
+                let (place, after) = match &self.rotting {
+                    Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
+                    // Skip the opens of the metadata files, which the broker needs to start.
+                    None => (String::new(), 12 + self.random.u64(..12)),
+                };
+                self.later(world, 500, move |world| {
+                    machine.disk().fail_at(&place, Operation::Open, after);
+                    machine.start(world);
+                });
+            }
+            Fault::Stop => {
+                machine.begin_to_stop(world);
+                let start_at = world.age() + self.up_to(2_000);
+                self.stopping.push((start_at, machine));
+            }
+            Fault::Restart => {
+                machine.begin_to_stop(world);
+                self.stopping.push((world.age(), machine));
+            }
+            Fault::Overload => {
+                world.overload(process, Some(OVERLOAD));
+                self.later(world, 2_500, move |world| world.overload(process, None));
+            }
+            Fault::CrowdedDisk => {
+                machine.disk().set_crowded(true);
+                self.later(world, 2_500, move |_| machine.disk().set_crowded(false));
+            }
+            Fault::Pause => {
+                world.pause(process);
+                self.later(world, 2_500, move |world| world.resume(process));
+            }
+            Fault::Cut | Fault::CutOneWay | Fault::CutOff => {
+                let others = self.machines.iter().map(|other| other.process);
+                let mut others: Vec<_> = others.filter(|other| *other != process).collect();
+                if fault != Fault::CutOff {
+                    let one = others.swap_remove(self.random.usize(..others.len()));
+                    others = vec![one];
+                }
+                let mut ways: Vec<_> = others.iter().map(|other| (process, *other)).collect();
+                if fault != Fault::CutOneWay {
+                    ways.extend(others.iter().map(|other| (*other, process)));
+                }
+                ways.iter().for_each(|(from, to)| world.cut(*from, *to));
+                self.later(world, 2_500, move |world| {
+                    ways.iter().for_each(|(from, to)| world.mend(*from, *to));
+                });
+            }
+            Fault::Storm => {
+                world.set_weather(Weather {
+                    longest_delay: self.up_to(100),
+                    lost: self.random.u32(..150),
+                });
+                self.later(world, 2_000, |world| world.set_weather(Weather::default()));
+            }
+            Fault::SlowDisk => {
+                machine.pace.slow_down(self.up_to(200));
+                let usual = self.slow_disks;
+                self.later(world, 2_000, move |_| machine.pace.slow_down(usual));
+            }
+            Fault::HungDisk => {
+                machine.pace.hang(true);
+                self.later(world, 5_000, move |_| machine.pace.hang(false));
+            }
+            Fault::ClientsCut => {
+                let clients = CLIENTS..=self.clients.get();
+                let ways =
+                    clients.flat_map(|id| [(ProcessId(id), process), (process, ProcessId(id))]);
+                let ways: Vec<_> = ways.collect();
+                ways.iter().for_each(|(from, to)| world.cut(*from, *to));
+                self.later(world, 2_000, move |world| {
+                    ways.iter().for_each(|(from, to)| world.mend(*from, *to));
+                });
+            }
+            Fault::FailingDisk => {
+                let operation = OPERATIONS[self.random.usize(..OPERATIONS.len())];
+                machine.fail(operation, self.random.u64(..6));
+                let mut random = self.random.fork();
+                // A log that became read-only needs a restart.
+                self.later(world, 2_500, move |world| {
+                    machine.end(world, End::Kill, &mut random);
+                    machine.start(world);
+                });
+            }
+            Fault::BitRot => {
+                machine.end(world, End::PowerLoss, &mut self.random);
+                let topic = self.rotting.as_deref().unwrap_or_default();
+                self.rot
+                    .extend(Rot::turn(&machine, topic, &self.ledger, &mut self.random));
+                self.later(world, 2_500, move |world| machine.start(world));
+            }
+            Fault::ClockStep => {
+                let step = CLOCK_STEP.mul_f64(self.random.f64());
+                let now = FIRST_WALL + world.age();
+                let to = match self.random.bool() {
+                    true => now + step,
+                    false => now - step,
+                };
+                world.set_wall(process, to);
+            }
+            Fault::FullDisk => {
+                let disk = machine.disk();
+                disk.set_capacity(Some(disk.allocated() + self.random.u64(..64 << 10)));
+                self.later(world, 2_000, move |_| machine.disk().set_capacity(None));
+            }
+            other => panic!("{other:?} is an operator action"),
+        }
+    }
+
+    fn note(&mut self, fault: Fault) {
+        self.count += 1;
+        self.faults.borrow_mut().add(fault);
+    }
+
+    /// Whether bit rot may hit this machine. Only one replica may be damaged at a time, or all
+    /// copies of committed data could be lost.
+    fn may_rot(&self, machine: &Machine) -> bool {
+        self.rot.iter().all(|rot| rot.machine.id == machine.id)
+    }
+
+    /// Starts a broker on an unused machine, if one is left.
+    fn add_broker(&mut self, world: &World) {
+        let mut machines = self.machines.iter();
+        if let Some(spare) = machines.find(|machine| !machine.has_lived()) {
+            spare.start(world);
+            self.note(Fault::AddedBroker);
+        }
+    }
+
+    /// Heals all faults.
+    pub(super) fn end(&mut self, world: &World) {
+        for mend in std::mem::take(&mut self.mends).into_values() {
+            mend(world);
+        }
+        world.heal_network();
+        for (start_at, _) in &mut self.stopping {
+            *start_at = Duration::ZERO;
+        }
+        for rot in std::mem::take(&mut self.rot) {
+            let machine = Rc::clone(&rot.machine);
+            machine.end(world, End::Kill, &mut self.random);
+            rot.turn_back();
+        }
+        for machine in self.machines.iter().filter(|machine| machine.belongs()) {
+            world.resume(machine.process);
+            machine.pace.slow_down(Duration::ZERO);
+            machine.disk().set_capacity(None);
+            machine.disk().set_crowded(false);
+            world.overload(machine.process, None);
+            machine.start(world);
+        }
+    }
+
+    /// Restarts a broker that reports that it needs a restart.
+    pub(super) fn restart(&mut self, world: &World, machine: &Machine) {
+        machine.end(world, End::Kill, &mut self.random);
+        machine.start(world);
+    }
+}

@@ -1,0 +1,289 @@
+//! A simulated operator that changes the cluster during faults, using the same requests as
+//! `millctl`: reassignments, leader elections, voter changes, decommissioning and unregistration.
+//! It deletes records as Kafka's tools do.
+
+use std::time::Duration;
+
+use millrace_kafka::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, Response as KafkaResponse,
+};
+use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId};
+use millrace_runtime::{random, sleep};
+use millrace_wire::{
+    BrokerMode, BrokerStanding, ClusterAsk, ClusterDescription, ClusterTold, Request, Response,
+    Topic,
+};
+
+use super::client::{Client, OFFSETS};
+use super::faults::Fault;
+use super::native::NativeLink;
+use super::setting::ClientContext;
+
+/// The longest pause between two requests, in milliseconds.
+const PAUSE_MS: u64 = 900;
+
+/// Replicas of a partition.
+const REPLICAS: usize = 3;
+
+const DELETE_RECORDS: i16 = 2;
+
+/// The timeout for a cluster change.
+const CHANGE: Duration = Duration::from_secs(5);
+
+/// A client that performs random administrative actions.
+pub(super) struct Operator {
+    pub(super) setting: ClientContext,
+    /// The broker being decommissioned. There is one at a time, so that the others have room for
+    /// its replicas.
+    pub(super) leaving: Option<BrokerId>,
+}
+
+impl Client {
+    /// Sends a cluster request to a random broker.
+    pub(super) async fn ask_cluster(&self, ask: ClusterAsk) -> Option<ClusterTold> {
+        match self.ask_native(&Request::Cluster(ask)).await? {
+            Response::Cluster(told) => Some(*told),
+            other => panic!("expected a cluster description, got {other:?}"),
+        }
+    }
+
+    /// Fetches the cluster description from a random broker.
+    pub(super) async fn describe(&self) -> Option<ClusterDescription> {
+        match self.ask_cluster(ClusterAsk::Describe).await? {
+            ClusterTold::Described(described) => {
+                self.told.described(&described);
+                Some(described)
+            }
+            other => panic!("expected a cluster description, got {other:?}"),
+        }
+    }
+
+    /// Asks a broker to compare all copies of the metadata that it knows of.
+    pub(super) async fn compare(&self) -> Option<()> {
+        match self.ask_cluster(ClusterAsk::Compare).await? {
+            ClusterTold::Compared(copies) => self.told.compared(&copies),
+            other => panic!("expected metadata copies, got {other:?}"),
+        }
+        Some(())
+    }
+}
+
+impl Operator {
+    /// Acts until the quiet phase.
+    pub(super) async fn run(mut self) {
+        while !self.setting.is_quiet.get() {
+            // Rejected requests are expected.
+            let _ = self.act().await;
+            sleep(Duration::from_millis(random() % PAUSE_MS)).await;
+        }
+    }
+
+    async fn act(&mut self) -> Option<()> {
+        let cluster = self.setting.client.describe().await?;
+        match random() % 16 {
+            0..=2 => self.reassign(&cluster).await,
+            3 => self.elect().await,
+            4..=7 => self.toss().await,
+            8 => self.change_voters(&cluster, true).await,
+            9..=10 => self.change_voters(&cluster, false).await,
+            11..=12 => self.decommission(&cluster).await,
+            13 => self.setting.client.compare().await,
+            _ => self.delete().await,
+        }?;
+        self.strike_off(&cluster).await
+    }
+
+    async fn ask(&self, ask: ClusterAsk, what: Fault) -> Option<()> {
+        tracing::debug!(?ask, "sent an operator request");
+        self.setting.client.ask_cluster(ask).await?;
+        self.setting.faults.borrow_mut().add(what);
+        Some(())
+    }
+
+    /// Picks the workload's topic or the offsets topic.
+    async fn topic(&self) -> Option<Topic> {
+        let name = match random() % 4 {
+            0 => OFFSETS,
+            _ => self.setting.topic,
+        };
+        let metadata = self.setting.client.native_metadata(name).await?;
+        metadata.topics.into_iter().next()
+    }
+
+    async fn reassign(&self, cluster: &ClusterDescription) -> Option<()> {
+        let log = log_of(&self.topic().await?, random());
+        let mut brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
+        let mut target = Vec::new();
+        while target.len() < REPLICAS && !brokers.is_empty() {
+            let count = brokers.len() as u64;
+            target.push(brokers.swap_remove(usize::try_from(random() % count).unwrap_or(0)));
+        }
+        // Occasionally cancel a reassignment instead.
+        let is_whole = target.len() == REPLICAS && !random().is_multiple_of(6);
+        let replicas = is_whole.then_some(target);
+        let ask = ClusterAsk::Reassign { log, replicas };
+        self.ask(ask, Fault::Reassignment).await
+    }
+
+    async fn elect(&self) -> Option<()> {
+        let topic = self.topic().await?;
+        let logs = (0..topic.partitions()).map(|at| log_of(&topic, at.into()));
+        let logs = logs.collect();
+        let ask = ClusterAsk::ElectPreferred { logs };
+        self.ask(ask, Fault::MovedLeaders).await
+    }
+
+    async fn toss(&self) -> Option<()> {
+        let name = self.setting.topic;
+        let topic = self.setting.client.native_metadata(name).await?;
+        let log = log_of(topic.topics.first()?, random());
+        let request = Request::DescribeTopic {
+            name: name.to_owned(),
+        };
+        let Response::Topic(described) = self.setting.client.ask_native(&request).await? else {
+            return None;
+        };
+        let held = &described.partitions[log.partition.0 as usize];
+        let mut replicas = held.replicas.clone();
+        let leader = replicas
+            .iter()
+            .position(|id| held.leader.broker == Some(*id))?;
+        replicas.swap(0, leader);
+        toss(&self.setting, log, replicas).await
+    }
+
+    async fn change_voters(&self, cluster: &ClusterDescription, votes: bool) -> Option<()> {
+        let members = cluster.quorum.iter();
+        let fit = members.filter(|member| member.votes != votes);
+        let fit: Vec<_> = fit.map(|member| member.broker).collect();
+        let broker = *some_of(&fit)?;
+        self.setting.wishes.asked(broker, votes);
+        match votes {
+            true => {
+                let ask = ClusterAsk::AddVoter { broker };
+                self.ask(ask, Fault::AddedVoter).await
+            }
+            false => {
+                let ask = ClusterAsk::RemoveVoter { broker };
+                self.ask(ask, Fault::RemovedVoter).await
+            }
+        }
+    }
+
+    /// Starts or cancels the decommissioning of a broker.
+    async fn decommission(&mut self, cluster: &ClusterDescription) -> Option<()> {
+        if let Some(broker) = self.leaving {
+            // Its replacement may already be a voter, in which case both remain voters.
+            if cluster
+                .quorum
+                .iter()
+                .any(|it| it.broker == broker && it.votes)
+            {
+                self.setting.wishes.asked(broker, true);
+            }
+            let ask = ClusterAsk::Cordon {
+                broker,
+                cordoned: false,
+            };
+            self.setting.client.ask_cluster(ask).await?;
+            self.leaving = None;
+            return Some(());
+        }
+        let brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
+        let broker = *some_of(&brokers)?;
+        // The request may take effect even without a response.
+        self.leaving = Some(broker);
+        let ask = ClusterAsk::Cordon {
+            broker,
+            cordoned: true,
+        };
+        self.ask(ask, Fault::Decommission).await
+    }
+
+    /// Unregisters a stopped broker that has no replicas.
+    async fn strike_off(&self, cluster: &ClusterDescription) -> Option<()> {
+        let mut brokers = cluster.brokers.iter();
+        let is_gone = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
+        let broker = brokers.find(is_gone)?.info.id;
+        let ask = ClusterAsk::Unregister { broker };
+        self.ask(ask, Fault::StruckOff).await
+    }
+
+    /// Deletes some of the oldest records of a partition.
+    async fn delete(&self) -> Option<()> {
+        let setting = &self.setting;
+        let metadata = setting.client.metadata(setting.topic).await?;
+        let partition = some_of(&metadata.topics.first()?.partitions)?.partition_index;
+        let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
+        let (from, end) = (
+            setting.ledger.kept_from(partition),
+            setting.ledger.acknowledged_end(partition),
+        );
+        let room = end.saturating_sub(from) / 2;
+        let before = from + random() % room.max(1);
+        setting.ledger.deletes(partition, before);
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: setting.topic.to_owned(),
+                partitions: vec![DeleteRecordsPartition {
+                    partition_index: partition,
+                    offset: i64::try_from(before).unwrap_or(0),
+                }],
+            }],
+            timeout_ms: 2_000,
+        };
+        let answer = link.ask_for(DELETE_RECORDS, request, CHANGE).await?;
+        let KafkaResponse::DeleteRecords(deleted) = answer else {
+            panic!("expected a DeleteRecords response, got {answer:?}");
+        };
+        let code = deleted.topics.first()?.partitions.first()?.error_code;
+        if ErrorCode::from_i16(code) == ErrorCode::None {
+            setting.faults.borrow_mut().add(Fault::Deletion);
+        }
+        Some(())
+    }
+}
+
+/// Moves a partition's leadership to the second of these replicas and back to the first, the
+/// current leader, so that operations from its previous leader epoch complete in the new one.
+pub(super) async fn toss(
+    setting: &ClientContext,
+    log: LogId,
+    mut replicas: Vec<BrokerId>,
+) -> Option<()> {
+    // Skip a partition that is being reassigned. Its outgoing replicas would stay, and a departing
+    // broker would have no replacement.
+    if replicas.len() > REPLICAS {
+        return None;
+    }
+    let link = NativeLink::to(*replicas.first()?).await?;
+    for _ in 0..2 {
+        let second = 1.min(replicas.len() - 1);
+        replicas.swap(0, second);
+        let replicas = Some(replicas.clone());
+        let reassign = ClusterAsk::Reassign { log, replicas };
+        for ask in [reassign, ClusterAsk::ElectPreferred { logs: vec![log] }] {
+            link.ask(&Request::Cluster(ask)).await?.ok()?;
+        }
+        setting.faults.borrow_mut().add(Fault::MovedLeaders);
+    }
+    Some(())
+}
+
+fn serving(cluster: &ClusterDescription) -> impl Iterator<Item = &BrokerStanding> {
+    let brokers = cluster.brokers.iter();
+    brokers.filter(|it| it.mode == BrokerMode::Active)
+}
+
+fn log_of(topic: &Topic, number: u64) -> LogId {
+    let partition = number % u64::from(topic.partitions().max(1));
+    LogId {
+        topic: topic.id,
+        partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
+    }
+}
+
+fn some_of<T>(all: &[T]) -> Option<&T> {
+    let count = all.len().max(1) as u64;
+    all.get(usize::try_from(random() % count).unwrap_or(0))
+}

@@ -1,0 +1,325 @@
+//! A Kafka producer for one partition. Like Kafka's clients, it keeps several batches in flight and
+//! resends them in order after an error.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_kafka::{
+    ApiKey, InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
+    Request, Response, TopicProduceData,
+};
+use millrace_model::{
+    BatchBuilder, BatchSpec, ErrorCode, Header, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
+    Timestamp,
+};
+use millrace_runtime::{random, sleep, wall};
+
+use super::client::{Link, pause};
+use super::ledger::RecordId;
+use super::setting::ClientContext;
+use crate::trace::Violation;
+
+const PRODUCE: i16 = 9;
+const INIT_PRODUCER_ID: i16 = 4;
+
+/// The maximum number of batches in flight.
+const UNDER_WAY: usize = 5;
+
+/// The maximum number of records in a batch.
+const RECORDS: u64 = 3;
+
+/// The timeout in a Produce request.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An upper bound on the response time on an intact connection, under any fault.
+const UNANSWERED: Duration = Duration::from_secs(20);
+
+struct Batch {
+    first: u64,
+    count: u64,
+}
+
+/// A producer for one partition that reports its acknowledgements to the ledger.
+pub(super) struct Producer {
+    pub(super) setting: ClientContext,
+    pub(super) number: u32,
+    pub(super) partition: i32,
+    pub(super) is_idempotent: bool,
+}
+
+/// A producer's next step.
+enum Next {
+    Go,
+    /// Find the leader again.
+    Seek,
+}
+
+impl Producer {
+    /// Produces until the quiet phase has begun and all records are acknowledged.
+    pub(super) async fn run(self) {
+        let stamp = match self.is_idempotent {
+            true => Some(self.introduce().await),
+            false => None,
+        };
+        let (mut waiting, mut next) = (VecDeque::new(), 0);
+        let mut newest = 0;
+        loop {
+            if self.may_end() && waiting.is_empty() {
+                return;
+            }
+            tracing::debug!(
+                producer = self.number,
+                partition = self.partition,
+                waiting = waiting.len(),
+                "looking for the leader"
+            );
+            let ClientContext { client, topic, .. } = &self.setting;
+            match client.leader(topic, self.partition).await {
+                // Like Kafka's clients, never return to a leader of an earlier epoch.
+                Some((_, epoch)) if epoch < newest => pause().await,
+                Some((link, epoch)) => {
+                    newest = epoch;
+                    self.setting.ledger.sighted(self.partition, epoch);
+                    self.produce(link, stamp, &mut waiting, &mut next).await;
+                }
+                None => pause().await,
+            }
+        }
+    }
+
+    /// Whether the producer may stop. Faults may have blocked every batch, and the partition's
+    /// consumers wait for at least one.
+    fn may_end(&self) -> bool {
+        self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
+    }
+
+    async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
+        loop {
+            let request = InitProducerIdRequest {
+                transactional_id: None,
+                transaction_timeout_ms: 60_000,
+                ..InitProducerIdRequest::default()
+            };
+            let asked = async {
+                self.setting
+                    .client
+                    .any()
+                    .await?
+                    .ask(INIT_PRODUCER_ID, request)
+                    .await
+            };
+            let answer = asked.await;
+            tracing::debug!(producer = self.number, ?answer, "requested a producer id");
+            if let Some(Response::InitProducerId(given)) = answer
+                && given.error_code == 0
+            {
+                self.setting.client.told.producer_id(given.producer_id);
+                return (
+                    ProducerId(given.producer_id),
+                    ProducerEpoch(given.producer_epoch),
+                );
+            }
+            pause().await;
+        }
+    }
+
+    /// Sends to one leader until an error occurs.
+    async fn produce(
+        &self,
+        mut link: Link,
+        stamp: Option<(ProducerId, ProducerEpoch)>,
+        waiting: &mut VecDeque<Batch>,
+        next: &mut u64,
+    ) {
+        let mut sent = 0;
+        loop {
+            let most = if self.is_idempotent { UNDER_WAY } else { 1 };
+            while sent < most {
+                if sent == waiting.len() {
+                    if self.may_end() {
+                        break;
+                    }
+                    let count = 1 + random() % RECORDS;
+                    waiting.push_back(Batch {
+                        first: *next,
+                        count,
+                    });
+                    *next += count;
+                }
+                let request = self.request(&waiting[sent], stamp);
+                if link.send(PRODUCE, &request).await.is_none() {
+                    return;
+                }
+                sent += 1;
+            }
+            if sent == 0 {
+                return;
+            }
+            let response = match link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await {
+                Ok(response) => response,
+                Err(why) => {
+                    self.setting.unanswered(why, "a producer");
+                    return self.forget_if_unsure(waiting);
+                }
+            };
+            let Response::Produce(response) = response else {
+                panic!("expected a Produce response, got {response:?}");
+            };
+            let outcome = &response.responses[0].partition_responses[0];
+            tracing::trace!(
+                producer = self.number,
+                partition = self.partition,
+                sent,
+                waiting = waiting.len(),
+                offset = outcome.base_offset,
+                "answered"
+            );
+            match self.judge(outcome, waiting) {
+                Next::Go => sent -= 1,
+                Next::Seek => return pause().await,
+            }
+            sleep(Duration::from_millis(
+                random() % self.setting.longest_pause_ms,
+            ))
+            .await;
+        }
+    }
+
+    /// Drops a batch with an unknown outcome if the producer is not idempotent, so that it is not
+    /// duplicated.
+    fn forget_if_unsure(&self, waiting: &mut VecDeque<Batch>) {
+        if !self.is_idempotent {
+            waiting.pop_front();
+        }
+    }
+
+    fn judge(&self, outcome: &PartitionProduceResponse, waiting: &mut VecDeque<Batch>) -> Next {
+        let code = ErrorCode::from_i16(outcome.error_code);
+        if code != ErrorCode::None {
+            tracing::debug!(
+                producer = self.number,
+                partition = self.partition,
+                ?code,
+                message = outcome.error_message,
+                "a batch was rejected"
+            );
+        }
+        let code = match self.is_forgotten(code, outcome) {
+            true => ErrorCode::DuplicateSequenceNumber,
+            false => code,
+        };
+        match code {
+            ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
+                let batch = waiting
+                    .pop_front()
+                    .expect("each response belongs to a batch");
+                let base = u64::try_from(outcome.base_offset).ok();
+                let base = base.filter(|_| code == ErrorCode::None);
+                for at in 0..batch.count {
+                    let sent = RecordId {
+                        producer: self.number,
+                        number: batch.first + at,
+                    };
+                    let offset = base.map(|base| base + at);
+                    self.setting
+                        .ledger
+                        .acknowledged(self.partition, sent, offset);
+                    if let Ok(start) = u64::try_from(outcome.log_start_offset) {
+                        let ledger = &self.setting.ledger;
+                        ledger.acknowledged_from(self.partition, sent, start);
+                    }
+                }
+                Next::Go
+            }
+            _ if code.is_retriable() => {
+                if matches!(
+                    code,
+                    ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend
+                ) {
+                    self.forget_if_unsure(waiting);
+                }
+                Next::Seek
+            }
+            _ => {
+                let message = outcome.error_message.as_deref().unwrap_or_default();
+                self.setting.ledger.note(Err(Violation(format!(
+                    "producer {} of partition {} got a fatal error: {code:?} {message}",
+                    self.number, self.partition
+                ))));
+                Next::Seek
+            }
+        }
+    }
+
+    /// Whether a batch was rejected because the log has later batches of this producer and
+    /// retention has deleted its state for this one.
+    fn is_forgotten(&self, code: ErrorCode, outcome: &PartitionProduceResponse) -> bool {
+        // "sequence 12 of producer 5000 does not follow 17"
+        let words = outcome.error_message.iter().flat_map(|it| it.split(' '));
+        let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
+        code == ErrorCode::OutOfOrderSequenceNumber
+            && self.setting.ledger.has_retention(self.partition)
+            && matches!((numbers.next(), numbers.next_back()), (Some(first), Some(last)) if first < last)
+    }
+
+    fn request(&self, batch: &Batch, stamp: Option<(ProducerId, ProducerEpoch)>) -> Request {
+        let producer = stamp.map(|(id, epoch)| ProducerStamp {
+            id,
+            epoch,
+            base_sequence: Sequence(i32::try_from(batch.first).unwrap_or(0)),
+        });
+        let records = (batch.first..batch.first + batch.count).map(|number| RecordId {
+            producer: self.number,
+            number,
+        });
+        request(&self.setting, self.partition, None, producer, records)
+    }
+}
+
+/// Builds a batch whose record values identify their producer and number.
+pub(super) fn batch_of(
+    setting: &ClientContext,
+    records: impl Iterator<Item = RecordId>,
+) -> BatchBuilder {
+    let mut builder = BatchBuilder::new();
+    let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
+    for sent in records {
+        let none: [Header<'_>; 0] = [];
+        let text = sent.text() + &" ".repeat(setting.next_padding());
+        let added = builder.append(None, Some(text.as_bytes()), none, now);
+        added.expect("a few records fit in a batch");
+    }
+    builder
+}
+
+/// Builds a Produce request for a partition. It is transactional if a transactional id is given.
+pub(super) fn request(
+    setting: &ClientContext,
+    partition: i32,
+    transactional_id: Option<&str>,
+    producer: Option<ProducerStamp>,
+    records: impl Iterator<Item = RecordId>,
+) -> Request {
+    let mut builder = batch_of(setting, records);
+    builder.set_in_transaction(transactional_id.is_some());
+    let spec = BatchSpec {
+        producer,
+        ..BatchSpec::default()
+    };
+    let records = builder.build(&spec).expect("there are records");
+    let request = ProduceRequest {
+        transactional_id: transactional_id.map(str::to_owned),
+        acks: -1,
+        timeout_ms: i32::try_from(TIMEOUT.as_millis()).unwrap_or(0),
+        topic_data: vec![TopicProduceData {
+            name: setting.topic.to_owned(),
+            partition_data: vec![PartitionProduceData {
+                index: partition,
+                records: Some(Bytes::from(records)),
+            }],
+            ..TopicProduceData::default()
+        }],
+    };
+    request.into()
+}

@@ -1,0 +1,89 @@
+//! Tracks the requested metadata voters, and checks that an undisturbed cluster converges to the
+//! expected membership.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use millrace_model::BrokerId;
+use millrace_wire::{BrokerMode, BrokerStanding, ClusterDescription};
+
+/// The number of voters that a cluster maintains by default.
+const TARGET: usize = 3;
+
+/// The operator's requests about the quorum.
+#[derive(Default)]
+pub(super) struct QuorumRequests(RefCell<State>);
+
+#[derive(Default)]
+struct State {
+    /// The brokers that an operator asked to remove as voters, which may therefore stay non-voters.
+    told_off: BTreeSet<BrokerId>,
+    /// The number of voters that the operator's requests allow.
+    wanted: usize,
+}
+
+impl QuorumRequests {
+    /// Records the initial number of voters.
+    pub(super) fn begins(&self, voters: usize) {
+        self.0.borrow_mut().wanted = voters.max(TARGET);
+    }
+
+    /// Records a request to add or remove a voter.
+    pub(super) fn asked(&self, broker: BrokerId, votes: bool) {
+        let mut state = self.0.borrow_mut();
+        match votes {
+            true => state.wanted += 1,
+            false => drop(state.told_off.insert(broker)),
+        }
+    }
+
+    /// Describes how the cluster differs from the state that it must converge to.
+    pub(super) fn missing(&self, cluster: &ClusterDescription) -> Option<String> {
+        let ClusterDescription {
+            quorum,
+            brokers,
+            partitions,
+            troubled,
+            ..
+        } = cluster;
+        if !troubled.is_empty() || partitions.reassigning > 0 {
+            return Some(format!("{partitions:?}, {troubled:?}"));
+        }
+        let serves = |it: &&BrokerStanding| it.mode == BrokerMode::Active;
+        let is_member = |id: BrokerId| quorum.iter().any(|member| member.broker == id);
+        let mut serving = brokers.iter().filter(serves);
+        if let Some(stranger) = serving.find(|it| !is_member(it.info.id)) {
+            let id = stranger.info.id;
+            return Some(format!("broker {id} is not a member of the quorum"));
+        }
+        let stays = |id: BrokerId| brokers.iter().any(|it| it.info.id == id && !it.cordoned);
+        let voters = quorum.iter().filter(|member| member.votes);
+        let voters: BTreeSet<BrokerId> = voters.map(|member| member.broker).collect();
+        if let Some(leaver) = voters.iter().find(|id| !stays(**id)) {
+            return Some(format!("broker {leaver} is leaving but is still a voter"));
+        }
+        // Replicated topics have three replicas, so a broker can be drained only if three others
+        // remain.
+        let staying = brokers.iter().filter(serves).filter(|it| !it.cordoned);
+        if staying.clone().count() >= TARGET
+            && let Some(full) = brokers.iter().find(|it| it.cordoned && it.replicas > 0)
+        {
+            let (id, replicas) = (full.info.id, full.replicas);
+            return Some(format!(
+                "broker {id} is leaving but still has {replicas} replicas"
+            ));
+        }
+        let state = self.0.borrow();
+        let could = staying
+            .map(|it| it.info.id)
+            .filter(|id| voters.contains(id) || !state.told_off.contains(id));
+        // Two voters tolerate no more failures than one.
+        let least = match could.count().min(TARGET) {
+            2 => 1,
+            count => count,
+        };
+        // A lost voter may return while another replaces it.
+        let is_well = (least..=state.wanted + 1).contains(&voters.len());
+        (!is_well).then(|| format!("the voters are {voters:?}"))
+    }
+}

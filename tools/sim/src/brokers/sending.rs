@@ -1,0 +1,127 @@
+//! Sends a transaction's batches to the leaders of several partitions concurrently, resending them
+//! in order after an error.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use millrace_kafka::{ApiKey, Response};
+use millrace_model::{ErrorCode, ProducerStamp, Sequence};
+
+use super::client::{Link, pause};
+use super::ledger::RecordId;
+use super::producer::request;
+use super::setting::{ClientContext, TOPIC};
+use super::transactions::Name;
+
+/// An upper bound on the response time on an intact connection.
+const UNANSWERED: Duration = Duration::from_secs(20);
+
+/// A batch's records and base sequence.
+pub(super) struct Batch {
+    pub(super) sequence: i32,
+    pub(super) records: Vec<RecordId>,
+}
+
+/// The transaction and protocol version with which batches are sent.
+pub(super) struct Terms<'a> {
+    pub(super) transactional_id: &'a str,
+    /// The stamp of the producer's first batch.
+    pub(super) stamp: ProducerStamp,
+    /// The version of Produce.
+    pub(super) version: i16,
+}
+
+/// The unacknowledged batches for one partition.
+pub(super) struct PendingBatches {
+    pub(super) partition: i32,
+    pub(super) batches: VecDeque<Batch>,
+    link: Option<Link>,
+    newest: i32,
+}
+
+impl PendingBatches {
+    pub(super) fn new(partition: i32, batches: VecDeque<Batch>) -> Self {
+        Self {
+            partition,
+            batches,
+            link: None,
+            newest: 0,
+        }
+    }
+
+    /// Sends all remaining batches, unless they are already in flight.
+    pub(super) async fn send(&mut self, setting: &ClientContext, terms: &Terms<'_>) {
+        if self.link.is_some() || self.batches.is_empty() {
+            return;
+        }
+        let (mut link, epoch) = match setting.client.leader(TOPIC, self.partition).await {
+            Some((link, epoch)) if epoch >= self.newest => (link, epoch),
+            _ => return pause().await,
+        };
+        self.newest = epoch;
+        for batch in &self.batches {
+            let stamp = ProducerStamp {
+                base_sequence: Sequence(batch.sequence),
+                ..terms.stamp
+            };
+            let records = batch.records.iter().copied();
+            let id = Some(terms.transactional_id);
+            let request = request(setting, self.partition, id, Some(stamp), records);
+            if link.send(terms.version, &request).await.is_none() {
+                return;
+            }
+        }
+        self.link = Some(link);
+    }
+
+    /// Receives the responses for all sent batches. Any batches that remain must be resent.
+    ///
+    /// # Errors
+    /// The code of a non-retriable error.
+    pub(super) async fn hear(
+        &mut self,
+        setting: &ClientContext,
+        name: Name,
+        version: i16,
+    ) -> Result<(), ErrorCode> {
+        let Some(mut link) = self.link.take() else {
+            return Ok(());
+        };
+        while let Some(batch) = self.batches.front() {
+            let response = match link.receive(ApiKey::Produce, version, UNANSWERED).await {
+                Ok(Response::Produce(response)) => response,
+                Ok(other) => panic!("expected a Produce response, got {other:?}"),
+                Err(why) => {
+                    setting.unanswered(why, "a transactional producer");
+                    return Ok(());
+                }
+            };
+            let outcome = &response.responses[0].partition_responses[0];
+            let code = ErrorCode::from_i16(outcome.error_code);
+            tracing::debug!(
+                ?name,
+                partition = self.partition,
+                ?code,
+                offset = outcome.base_offset,
+                "received the response to a transactional batch"
+            );
+            match code {
+                ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
+                    let base = u64::try_from(outcome.base_offset).ok();
+                    for (at, sent) in (0..).zip(&batch.records) {
+                        let offset = base.map(|base| base + at);
+                        setting.ledger.acknowledged(self.partition, *sent, offset);
+                        setting.transactions.stored(name, self.partition, *sent);
+                    }
+                    self.batches.pop_front();
+                }
+                code if code.is_retriable() => {
+                    pause().await;
+                    return Ok(());
+                }
+                code => return Err(code),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The state shared by all clients of a history.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::client::{Client, NoAnswer};
+use super::faults::Faults;
+use super::groups::Groups;
+use super::ledger::Ledger;
+use super::quorum::QuorumRequests;
+use super::transactions::Transactions;
+use crate::trace::Violation;
+
+/// The topic that clients use.
+pub(super) const TOPIC: &str = "orders";
+
+/// A topic with one partition and a single replica.
+pub(super) const ALONE: &str = "alone";
+
+/// The clients' shared configuration and checkers.
+#[derive(Clone)]
+pub(super) struct ClientContext {
+    pub(super) client: Client,
+    /// The topic for clients that use only one.
+    pub(super) topic: &'static str,
+    /// This topic's ledger.
+    pub(super) ledger: Rc<Ledger>,
+    pub(super) transactions: Rc<Transactions>,
+    pub(super) groups: Rc<Groups>,
+    /// The operator's requests about the quorum.
+    pub(super) wishes: Rc<QuorumRequests>,
+    pub(super) faults: Rc<RefCell<Faults>>,
+    /// The elapsed virtual time, for ordering the observations of different clients.
+    pub(super) age: Rc<Cell<Duration>>,
+    /// The partition count of the main topic.
+    pub(super) partitions: i32,
+    /// Whether the quiet phase has begun, in which clients start no new work.
+    pub(super) is_quiet: Rc<Cell<bool>>,
+    /// A broker that a fault must hit immediately, between two steps that only a client can
+    /// distinguish.
+    pub(super) struck: Rc<Cell<Option<SocketAddr>>>,
+    /// Whether group members request such faults.
+    pub(super) strikes_coordinators: bool,
+    /// The padding of a long record in bytes.
+    pub(super) padding: usize,
+    /// How many of the next records are long.
+    pub(super) long_records: Rc<Cell<u64>>,
+    /// The longest pause of a producer between two batches, in milliseconds.
+    pub(super) longest_pause_ms: u64,
+}
+
+impl ClientContext {
+    /// Returns the same setting for another topic, with new checkers.
+    pub(super) fn around(&self, topic: &'static str) -> Self {
+        Self {
+            topic,
+            ledger: Rc::default(),
+            transactions: Rc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the padding for the next record in bytes.
+    pub(super) fn next_padding(&self) -> usize {
+        let left = self.long_records.get();
+        self.long_records.set(left.saturating_sub(1));
+        if left > 0 { self.padding } else { 0 }
+    }
+
+    pub(super) fn note(&self, result: Result<(), Violation>) {
+        self.ledger.note(result);
+    }
+
+    /// Handles a missing response after a timeout. This is a violation unless the connection was
+    /// lost.
+    pub(super) fn unanswered(&self, why: NoAnswer, who: &str) {
+        if why == NoAnswer::Silence {
+            let violation = format!("{who} got no response, although its connection is intact");
+            self.ledger.note(Err(Violation(violation)));
+        }
+    }
+}

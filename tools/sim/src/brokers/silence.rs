@@ -1,0 +1,38 @@
+//! Checks that unused brokers are nearly idle. Counting task polls exposes spurious timers and busy
+//! loops.
+
+use std::time::Duration;
+
+use millrace_runtime::simulated::ProcessId;
+
+use super::history::{CLIENTS, History};
+use crate::trace::{Violation, ensure};
+
+/// The time for work in progress to finish after the last client stops.
+const SETTLES: Duration = Duration::from_secs(2);
+
+/// The duration of the measurement.
+const LISTENS: Duration = Duration::from_secs(2);
+
+/// The maximum task polls per broker per second.
+const MOST_STEPS: u64 = 2_000;
+
+impl History {
+    /// Stops all clients and checks that the brokers are idle.
+    pub(super) fn check_silence(&self) -> Result<(), Violation> {
+        for client in CLIENTS..=self.last_client() {
+            self.world.end(ProcessId(client));
+        }
+        self.pass(SETTLES)?;
+        let before = self.world.polls();
+        self.pass(LISTENS)?;
+        let steps = (self.world.polls() - before) / LISTENS.as_secs();
+        let brokers = self.brokers() as u64;
+        tracing::debug!(steps, brokers, "steps in one idle second");
+        ensure!(
+            steps <= brokers * MOST_STEPS,
+            "{brokers} idle brokers take {steps} steps per second"
+        );
+        Ok(())
+    }
+}

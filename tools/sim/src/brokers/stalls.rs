@@ -1,0 +1,364 @@
+//! Histories with one lasting fault, which check how long producers wait and that in-sync sets do not flap.
+//!
+//! Three brokers hold three replicas with `min.insync.replicas=2`. The seed picks a [`Trial`] and the broker that it strikes, which is
+//! the controller in about one history of three. The producers behave like librdkafka: they wait 30 s for a response, and ask the
+//! broker that they are connected to for metadata.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::{MetadataRequest, Request, Response};
+use millrace_model::{BrokerId, PartitionId};
+use millrace_runtime::{elapsed, now, sleep};
+
+use super::calm::code_of;
+use super::client::{Link, METADATA, pause};
+use super::faults::Fault;
+use super::history::{History, LOOK};
+use super::machine::Machine;
+use super::passing::{PRODUCE, batch};
+use super::setting::ClientContext;
+use super::steady_transactions;
+use crate::trace::{Violation, ensure};
+
+/// The fault-free time before the fault and after the cluster has recovered.
+const HEALTHY: Duration = Duration::from_secs(2);
+
+/// How long a fault lasts.
+const SICK: Duration = Duration::from_secs(18);
+
+/// After this, the median wait beside a slow disk is at most twice the healthy one.
+const SLOW_DISK_SETTLES: Duration = Duration::from_secs(15);
+
+/// Longer than `replica.lag.time.max.ms`.
+const QUIET: Duration = Duration::from_secs(32);
+
+/// All replicas are in sync again within this time after the fault.
+const RECOVERY: Duration = Duration::from_secs(20);
+
+/// `request.timeout.ms` of librdkafka.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest write on a slow disk.
+const SLOW_WRITE: Duration = Duration::from_millis(300);
+
+/// Large enough to use up the preallocated space of a log within seconds.
+const RECORD_LEN: usize = 8 << 10;
+
+/// Enough for several coordinators.
+const TRANSACTORS: u32 = 6;
+
+/// A whole transaction may wait this much longer than a record, because a marker with an unknown
+/// outcome is resent after a backoff.
+const TRANSACTION_EXTRA: Duration = Duration::from_secs(2);
+
+/// The scenario of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trial {
+    QuietPeriod,
+    FullDisk,
+    HungDisk,
+    SlowDisk,
+    AllDisksSlow,
+    CutLink,
+    CutOff,
+    /// See [`super::absence`].
+    LongAbsence,
+}
+
+impl Trial {
+    const ALL: [Self; 8] = [
+        Self::QuietPeriod,
+        Self::FullDisk,
+        Self::HungDisk,
+        Self::SlowDisk,
+        Self::AllDisksSlow,
+        Self::CutLink,
+        Self::CutOff,
+        Self::LongAbsence,
+    ];
+
+    /// Trials that take turns after [`Self::ALL`], with transactions that span all brokers.
+    const IN_TRANSACTIONS: [Self; 4] =
+        [Self::CutLink, Self::HungDisk, Self::FullDisk, Self::CutOff];
+
+    /// The trial of a seed, and whether it has transactions.
+    fn of(seed: u64) -> (Self, bool) {
+        let round = Self::ALL.len() as u64 + 1;
+        match Self::ALL.get((seed % round) as usize) {
+            Some(trial) => (*trial, false),
+            None => (Self::IN_TRANSACTIONS[(seed / round % 4) as usize], true),
+        }
+    }
+
+    /// Returns the longest allowed wait of a producer.
+    fn bound(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::HungDisk => 5,
+            Self::CutOff => 10,
+            _ => 3,
+        })
+    }
+
+    /// Whether the fault singles out one broker. If not, no ISR may shrink and no record may be
+    /// sent twice.
+    fn has_victim(self) -> bool {
+        !matches!(self, Self::QuietPeriod | Self::AllDisksSlow)
+    }
+}
+
+/// The producers' observations.
+#[derive(Default)]
+struct Producers {
+    /// For each record: the virtual time when it was first sent, and how long it waited.
+    waits: RefCell<Vec<(Duration, Option<Duration>)>>,
+    /// Records that were sent again, which stores them twice if the first attempt was appended.
+    retries: Cell<u64>,
+    are_paused: Cell<bool>,
+}
+
+/// The in-sync sets, as the newest metadata of any broker has them.
+#[derive(Default)]
+struct InSyncSets {
+    newest: BTreeMap<PartitionId, (u32, Vec<BrokerId>)>,
+    shrinks: BTreeMap<PartitionId, u32>,
+}
+
+impl History {
+    /// Runs the trial of this seed. Returns how many records were acknowledged.
+    pub(super) fn try_one_fault(
+        &self,
+        seed: u64,
+        random: &mut fastrand::Rng,
+    ) -> Result<u64, Violation> {
+        let (trial, has_transactions) = Trial::of(seed);
+        let victim = random.usize(..self.machines.len());
+        let (sick, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
+        tracing::debug!(?trial, broker = %sick.id, "starting a history");
+        self.pass(HEALTHY)?;
+        if trial == Trial::LongAbsence {
+            return self.try_long_absence(sick, random);
+        }
+        let producers = Rc::<Producers>::default();
+        for partition in 0..self.setting.partitions {
+            self.client(produce(
+                self.setting.clone(),
+                partition,
+                Rc::clone(&producers),
+            ));
+        }
+        for producer in (0..TRANSACTORS).filter(|_| has_transactions) {
+            let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.setting.age));
+            let begins = move || producers.begin(age.get());
+            let setting = self.setting.clone();
+            self.client(steady_transactions::run(setting, producer, begins));
+        }
+        let mut sets = InSyncSets::default();
+        self.watch(HEALTHY, &mut sets)?;
+        let (began, retries) = (self.world.age(), producers.retries.get());
+        self.begin_trial(trial, sick, other, &producers);
+        self.watch(
+            if trial == Trial::QuietPeriod {
+                QUIET
+            } else {
+                SICK
+            },
+            &mut sets,
+        )?;
+        let ended = self.world.age();
+        producers.are_paused.set(false);
+        self.watch(HEALTHY, &mut sets)?;
+        self.make_healthy();
+        while sets.newest.values().any(|(_, in_sync)| in_sync.len() < 3) {
+            ensure!(
+                self.world.age() < ended + RECOVERY,
+                "{trial:?}: not all replicas are back in sync: {:?}",
+                sets.newest
+            );
+            self.watch(LOOK, &mut sets)?;
+        }
+        self.watch(HEALTHY, &mut sets)?;
+        let longest = producers
+            .waits_in(began..Duration::MAX, self.world.age())
+            .pop();
+        let longest = longest.unwrap_or_default();
+        let bound = trial.bound() + u32::from(has_transactions) * TRANSACTION_EXTRA;
+        ensure!(
+            longest <= bound,
+            "{trial:?} on broker {}: a producer waited {longest:?}",
+            sick.id
+        );
+        let most = u32::from(trial.has_victim());
+        ensure!(
+            sets.shrinks.values().all(|count| *count <= most),
+            "{trial:?}: in-sync sets shrank {:?} times",
+            sets.shrinks
+        );
+        let retries = producers.retries.get() - retries;
+        ensure!(
+            trial.has_victim() || retries == 0,
+            "{trial:?}: {retries} records were sent again"
+        );
+        if trial == Trial::SlowDisk {
+            let median = |span| {
+                let waits = producers.waits_in(span, self.world.age());
+                waits.get(waits.len() / 2).copied().unwrap_or(Duration::MAX)
+            };
+            let (healthy, slow) = (
+                median(Duration::ZERO..began),
+                median(began + SLOW_DISK_SETTLES..ended),
+            );
+            ensure!(
+                slow <= 2 * healthy,
+                "with a slow disk, the median wait is {slow:?} instead of {healthy:?}"
+            );
+        }
+        Ok(producers.waits.borrow().len() as u64)
+    }
+
+    fn begin_trial(&self, trial: Trial, sick: &Machine, other: &Machine, producers: &Producers) {
+        let cut = |other: &Machine| {
+            self.world.cut(sick.process, other.process);
+            self.world.cut(other.process, sick.process);
+        };
+        let slow_down_all = |by| self.machines.iter().for_each(|it| it.pace.slow_down(by));
+        let fault = match trial {
+            Trial::QuietPeriod => {
+                producers.are_paused.set(true);
+                // Slow the disks, so that a leader often has the next record some time before its
+                // followers.
+                slow_down_all(Duration::from_millis(15));
+                Fault::QuietPeriod
+            }
+            Trial::FullDisk => {
+                sick.disk().set_capacity(Some(sick.disk().allocated()));
+                Fault::FullDisk
+            }
+            Trial::HungDisk => {
+                sick.pace.hang(true);
+                Fault::HungDisk
+            }
+            Trial::SlowDisk => {
+                sick.pace.slow_down(SLOW_WRITE);
+                Fault::SlowDisk
+            }
+            Trial::AllDisksSlow => {
+                slow_down_all(SLOW_WRITE);
+                Fault::SlowDisk
+            }
+            Trial::CutLink => {
+                cut(other);
+                Fault::Cut
+            }
+            Trial::CutOff => {
+                let others = self.machines.iter().filter(|it| it.id != sick.id);
+                others.for_each(|other| cut(other));
+                Fault::CutOff
+            }
+            Trial::LongAbsence => unreachable!("this trial runs as a separate history"),
+        };
+        self.setting.faults.borrow_mut().add(fault);
+    }
+
+    fn make_healthy(&self) {
+        self.world.heal_network();
+        for machine in &self.machines {
+            machine.pace.hang(false);
+            machine.pace.slow_down(Duration::ZERO);
+            machine.disk().set_capacity(None);
+        }
+    }
+
+    /// Advances time and counts how often each ISR shrinks.
+    fn watch(&self, time: Duration, sets: &mut InSyncSets) -> Result<(), Violation> {
+        let end = self.world.age() + time;
+        while self.world.age() < end {
+            self.pass(LOOK)?;
+            let topic = self.setting.topic;
+            for replica in self.machines.iter().flat_map(|it| it.replicas(topic)) {
+                let (partition, state) = (replica.log.partition, replica.state);
+                let (epoch, in_sync) = sets.newest.entry(partition).or_default();
+                if state.partition_epoch.0 >= *epoch {
+                    let has_shrunk = in_sync.iter().any(|id| !state.in_sync.contains(id));
+                    *sets.shrinks.entry(partition).or_default() += u32::from(has_shrunk);
+                    (*epoch, *in_sync) = (state.partition_epoch.0, state.in_sync);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Producers {
+    /// Starts timing a wait at virtual time `age`. Calling the returned closure ends it.
+    fn begin(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
+        let (sent, place, all) = (now(), self.waits.borrow().len(), Rc::clone(self));
+        self.waits.borrow_mut().push((age, None));
+        move || all.waits.borrow_mut()[place].1 = Some(elapsed(sent))
+    }
+
+    /// Returns the waits of the records first sent in this span, shortest first. An unfinished wait
+    /// counts until `now`.
+    fn waits_in(&self, span: std::ops::Range<Duration>, now: Duration) -> Vec<Duration> {
+        let all = self.waits.borrow();
+        let sent = all.iter().filter(|(at, _)| span.contains(at));
+        let mut waits: Vec<_> = sent.map(|(at, wait)| wait.unwrap_or(now - *at)).collect();
+        waits.sort_unstable();
+        waits
+    }
+}
+
+/// Sends one record after the other with `acks=all`, each until it is acknowledged.
+async fn produce(setting: ClientContext, partition: i32, producers: Rc<Producers>) {
+    let mut link = None;
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        if producers.are_paused.get() {
+            continue;
+        }
+        let done = producers.begin(setting.age.get());
+        while send(&setting, partition, &mut link).await.is_none() {
+            producers.retries.set(producers.retries.get() + 1);
+            pause().await;
+        }
+        done();
+    }
+}
+
+/// Makes one attempt. The connection is kept as long as its broker reports itself as the leader.
+async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) -> Option<()> {
+    let mut link = match kept.take() {
+        Some(link) => link,
+        None => setting.client.leader(setting.topic, partition).await?.0,
+    };
+    let mut request = batch(setting.topic, partition, -1, RECORD_LEN);
+    if let Request::Produce(produce) = &mut request {
+        produce.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
+    }
+    let code = code_of(&link.ask_for(PRODUCE, request, REQUEST_TIMEOUT).await?);
+    let is_stored = code == millrace_model::ErrorCode::None;
+    if is_stored || names_itself(setting, partition, &mut link).await? {
+        *kept = Some(link);
+    }
+    is_stored.then_some(())
+}
+
+async fn names_itself(setting: &ClientContext, partition: i32, link: &mut Link) -> Option<bool> {
+    let all = MetadataRequest {
+        topics: None,
+        ..MetadataRequest::default()
+    };
+    let Response::Metadata(metadata) = link.ask(METADATA, all).await? else {
+        return None;
+    };
+    let mut topics = metadata.topics.iter();
+    let topic = topics.find(|it| it.name.as_deref() == Some(setting.topic))?;
+    let known = topic
+        .partitions
+        .iter()
+        .find(|it| it.partition_index == partition)?;
+    let leader = usize::try_from(known.leader_id - 1).ok()?;
+    Some(setting.client.brokers[leader] == link.to())
+}

@@ -1,0 +1,130 @@
+//! Checks that brokers agree about the cluster: one leader per epoch, one controller per term,
+//! identical metadata at each metadata log position, and no duplicate producer ids.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_kafka::MetadataResponse;
+use millrace_wire::{ClusterDescription, MetadataCopy};
+
+use crate::trace::{Violation, ensure};
+
+/// The checker for what brokers report about the cluster.
+#[derive(Default)]
+pub(super) struct MetadataChecker {
+    /// The elapsed virtual time.
+    age: Rc<Cell<Duration>>,
+    state: RefCell<State>,
+    violation: RefCell<Option<Violation>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The leader and the time it was first reported, by topic, partition and leader epoch.
+    leaders: BTreeMap<(String, i32, i32), (i32, Duration)>,
+    /// The metadata quorum's leader, by term.
+    controllers: BTreeMap<u64, u32>,
+    /// The metadata's fingerprint after each metadata record.
+    fingerprints: BTreeMap<u64, u64>,
+    producer_ids: BTreeSet<i64>,
+}
+
+impl MetadataChecker {
+    pub(super) fn new(age: &Rc<Cell<Duration>>) -> Self {
+        Self {
+            age: Rc::clone(age),
+            ..Self::default()
+        }
+    }
+
+    /// Whether a client had learned, by the time `by`, of a later leader epoch for a partition of
+    /// the topic.
+    pub(super) fn is_led_later(&self, topic: &str, epoch: i32, by: Duration) -> bool {
+        let state = self.state.borrow();
+        let mut leaders = state.leaders.iter();
+        leaders.any(|((of, _, other), (_, heard))| of == topic && *other > epoch && *heard <= by)
+    }
+
+    pub(super) fn violation(&self) -> Option<Violation> {
+        self.violation.borrow().clone()
+    }
+
+    fn note(&self, result: Result<(), Violation>) {
+        if let Err(violation) = result {
+            self.violation.borrow_mut().get_or_insert(violation);
+        }
+    }
+
+    /// Checks the leaders in a Metadata response.
+    pub(super) fn metadata(&self, told: &MetadataResponse) {
+        for topic in &told.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
+                let (index, epoch) = (partition.partition_index, partition.leader_epoch);
+                self.leads(name, index, epoch, partition.leader_id);
+            }
+        }
+    }
+
+    /// Checks a report that `leader` leads a partition in an epoch.
+    pub(super) fn leads(&self, topic: &str, partition: i32, epoch: i32, leader: i32) {
+        let key = (topic.to_owned(), partition, epoch);
+        let heard = (leader, self.age.get());
+        let (known, _) = *self.state.borrow_mut().leaders.entry(key).or_insert(heard);
+        self.note(match known == leader {
+            true => Ok(()),
+            false => Err(Violation(format!(
+                "brokers {known} and {leader} are both reported as leader of {topic}-{partition} \
+                 in epoch {epoch}"
+            ))),
+        });
+    }
+
+    /// Checks the controller in a cluster description.
+    pub(super) fn described(&self, told: &ClusterDescription) {
+        let Some(controller) = told.controller else {
+            return;
+        };
+        let mut state = self.state.borrow_mut();
+        let known = *state.controllers.entry(told.term).or_insert(controller.0);
+        self.note(match known == controller.0 {
+            true => Ok(()),
+            false => Err(Violation(format!(
+                "brokers {known} and {controller} both lead the quorum in term {}",
+                told.term
+            ))),
+        });
+    }
+
+    /// Checks the fingerprints of the metadata copies.
+    pub(super) fn compared(&self, copies: &[MetadataCopy]) {
+        let mut state = self.state.borrow_mut();
+        for copy in copies {
+            let Some(of) = &copy.state else { continue };
+            let known = *state
+                .fingerprints
+                .entry(of.applied)
+                .or_insert(of.fingerprint);
+            self.note(match known == of.fingerprint {
+                true => Ok(()),
+                false => Err(Violation(format!(
+                    "after record {}, the metadata of broker {} differs from that of another broker",
+                    of.applied, copy.broker
+                ))),
+            });
+        }
+    }
+
+    /// Checks that a newly assigned producer id is unique.
+    pub(super) fn producer_id(&self, id: i64) {
+        let is_new = self.state.borrow_mut().producer_ids.insert(id);
+        self.note(new_id(id, is_new));
+    }
+}
+
+fn new_id(id: i64, is_new: bool) -> Result<(), Violation> {
+    ensure!(is_new, "producer id {id} was allocated twice");
+    Ok(())
+}

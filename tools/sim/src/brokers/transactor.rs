@@ -1,0 +1,533 @@
+//! A transactional producer that behaves like Kafka's clients, with either protocol version. It
+//! writes to several partitions and commits a group's offset. It commits, aborts, times out,
+//! crashes mid-transaction, and returns under the same transactional id. Occasionally it triggers a
+//! fault in the broker that has just responded, whose guarantees must still hold.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use millrace_kafka::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, ApiKey,
+    EndTxnRequest, InitProducerIdRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestTopic, Response,
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
+use millrace_runtime::{elapsed, now, random, sleep};
+
+use super::client::CoordinatorType;
+use super::coordinator::Coordinator;
+use super::producer::request;
+use super::sending::{Batch, PendingBatches, Terms};
+use super::setting::{ClientContext, TOPIC};
+use super::transactions::Name;
+use crate::trace::Violation;
+
+const INIT_PRODUCER_ID: i16 = 4;
+const ADD_PARTITIONS: i16 = 3;
+const ADD_OFFSETS: i16 = 3;
+const OFFSET_COMMIT: i16 = 7;
+const OFFSET_FETCH: i16 = 7;
+
+/// The minimum transaction timeout, and the maximum random addition to it.
+const SHORTEST_TIMEOUT: Duration = Duration::from_millis(2_500);
+const LONGER_MS: u64 = 2_000;
+
+/// The longest pause within a transaction that is meant to commit in time.
+const PAUSE_MS: u64 = 1_000;
+
+/// The maximum skew between wall clocks. A new coordinator measures timeouts with its own clock.
+const CLOCKS: Duration = Duration::from_millis(1_500);
+
+/// The transaction protocol version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flow {
+    /// The producer adds partitions and groups explicitly, and keeps its epoch.
+    Tv1,
+    /// Partitions and groups are added implicitly, and each transaction has its own epoch.
+    Tv2,
+}
+
+impl Flow {
+    fn produce(self) -> i16 {
+        match self {
+            Self::Tv1 => 11,
+            Self::Tv2 => 12,
+        }
+    }
+
+    fn commit_offset(self) -> i16 {
+        match self {
+            Self::Tv1 => 3,
+            Self::Tv2 => 5,
+        }
+    }
+
+    fn end(self) -> i16 {
+        match self {
+            Self::Tv1 => 4,
+            Self::Tv2 => 5,
+        }
+    }
+}
+
+/// How the producer intends to end a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Plan {
+    Commit,
+    Abort,
+    /// Commit too late.
+    Linger,
+    /// Crash while batches are in flight.
+    Die,
+    /// Crash right after requesting the commit.
+    CommitAndDie,
+}
+
+impl Plan {
+    fn draw() -> Self {
+        match random() % 16 {
+            0..=9 => Self::Commit,
+            10..=11 => Self::Abort,
+            12 => Self::Linger,
+            13..=14 => Self::Die,
+            _ => Self::CommitAndDie,
+        }
+    }
+}
+
+/// The producer's next step after a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NextStep {
+    GoesOn,
+    /// The producer reinitializes its transactional id, fencing its previous instance.
+    BeginsAnew,
+}
+
+/// A producer id with its epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Identity {
+    id: i64,
+    epoch: i16,
+}
+
+/// A transactional producer that reports its transactions to the checker.
+pub(super) struct Transactor {
+    setting: ClientContext,
+    partitions: i32,
+    number: u32,
+    flow: Flow,
+    id: String,
+    timeout: Duration,
+    coordinator: Coordinator,
+    group: Coordinator,
+    identity: Identity,
+    /// The next sequence of each partition.
+    sequences: BTreeMap<i32, i32>,
+    /// The number of the next transaction.
+    next: u64,
+    /// The fenced previous instance of this producer, and its next sequence.
+    ghost: Option<(Identity, i32)>,
+}
+
+impl Transactor {
+    pub(super) fn new(setting: &ClientContext, partitions: i32, number: u32, flow: Flow) -> Self {
+        let id = format!("copier-{number}");
+        let client = &setting.client;
+        Self {
+            partitions,
+            number,
+            flow,
+            timeout: SHORTEST_TIMEOUT,
+            coordinator: Coordinator::new(client, CoordinatorType::Transactions, &id),
+            group: Coordinator::new(client, CoordinatorType::Group, &id),
+            identity: Identity { id: -1, epoch: -1 },
+            sequences: BTreeMap::new(),
+            next: 0,
+            ghost: None,
+            id,
+            setting: setting.clone(),
+        }
+    }
+
+    /// Runs transactions until the quiet phase. The coordinator aborts any that is left open.
+    pub(super) async fn run(mut self) {
+        while !self.setting.is_quiet.get() {
+            let sequence = self.sequences.get(&0).copied().unwrap_or(0);
+            let before = (self.identity, sequence);
+            self.timeout = SHORTEST_TIMEOUT + Duration::from_millis(random() % LONGER_MS);
+            self.begin(Identity { id: -1, epoch: -1 }).await;
+            self.look_at_offset().await;
+            self.ghost = Some(before).filter(|(before, _)| before.id >= 0);
+            if random().is_multiple_of(8) {
+                self.haunt().await;
+            }
+            while !self.setting.is_quiet.get() && self.transact().await == NextStep::GoesOn {
+                sleep(Duration::from_millis(random() % 20)).await;
+            }
+            self.coordinator.forget();
+            self.group.forget();
+        }
+        self.look_at_offset().await;
+    }
+
+    fn violate(&self, what: &str) {
+        let (number, flow) = (self.number, self.flow);
+        let what = format!("producer {number} in the flow {flow:?} {what}");
+        self.setting.note(Err(Violation(what)));
+    }
+
+    /// Initializes the transactional id, either as a new instance or as the producer `before`.
+    async fn begin(&mut self, before: Identity) {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.id.clone()),
+            transaction_timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
+            producer_id: before.id,
+            producer_epoch: before.epoch,
+        };
+        match self.coordinator.ask(INIT_PRODUCER_ID, request).await {
+            (Response::InitProducerId(given), ErrorCode::None) => {
+                self.become_next(given.producer_id, given.producer_epoch);
+            }
+            (_, code) => self.violate(&format!("cannot begin after {before:?}: {code:?}")),
+        }
+    }
+
+    fn become_next(&mut self, id: i64, epoch: i16) {
+        tracing::debug!(
+            number = self.number,
+            id,
+            epoch,
+            "a producer received an epoch"
+        );
+        self.setting
+            .note(self.setting.transactions.given(id, epoch));
+        self.identity = Identity { id, epoch };
+        self.sequences.clear();
+    }
+
+    async fn transact(&mut self) -> NextStep {
+        let (plan, begun) = (Plan::draw(), now());
+        let name = self.next_name();
+        tracing::debug!(?name, ?plan, flow = ?self.flow, "a transaction begins");
+        let written = self.write(name, plan).await;
+        if plan == Plan::Die {
+            return NextStep::BeginsAnew;
+        }
+        if let Err(code) = written {
+            self.excuse(code, elapsed(begun));
+            return self.recover(name, begun).await;
+        }
+        if random().is_multiple_of(4) {
+            self.haunt().await;
+        }
+        self.linger(plan).await;
+        if plan == Plan::CommitAndDie {
+            self.setting.transactions.asks_to_commit(name);
+            let request = self.end_request(self.identity, true);
+            let coordinator = self.coordinator.broker();
+            self.coordinator.tell(self.flow.end(), request).await;
+            self.strike(coordinator).await;
+            return NextStep::BeginsAnew;
+        }
+        self.end(name, plan != Plan::Abort, begun).await
+    }
+
+    /// Pauses in the middle of a transaction, until after its timeout if that is the plan.
+    async fn linger(&self, plan: Plan) {
+        if plan == Plan::Linger && random().is_multiple_of(2) {
+            sleep(self.timeout + Duration::from_millis(random() % LONGER_MS)).await;
+        } else if random().is_multiple_of(8) {
+            sleep(Duration::from_millis(random() % PAUSE_MS)).await;
+        }
+    }
+
+    /// Occasionally requests an immediate fault in the broker that has just acted, before other
+    /// brokers may know of the action.
+    async fn strike(&self, broker: Option<SocketAddr>) {
+        if random().is_multiple_of(16) {
+            sleep(Duration::from_micros(random() % 3_000)).await;
+            self.setting.struck.set(broker);
+        }
+    }
+
+    fn next_name(&mut self) -> Name {
+        let number = self.next;
+        self.next += 1;
+        Name {
+            producer: self.number,
+            number,
+        }
+    }
+
+    /// Checks that a fatal error is explained by the transaction's timeout, because no other
+    /// producer uses the id.
+    fn excuse(&self, code: ErrorCode, age: Duration) {
+        if age + CLOCKS < self.timeout {
+            let timeout = self.timeout;
+            self.violate(&format!(
+                "got {code:?} after {age:?} of a transaction with a timeout of {timeout:?}"
+            ));
+        }
+    }
+
+    /// Aborts a transaction that cannot be committed. If batches may or may not have arrived, only
+    /// a new epoch restores known sequences.
+    async fn recover(&mut self, name: Name, begun: Instant) -> NextStep {
+        let after = self.end(name, false, begun).await;
+        if after == NextStep::GoesOn && self.flow == Flow::Tv1 {
+            self.begin(self.identity).await;
+        }
+        after
+    }
+
+    async fn end(&mut self, name: Name, commits: bool, begun: Instant) -> NextStep {
+        if commits {
+            self.setting.transactions.asks_to_commit(name);
+        }
+        let request = self.end_request(self.identity, commits);
+        let (answer, code) = self.coordinator.ask(self.flow.end(), request).await;
+        tracing::debug!(?name, commits, ?code, "a transaction ends");
+        let Response::EndTxn(ended) = answer else {
+            panic!("expected an EndTxn response, got {answer:?}");
+        };
+        self.strike(self.coordinator.broker()).await;
+        let is_done = code == ErrorCode::None;
+        self.setting.transactions.ended(name, is_done && commits);
+        if !is_done {
+            // The transaction may have timed out while the coordinator was unreachable.
+            self.excuse(code, elapsed(begun));
+            return NextStep::BeginsAnew;
+        }
+        if self.flow == Flow::Tv2 {
+            self.become_next(ended.producer_id, ended.producer_epoch);
+        }
+        if commits && random().is_multiple_of(4) {
+            self.look_at_offset().await;
+        }
+        NextStep::GoesOn
+    }
+
+    fn end_request(&self, who: Identity, committed: bool) -> EndTxnRequest {
+        EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: who.id,
+            producer_epoch: who.epoch,
+            committed,
+        }
+    }
+
+    /// Writes in one or two rounds, and commits the group's offset before one of them, after them,
+    /// or not at all.
+    async fn write(&mut self, name: Name, plan: Plan) -> Result<(), ErrorCode> {
+        let (rounds, offset_at) = (1 + random() % 2, random() % 4);
+        let mut record = 0;
+        for round in 0..rounds {
+            if offset_at == round {
+                self.commit_offset(name).await?;
+            }
+            if round > 0 {
+                self.linger(plan).await;
+            }
+            self.produce(name, plan, &mut record).await?;
+            if plan == Plan::Die {
+                return Ok(());
+            }
+        }
+        if offset_at == rounds {
+            self.commit_offset(name).await?;
+        }
+        Ok(())
+    }
+
+    async fn produce(&mut self, name: Name, plan: Plan, record: &mut u64) -> Result<(), ErrorCode> {
+        let only = i32::try_from(random() % 1_000).unwrap_or(0) % self.partitions;
+        let partitions = 0..self.partitions;
+        let partitions = partitions.filter(|at| *at == only || random().is_multiple_of(2));
+        let partitions: Vec<i32> = partitions.collect();
+        if self.flow == Flow::Tv1 {
+            self.add(&partitions).await?;
+        }
+        let mut sendings = Vec::new();
+        for partition in partitions {
+            let batches = (0..1 + random() % 3).map(|_| {
+                let len = 1 + random() % 2;
+                let records = (*record..*record + len).map(|at| name.record(at)).collect();
+                *record += len;
+                let next = self.sequences.entry(partition).or_default();
+                let sequence = *next;
+                *next += i32::try_from(len).expect("batches are short");
+                Batch { sequence, records }
+            });
+            sendings.push(PendingBatches::new(partition, batches.collect()));
+        }
+        let terms = Terms {
+            transactional_id: &self.id,
+            stamp: self.identity.stamp(),
+            version: self.flow.produce(),
+        };
+        while sendings.iter().any(|sending| !sending.batches.is_empty()) {
+            for sending in &mut sendings {
+                sending.send(&self.setting, &terms).await;
+            }
+            if plan == Plan::Die {
+                return Ok(());
+            }
+            for sending in &mut sendings {
+                sending.hear(&self.setting, name, terms.version).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, partitions: &[i32]) -> Result<(), ErrorCode> {
+        let request = AddPartitionsToTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: self.identity.id,
+            producer_epoch: self.identity.epoch,
+            topics: vec![AddPartitionsToTxnTopic {
+                name: TOPIC.to_owned(),
+                partitions: partitions.to_vec(),
+            }],
+        };
+        done(self.coordinator.ask(ADD_PARTITIONS, request).await)
+    }
+
+    /// Commits the transaction's number as the group's offset, within the transaction.
+    async fn commit_offset(&mut self, name: Name) -> Result<(), ErrorCode> {
+        let Identity { id, epoch } = self.identity;
+        if self.flow == Flow::Tv1 {
+            let request = AddOffsetsToTxnRequest {
+                transactional_id: self.id.clone(),
+                producer_id: id,
+                producer_epoch: epoch,
+                group_id: self.id.clone(),
+            };
+            done(self.coordinator.ask(ADD_OFFSETS, request).await)?;
+        }
+        self.setting.transactions.has_offset(name);
+        let request = TxnOffsetCommitRequest {
+            transactional_id: self.id.clone(),
+            group_id: self.id.clone(),
+            producer_id: id,
+            producer_epoch: epoch,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![TxnOffsetCommitRequestPartition {
+                    partition_index: 0,
+                    committed_offset: i64::try_from(name.number).expect("the count is small"),
+                    ..TxnOffsetCommitRequestPartition::default()
+                }],
+            }],
+            ..TxnOffsetCommitRequest::default()
+        };
+        done(self.group.ask(self.flow.commit_offset(), request).await)?;
+        self.strike(self.group.broker()).await;
+        if random().is_multiple_of(8) {
+            self.commit_beside().await;
+        }
+        Ok(())
+    }
+
+    /// Commits a group offset outside the transaction, superseding the pending one. The checker
+    /// treats it as a committed transaction with its own number.
+    async fn commit_beside(&mut self) {
+        let name = self.next_name();
+        let request = OffsetCommitRequest {
+            group_id: self.id.clone(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![OffsetCommitRequestPartition {
+                    partition_index: 0,
+                    committed_offset: i64::try_from(name.number).expect("the count is small"),
+                    ..OffsetCommitRequestPartition::default()
+                }],
+            }],
+            ..OffsetCommitRequest::default()
+        };
+        self.setting.transactions.has_offset(name);
+        self.setting.transactions.asks_to_commit(name);
+        match done(self.group.ask(OFFSET_COMMIT, request).await) {
+            Ok(()) => self.setting.transactions.ended(name, true),
+            Err(code) => self.violate(&format!("cannot commit an offset: {code:?}")),
+        }
+    }
+
+    /// Fetches and checks the group's stable offset.
+    async fn look_at_offset(&mut self) {
+        let request = OffsetFetchRequest {
+            group_id: self.id.clone(),
+            topics: Some(vec![OffsetFetchRequestTopic {
+                name: TOPIC.to_owned(),
+                partition_indexes: vec![0],
+            }]),
+            require_stable: true,
+            ..OffsetFetchRequest::default()
+        };
+        match self.group.ask(OFFSET_FETCH, request).await {
+            (Response::OffsetFetch(found), ErrorCode::None) => {
+                let offset = found.topics[0].partitions[0].committed_offset;
+                tracing::debug!(number = self.number, offset, "fetched a group's offset");
+                let fits = self.setting.transactions.found_offset(self.number, offset);
+                self.setting.note(fits);
+            }
+            (_, code) => self.violate(&format!("cannot fetch its offset: {code:?}")),
+        }
+    }
+
+    /// Acts as the fenced previous instance, and checks that its requests are rejected.
+    async fn haunt(&mut self) {
+        let Some((before, sequence)) = self.ghost.take() else {
+            return;
+        };
+        let commit = self.end_request(before, true);
+        let (_, code) = self.coordinator.ask(self.flow.end(), commit).await;
+        if code == ErrorCode::None {
+            self.violate("commits although another producer has taken its id");
+        }
+        let name = self.next_name();
+        let Some((mut link, _)) = self.setting.client.leader(TOPIC, 0).await else {
+            return;
+        };
+        let stamp = ProducerStamp {
+            base_sequence: Sequence(sequence),
+            ..before.stamp()
+        };
+        let records = std::iter::once(name.record(0));
+        let request = request(
+            &self.setting,
+            0,
+            Some(self.id.as_str()),
+            Some(stamp),
+            records,
+        );
+        let version = self.flow.produce();
+        if link.send(version, &request).await.is_none() {
+            return;
+        }
+        let answer = link.receive(ApiKey::Produce, version, CLOCKS).await;
+        if let Ok(Response::Produce(answer)) = answer
+            && answer.responses[0].partition_responses[0].error_code == 0
+        {
+            self.violate("writes although another producer has taken its id");
+        }
+    }
+}
+
+impl Identity {
+    fn stamp(self) -> ProducerStamp {
+        ProducerStamp {
+            id: ProducerId(self.id),
+            epoch: ProducerEpoch(self.epoch),
+            base_sequence: Sequence(0),
+        }
+    }
+}
+
+fn done((_, code): (Response, ErrorCode)) -> Result<(), ErrorCode> {
+    match code {
+        ErrorCode::None => Ok(()),
+        code => Err(code),
+    }
+}

@@ -1,0 +1,148 @@
+//! Queries partition leaders for their end offsets.
+
+use std::time::Duration;
+
+use millrace_kafka::{
+    ApiKey, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, Response,
+};
+use millrace_runtime::{random, sleep};
+
+use super::client::{Link, PATIENCE};
+use super::setting::ClientContext;
+
+const LIST_OFFSETS: i16 = 6;
+const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
+
+/// The number of queries to a leader before the metadata is refreshed.
+const QUESTIONS: u32 = 8;
+
+/// The ListOffsets timestamp for the end offset.
+const LATEST: i64 = -1;
+
+/// The ListOffsets timestamp for the log start offset.
+pub(super) const EARLIEST: i64 = -2;
+
+/// A client that polls one partition's end offset and reports it to the ledger.
+pub(super) struct Watcher {
+    pub(super) setting: ClientContext,
+    pub(super) partition: i32,
+}
+
+impl Watcher {
+    /// Polls forever.
+    pub(super) async fn run(self) {
+        loop {
+            match self.meet().await {
+                // An error indicates a new leader, whose first moments matter most, so look for it
+                // immediately.
+                Some((link, epoch)) => drop(self.watch(link, epoch).await),
+                None => self.rest().await,
+            }
+        }
+    }
+
+    async fn rest(&self) {
+        let longest = if self.setting.is_quiet.get() { 400 } else { 40 };
+        sleep(Duration::from_millis(random() % longest)).await;
+    }
+
+    /// Finds the leader and pipelines two requests: for the start of its epoch and for the
+    /// partition's end offset.
+    async fn meet(&self) -> Option<(Link, i32)> {
+        let Self { setting, partition } = self;
+        let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
+        setting.ledger.sighted(*partition, epoch);
+        let questions = [
+            (OFFSET_FOR_LEADER_EPOCH, self.start_of(epoch).into()),
+            (
+                LIST_OFFSETS,
+                question(setting.topic, *partition, epoch, LATEST).into(),
+            ),
+        ];
+        for (version, question) in &questions {
+            link.send(*version, question).await?;
+        }
+        let api = ApiKey::OffsetForLeaderEpoch;
+        let start = link.receive(api, OFFSET_FOR_LEADER_EPOCH, PATIENCE).await;
+        let Response::OffsetForLeaderEpoch(start) = start.ok()? else {
+            return None;
+        };
+        let end = link.receive(ApiKey::ListOffsets, LIST_OFFSETS, PATIENCE);
+        let end = offset_of(end.await.ok()?)?;
+        self.note(epoch, end);
+        let start = start.topics.first()?.partitions.first()?;
+        if let (0, Ok(start)) = (start.error_code, u64::try_from(start.end_offset)) {
+            setting.ledger.begins(*partition, epoch, start, end);
+        }
+        Some((link, epoch))
+    }
+
+    async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
+        for _ in 0..QUESTIONS {
+            self.rest().await;
+            let topic = self.setting.topic;
+            let end = offset_at(&mut link, topic, self.partition, epoch, LATEST).await?;
+            self.note(epoch, end);
+        }
+        Some(())
+    }
+
+    fn note(&self, epoch: i32, end: u64) {
+        self.setting.ledger.ends(self.partition, epoch, end);
+        self.setting.ledger.commits_to(self.partition, epoch, end);
+    }
+
+    /// Builds a request for the end of the previous epoch, which is the start of `epoch`.
+    fn start_of(&self, epoch: i32) -> OffsetForLeaderEpochRequest {
+        OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: self.setting.topic.to_owned(),
+                partitions: vec![OffsetForLeaderPartition {
+                    partition: self.partition,
+                    current_leader_epoch: epoch,
+                    leader_epoch: epoch - 1,
+                }],
+            }],
+        }
+    }
+}
+
+/// Queries a partition's start or end offset from the leader of an epoch.
+pub(super) async fn offset_at(
+    link: &mut Link,
+    topic: &str,
+    partition: i32,
+    epoch: i32,
+    at: i64,
+) -> Option<u64> {
+    offset_of(
+        link.ask(LIST_OFFSETS, question(topic, partition, epoch, at))
+            .await?,
+    )
+}
+
+fn question(topic: &str, partition: i32, epoch: i32, at: i64) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: partition,
+                current_leader_epoch: epoch,
+                timestamp: at,
+            }],
+        }],
+        ..ListOffsetsRequest::default()
+    }
+}
+
+fn offset_of(answer: Response) -> Option<u64> {
+    let Response::ListOffsets(response) = answer else {
+        return None;
+    };
+    let told = response.topics.first()?.partitions.first()?;
+    (told.error_code == 0).then_some(())?;
+    Some(u64::try_from(told.offset).unwrap_or(0))
+}

@@ -1,0 +1,247 @@
+//! Simulates the shared journals, one per core. The number of cores changes between lives, and the
+//! journal files suffer bit rot.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+
+use millrace_storage::disk::memory::MemoryDisk;
+use millrace_storage::{ChangeError, JournalPlan, Latch, Storage};
+
+use super::history::{LogFixture, ROOT};
+use super::life::Life;
+use super::producer;
+use super::trace::{Violation, ensure};
+use super::world::{Subject, World, trace};
+
+/// The size of a journal block in bytes.
+const BLOCK: usize = 4096;
+
+type MemoryStorage = Storage<MemoryDisk>;
+
+/// The journal state that persists across lives.
+pub(super) struct Journals {
+    /// The number of cores in the last run. Each log belongs to one of them.
+    cores: Cell<u32>,
+    /// Whether the number of cores is fixed and every log is used in each life.
+    is_steady: bool,
+    chunk_blocks: u32,
+    chunks: u32,
+    /// Whether one bit flips in a journal during this history.
+    rots: Cell<bool>,
+}
+
+impl Journals {
+    pub(super) fn new(world: &World) -> Self {
+        Self {
+            cores: Cell::new(1),
+            is_steady: false,
+            chunk_blocks: 5 + world.below(8) as u32,
+            chunks: 2 + world.below(3) as u32,
+            rots: Cell::new(world.one_in(6)),
+        }
+    }
+
+    /// Creates a single journal without core changes or bit rot.
+    pub(super) fn steady(world: &World) -> Self {
+        Self {
+            is_steady: true,
+            rots: Cell::new(false),
+            ..Self::new(world)
+        }
+    }
+
+    pub(super) const fn is_steady(&self) -> bool {
+        self.is_steady
+    }
+
+    /// Opens a storage and its journal for each core of this life. Returns `None` if a disk error
+    /// prevents it, in which case no log is used.
+    pub(super) async fn open(&self, life: &Life) -> Result<Option<Vec<MemoryStorage>>, Violation> {
+        let cores = match !self.is_steady && life.world.one_in(3) {
+            true => 1 + life.world.below(3) as u32,
+            false => self.cores.get(),
+        };
+        if cores != self.cores.get() && !self.change_cores(life, cores).await? {
+            return Ok(None);
+        }
+        let mut storages = Vec::new();
+        for name in 0..self.cores.get() {
+            let storage = life.storage();
+            if !self.open_one(life, &storage, name).await? {
+                return Ok(None);
+            }
+            storages.push(storage);
+        }
+        Ok(Some(storages))
+    }
+
+    async fn open_one(
+        &self,
+        life: &Life,
+        storage: &MemoryStorage,
+        name: u32,
+    ) -> Result<bool, Violation> {
+        let plan = JournalPlan {
+            chunk_blocks: self.chunk_blocks,
+            chunks: self.chunks,
+            id: life.world.below(u64::MAX),
+            epoch: life.epoch.0 + 1,
+        };
+        match storage.open_journal(name, &plan).await {
+            Ok(report) => {
+                trace!(life.world, "journal {name}: {report:?}");
+                ensure!(
+                    !report.is_damaged || self.rots.get(),
+                    "the journal reports corruption, but none was injected"
+                );
+                Ok(true)
+            }
+            Err(error) => {
+                trace!(life.world, "cannot open journal {name}: {error}");
+                ensure!(life.is_excused(&error), "cannot open a journal: {error}");
+                Ok(false)
+            }
+        }
+    }
+
+    /// Drains the old cores' journals into the logs and switches to `cores`. If a log is damaged,
+    /// the number of cores is unchanged. Returns `false` if a disk error prevents the drain.
+    async fn change_cores(&self, life: &Life, cores: u32) -> Result<bool, Violation> {
+        let storage = life.storage();
+        let before = storage.directories().await;
+        let error = match self.drain(life, &storage, cores).await {
+            Ok(true) => {
+                self.cores.set(cores);
+                let (before, after) = (before.ok(), storage.directories().await.ok());
+                let is_same = before.is_none() || after.is_none() || before == after;
+                ensure!(is_same, "the logs {before:?} became {after:?}");
+                return Ok(true);
+            }
+            Ok(false) => {
+                ensure!(
+                    self.rots.get(),
+                    "logs report corruption, but none was injected"
+                );
+                return Ok(true);
+            }
+            Err(error) => error,
+        };
+        trace!(life.world, "cannot drain the journals: {error}");
+        let fine = match &error {
+            ChangeError::Disk(error) => life.is_excused(error),
+            ChangeError::Latched(Latch::Full) => life.allowed.full,
+            ChangeError::Latched(Latch::Failed(_)) => life.allowed.errors,
+            _ => false,
+        };
+        ensure!(fine, "cannot drain the journals: {error}");
+        Ok(false)
+    }
+
+    /// Drains all journals. Returns whether they are now empty.
+    async fn drain(
+        &self,
+        life: &Life,
+        storage: &MemoryStorage,
+        cores: u32,
+    ) -> Result<bool, ChangeError> {
+        let (names, mut is_empty) = (storage.journals().await?, true);
+        for name in &names {
+            let drained = storage.drain_journal(*name, life.world.now()).await?;
+            trace!(life.world, "journal {name}: {drained:?}");
+            is_empty &= drained.damaged.is_empty();
+        }
+        for name in names.into_iter().filter(|name| is_empty && *name >= cores) {
+            storage.remove_journal(name).await?;
+        }
+        Ok(is_empty)
+    }
+
+    /// Between two lives, flips a bit in a journal, at most once per history.
+    pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
+        let files = disk.files(&Path::new(ROOT).join("journal"));
+        let is_rotten = logs.iter().any(|log| log.ledger.borrow().is_rotten());
+        let file = files.get(world.below(files.len() as u64) as usize);
+        let Some((path, len)) = file.filter(|_| self.rots.get() && !is_rotten) else {
+            return;
+        };
+        // Prefer one of the latest writes, because older ones are rarely needed.
+        let content = disk.content(path).expect("the file was just listed");
+        let mut writes: Vec<(u64, u64)> = (0..)
+            .zip(content.chunks(BLOCK))
+            .filter(|(_, block)| block.starts_with(b"MRJ1"))
+            .map(|(n, block)| (serial_of(block), n))
+            .collect();
+        writes.sort_unstable();
+        let byte = match writes.iter().rev().nth(world.below(6) as usize) {
+            Some((_, n)) => n * BLOCK as u64 + world.below(500),
+            None => world.below(*len),
+        };
+        let bit = world.below(8) as u8;
+        disk.flip(path, byte, bit)
+            .expect("the file was just listed");
+        trace!(
+            world,
+            "bit {bit} of byte {byte} in {} is flipped",
+            path.display()
+        );
+        for log in logs {
+            log.ledger.borrow_mut().rot();
+        }
+    }
+
+    /// After a fault-free life with all open logs flushed, checks that the journal can wrap around
+    /// despite the runs of closed logs.
+    pub(super) async fn settle(&self, life: &Life, subjects: &[Subject]) -> Result<(), Violation> {
+        let is_sound = |subject: &&Subject| subject.log.latched().is_none();
+        let is_calm = !life.allowed.errors && !life.allowed.full && !self.rots.get();
+        let Some(subject) = subjects.iter().find(is_sound).filter(|_| is_calm) else {
+            return Ok(());
+        };
+        let storage = subject.journal.as_ref().expect("all logs share journals");
+        self.goes_round(subject, storage).await?;
+        let now = life.world.now();
+        let closed = storage.close_journal(now).await;
+        trace!(life.world, "the journal is closed: {closed:?}");
+        Ok(())
+    }
+
+    async fn goes_round(
+        &self,
+        subject: &Subject,
+        storage: &MemoryStorage,
+    ) -> Result<(), Violation> {
+        let stats = || storage.journal_stats().expect("it was opened");
+        let before = stats();
+        // Space is not guaranteed if more than this is held permanently, or if the chunks are
+        // small.
+        let is_roomy = self.chunk_blocks >= 8 && self.chunks >= 3 && before.held_blocks <= 2;
+        if !is_roomy || subject.log.use_journal().await.is_err() {
+            return Ok(());
+        }
+        let mut settings = subject.settings.borrow().clone();
+        settings.write_caching = false;
+        subject.log.apply_settings(Rc::new(settings));
+        let lap = u64::from(before.blocks) * 4096;
+        for _ in 0..8 * before.blocks {
+            producer::append_one(subject).await?;
+            subject
+                .log
+                .flush()
+                .await
+                .map_err(|error| Violation(format!("not flushed: {error}")))?;
+            if stats().written_bytes - before.written_bytes > lap {
+                return Ok(());
+            }
+        }
+        Err(Violation(format!(
+            "the journal does not wrap around: {before:?}, then {:?}",
+            stats()
+        )))
+    }
+}
+
+/// Returns the serial of the write that starts in this block (`storage/FORMAT.md`).
+fn serial_of(block: &[u8]) -> u64 {
+    u64::from_le_bytes(block[8..16].try_into().expect("8 bytes"))
+}

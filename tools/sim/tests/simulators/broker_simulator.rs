@@ -1,0 +1,62 @@
+//! The simulator of whole brokers: nothing is lost and all heals, and the same seed is the same history. That brokers which are broken on
+//! purpose are caught is `planted_broker_faults.rs`.
+
+use millrace_sim::brokers::{self, Fault, Load};
+
+/// As many as run in some seconds without optimisation. The release binary runs thousands.
+const HISTORIES: u64 = 4;
+
+#[test]
+fn every_history_keeps_what_was_promised_and_heals() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    match brokers::run_many(Load::Records, 0, HISTORIES, jobs, || {}) {
+        Ok(total) => assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
+fn transactions_are_whole_or_not_at_all() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    // What a history commits varies much with its faults.
+    let histories = 3 * HISTORIES;
+    match brokers::run_many(Load::Transactions, 0, histories, jobs, || {}) {
+        Ok(total) => assert!(total.sum.transactions > 10 * histories, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
+fn a_cluster_keeps_what_was_promised_while_people_change_it() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    match brokers::run_many(Load::Cluster, 8, HISTORIES, jobs, || {}) {
+        Ok(total) => {
+            assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
+            assert!(total.sum.commits > 10 * HISTORIES, "{total}");
+            let changes = [Fault::Reassignment, Fault::Decommission];
+            let is_changed = |fault| total.sum.faults.count(fault) > 0;
+            assert!(changes.into_iter().all(is_changed), "{total}");
+        }
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
+fn one_sick_broker_does_not_stall_producers() {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    // Each kind of fault once.
+    match brokers::run_many(Load::Stalls, 0, 9, jobs, || {}) {
+        Ok(total) => assert_eq!(total.sum.faults.count(Fault::HungDisk), 1, "{total}"),
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+#[test]
+fn the_same_seed_is_the_same_history() {
+    for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9)] {
+        let first = brokers::run_history(load, seed).unwrap();
+        assert_eq!(first, brokers::run_history(load, seed).unwrap());
+        let other = brokers::run_history(load, seed + 2).unwrap();
+        assert_ne!(first.hash, other.hash);
+    }
+}
