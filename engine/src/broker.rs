@@ -38,7 +38,7 @@ use millrace_replication::cluster::{Endpoint, LeaseSettings};
 use millrace_runtime::{Kind, Running, Start};
 use millrace_storage::disk::DiskError;
 
-use crate::audit::{Deed, Origin, Trail};
+use crate::audit::{ChangeKind, Origin, Trail};
 use crate::checks;
 use crate::config::{Config, Period};
 use crate::data_dir::{DataDir, DataDirError};
@@ -705,8 +705,8 @@ impl RunningBroker {
         }
         let certificate = self.identity.server().certificate();
         if self.identity.server().fingerprint() != before {
-            let deed = Deed {
-                told: "the broker shows another certificate",
+            let deed = ChangeKind {
+                message: "the broker shows another certificate",
                 operation: "Alter",
                 resource: "certificate",
             };
@@ -739,7 +739,7 @@ impl RunningBroker {
     }
 
     /// Records a change caused by SIGHUP in the audit file.
-    pub(crate) fn changed_by_signal(&self, deed: Deed, what: &dyn std::fmt::Display) {
+    pub(crate) fn changed_by_signal(&self, deed: ChangeKind, what: &dyn std::fmt::Display) {
         let origin = Origin {
             protocol: Some("signal"),
             ..Origin::default()

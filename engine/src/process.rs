@@ -109,8 +109,8 @@ fn health(config: &Config) -> ExitCode {
     };
     let address = reachable(address);
     match health::ask(address) {
-        Ok(health::Answer { ready: true, text }) => print(text),
-        Ok(health::Answer { text, .. }) => complain(text.trim_end(), UNHEALTHY),
+        Ok(health::Readiness { ready: true, text }) => print(text),
+        Ok(health::Readiness { text, .. }) => complain(text.trim_end(), UNHEALTHY),
         Err(error) => complain(&format!("{address} does not answer: {error}"), UNHEALTHY),
     }
 }

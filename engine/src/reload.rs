@@ -5,7 +5,7 @@
 //! settings are logged as requiring a restart. An invalid configuration changes nothing, and an
 //! invalid certificate leaves the old one in use; both log an error.
 
-use crate::audit::Deed;
+use crate::audit::ChangeKind;
 use crate::broker::RunningBroker;
 use crate::command_line::{Invocation, environment};
 use crate::config::{Config, MemoryLimit, Resources, differences};
@@ -103,8 +103,8 @@ impl Reloader {
             return;
         }
         let names = changed.join(", ");
-        let deed = Deed {
-            told: "settings are changed",
+        let deed = ChangeKind {
+            message: "settings are changed",
             operation: "Alter",
             resource: "setting",
         };

@@ -264,8 +264,8 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
     );
     save_pair("key.pem");
     broker.signal("HUP");
-    broker.logged("the certificates are in force");
-    let taken = broker.logged("in force from now on");
+    broker.logged("the certificates were reloaded");
+    let taken = broker.logged("reloaded; changed settings");
     let left = broker.logged("only after a restart");
     for name in ["log.level", "num.partitions", "message.max.bytes"] {
         assert!(
@@ -281,7 +281,7 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
 
     save_pair("key-of-another.pem");
     broker.signal("HUP");
-    let refused = broker.logged("the old one stays");
+    let refused = broker.logged("the old one remains in use");
     assert!(
         refused.contains("ERROR") && refused.contains("is not the key of"),
         "{refused}"
@@ -289,11 +289,11 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
 
     std::fs::write(path("millrace.toml"), "\n").unwrap();
     broker.signal("HUP");
-    broker.logged("file is empty, and all stays as it was");
+    broker.logged("file is empty; nothing was changed");
 
     std::fs::write(path("millrace.toml"), "num.partitions = many").unwrap();
     broker.signal("HUP");
-    let refused = broker.logged("all stays as it was");
+    let refused = broker.logged("nothing was changed");
     assert!(refused.contains("num.partitions = `many`"), "{refused}");
     TcpStream::connect(broker.address("kafka").unwrap()).unwrap();
     broker.signal("TERM");

@@ -168,7 +168,7 @@ fn what_is_wrong_is_one_line_of_json_with_the_exit_code_of_serve() {
         (&["--nodes", "0"], 2, "1..=9"),
         (&["--clok", "manual"], 2, "--clok"),
         (&["--cores", "many"], 2, "cores"),
-        (&["--topic", "orders:x"], 2, "no number of partitions"),
+        (&["--topic", "orders:x"], 2, "invalid number of partitions"),
         (&["--topic", "a b=c"], 2, "topic a: "),
         (&["--topics", file], 2, "line 2: `users:none`"),
         (&["--topics", "/no/such/file"], 2, "/no/such/file"),

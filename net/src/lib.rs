@@ -24,7 +24,6 @@ pub mod runtime;
 pub mod steering;
 pub mod task_watch;
 pub mod tcp;
-pub mod text;
 pub mod tls;
 pub mod transport;
 

@@ -5,7 +5,7 @@
 mod support;
 
 use millrace_net::bind_tcp;
-use millrace_net::http::{Asked, HttpLimits, Reply, StatusCode, serve};
+use millrace_net::http::{HttpRequest, HttpLimits, Reply, StatusCode, serve};
 use millrace_runtime::{Class, Running, sleep, spawn};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -21,13 +21,13 @@ struct Server {
 const LONG: usize = 4 << 20;
 
 async fn pages(
-    Asked {
+    HttpRequest {
         path,
         query,
         accept,
         body,
         ..
-    }: Asked,
+    }: HttpRequest,
 ) -> Reply {
     match path.as_str() {
         "/metrics" => Reply::text(StatusCode::OK, "a_counter 1\n"),

@@ -13,7 +13,7 @@ use millrace_model::{
     PartitionId, ProducerId, Timestamp, TopicId,
 };
 use millrace_replication::cluster::{
-    Acl, AclFilter, Acquaintance, AlterPartition, Answer, Ask, Cluster, ClusterRequest,
+    Acl, AclFilter, PeerAddress, AlterPartition, Answer, Ask, Cluster, ClusterRequest,
     ClusterSnapshotError, Command, ConfigChange, ConfigOwner, CredentialChange, ElectionKind,
     Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat, InSyncMember,
     Introduction, LeaderRecovery, MetadataSummary, NamedOwner, NewTopic, Operation, Partition,
@@ -507,7 +507,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     };
     let introduction = Introduction {
         leader: Some(BrokerId(2)),
-        brokers: vec![Acquaintance {
+        brokers: vec![PeerAddress {
             broker: BrokerId(2),
             host: "broker-2.example".to_owned(),
             port: 9644,

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use millrace_runtime::simulated::{Hitch, Overload, ProcessId, ShardId, World};
+use millrace_runtime::simulated::{FaultPointHit, Overload, ProcessId, ShardId, World};
 use millrace_runtime::{
-    Access, Class, Kind, Place, across, blocking, hitch, is_over, kind, now, place, random,
+    Access, Class, Kind, Place, across, blocking, fault_point, is_over, kind, now, place, random,
     readable, sleep, spawn, wall, yield_to_all,
 };
 
@@ -147,14 +147,14 @@ fn some_tasks_of_an_overloaded_process_run_late_and_all_in_the_end() {
 #[test]
 fn a_hitch_holds_up_only_where_it_is_set_and_is_told() {
     let world = World::new(1);
-    world.set_hitch("here", Some(SECOND));
-    let here = world.start(FIRST, SHARD, hitch("here"));
-    let there = world.start(SECOND_PROCESS, SHARD, hitch("there"));
-    assert!(world.run_until(SECOND, || world.has_hitch()));
+    world.set_fault_point("here", Some(SECOND));
+    let here = world.start(FIRST, SHARD, fault_point("here"));
+    let there = world.start(SECOND_PROCESS, SHARD, fault_point("there"));
+    assert!(world.run_until(SECOND, || world.has_fault_point_hit()));
     assert!(there.is_there() && !here.is_there());
     let (process, name) = (FIRST, "here");
-    assert_eq!(world.take_hitch(), Some(Hitch { process, name }));
-    assert_eq!(world.take_hitch(), None);
+    assert_eq!(world.take_fault_point_hit(), Some(FaultPointHit { process, name }));
+    assert_eq!(world.take_fault_point_hit(), None);
     world.run_for(2 * SECOND);
     assert!(here.is_there());
 }

@@ -386,7 +386,7 @@ fn a_connection_forgets_its_verdicts_when_the_rules_change() {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
-    let topic = (TopicId([1; 16]), "orders");
+    let (id, name) = (TopicId([1; 16]), "orders");
     let allow = acl(
         Permission::Allow,
         Operation::Write,
@@ -397,12 +397,12 @@ fn a_connection_forgets_its_verdicts_when_the_rules_change() {
     let mut remembered = Remembered::default();
     let before = Rules::new(&cluster, Policy::default());
     for _ in 0..2 {
-        assert!(remembered.allows(&before, who, Operation::Write, topic));
-        assert!(!remembered.allows(&before, who, Operation::Read, topic));
+        assert!(remembered.allows(&before, who, Operation::Write, id, name));
+        assert!(!remembered.allows(&before, who, Operation::Read, id, name));
     }
     change(&mut cluster, vec![AclFilter::exactly(&allow)], Vec::new());
     let after = Rules::new(&cluster, Policy::default());
-    assert!(!remembered.allows(&after, who, Operation::Write, topic));
+    assert!(!remembered.allows(&after, who, Operation::Write, id, name));
 }
 
 /// A host that a later version has written, and this one cannot read, closes and does not open.

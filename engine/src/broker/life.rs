@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_lite::future::or;
 use millrace_controller::{
-    Controller, ControllerClient, ControllerIdentity, LogJournal, NoPeers, Published, ShardTime,
+    Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published, ShardTime,
 };
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{self, TaskWatch, Work, named};
@@ -279,7 +279,7 @@ async fn open_disk(config: &Config) -> Result<FileDisk, StartError> {
     }
 }
 
-type ShardController = Controller<LogJournal<ShardDisk>, ShardTime>;
+type ShardController = Controller<DiskMetadataLog<ShardDisk>, ShardTime>;
 
 /// Loads the metadata, or waits until shard 0 has loaded it.
 async fn found(

@@ -25,7 +25,7 @@ use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};
 use super::log::{CoordinatorLog, Purpose, WriteResult};
 use super::machine::{Effect, Machine, ShellEvent};
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{Outcome, LaneSlot, Settle};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
@@ -45,7 +45,7 @@ pub(crate) struct Coordinator<M: Machine> {
     next_ticket: Cell<u64>,
     coordinator_log: CoordinatorLog,
     /// Receives the results of appends.
-    teller: Rc<dyn Settle>,
+    completion: Rc<dyn Settle>,
     checkpoints: Checkpoints,
     deadline_timer: DeadlineTimer,
 }
@@ -61,7 +61,7 @@ struct Waiting<M: Machine> {
 struct Completion<M: Machine>(Weak<Coordinator<M>>);
 
 impl<M: Machine> Settle for Completion<M> {
-    fn settle(&self, place: Place, outcome: Outcome) {
+    fn settle(&self, place: LaneSlot, outcome: Outcome) {
         let Some(coordinator) = self.0.upgrade() else {
             return;
         };
@@ -96,7 +96,7 @@ impl<M: Machine> Coordinator<M> {
             waiting: RefCell::default(),
             next_ticket: Cell::new(0),
             coordinator_log,
-            teller: Rc::new(Completion(weak.clone())),
+            completion: Rc::new(Completion(weak.clone())),
             checkpoints,
             deadline_timer: DeadlineTimer::default(),
         });
@@ -260,7 +260,7 @@ impl<M: Machine> Coordinator<M> {
                 Effect::Append { write, batch } => {
                     let purpose = Purpose::Machine(write);
                     self.coordinator_log
-                        .append(purpose, &batch, now, &self.teller);
+                        .append(purpose, &batch, now, &self.completion);
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
                 Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
@@ -291,7 +291,7 @@ impl<M: Machine> Coordinator<M> {
         let now = shard.coordinators::<M>().now();
         for part in self.checkpoints.next_parts() {
             self.coordinator_log
-                .append(Purpose::Checkpoint, &part, now, &self.teller);
+                .append(Purpose::Checkpoint, &part, now, &self.completion);
         }
         self.advance_log_start(shard);
     }

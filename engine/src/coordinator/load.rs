@@ -17,8 +17,8 @@ use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
 use super::machine::{Machine, Replayed};
 use crate::clock;
-use crate::lane::{Outcome, Place, Settle};
-use crate::partition::{Partition, ProducedBatch, Sent};
+use crate::lane::{Outcome, LaneSlot, Settle};
+use crate::partition::{Partition, ProducedBatch, BatchInput};
 use crate::shard::Shard;
 
 /// Bytes read from the log at a time.
@@ -105,14 +105,14 @@ fn begin_epoch(partition: &Rc<Partition>) {
     let batch = builder.build(&BatchSpec::default());
     let now = millrace_runtime::now();
     let produced = ProducedBatch {
-        sent: Sent::Batch(&batch.expect("a record makes a batch").into()),
+        sent: BatchInput::Batch(&batch.expect("a record makes a batch").into()),
         memory: None,
         growth: None,
         receive_nanos: 0,
         whole: now,
         turn: now,
-        teller: Rc::new(IgnoreResult),
-        place: Place(0),
+        completion: Rc::new(IgnoreResult),
+        place: LaneSlot(0),
         acks: Acks::All,
     };
     if let Err(refusal) = partition.append(produced) {
@@ -125,7 +125,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
 struct IgnoreResult;
 
 impl Settle for IgnoreResult {
-    fn settle(&self, _place: Place, _outcome: Outcome) {}
+    fn settle(&self, _place: LaneSlot, _outcome: Outcome) {}
 }
 
 /// Waits until the whole log is committed. The previous leader may have acknowledged more than this

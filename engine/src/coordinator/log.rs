@@ -18,8 +18,8 @@ use millrace_storage::Guard;
 
 use super::machine::ShellEvent;
 
-use crate::lane::{Place, Settle};
-use crate::partition::{Partition, ProducedBatch, Sent};
+use crate::lane::{LaneSlot, Settle};
+use crate::partition::{Partition, ProducedBatch, BatchInput};
 
 /// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,14 +93,14 @@ impl CoordinatorLog {
         self.guard.set(guard);
     }
 
-    /// Appends a batch. The result goes to `teller`; an immediate failure is available from
+    /// Appends a batch. The result goes to `completion`; an immediate failure is available from
     /// [`CoordinatorLog::next_result`] instead.
     pub(super) fn append(
         &self,
         purpose: Purpose,
         batch: &LogBatch,
         now: Timestamp,
-        teller: &Rc<dyn Settle>,
+        completion: &Rc<dyn Settle>,
     ) {
         let number = self.first.get() + self.appends.borrow().len() as u64;
         let result = None;
@@ -109,7 +109,7 @@ impl CoordinatorLog {
             .push_back(Append { purpose, result });
         let appended = match self.failed.get() {
             Some(code) => Err(code),
-            None => self.send(batch, now, teller, Place(number)),
+            None => self.send(batch, now, completion, LaneSlot(number)),
         };
         if let Err(code) = appended {
             self.settle(number, Err(code));
@@ -120,14 +120,14 @@ impl CoordinatorLog {
         &self,
         batch: &LogBatch,
         now: Timestamp,
-        teller: &Rc<dyn Settle>,
-        place: Place,
+        completion: &Rc<dyn Settle>,
+        place: LaneSlot,
     ) -> Result<(), ErrorCode> {
         let built;
         let sent = match batch {
             LogBatch::Records(records) => {
                 built = self.build(records, now, None)?;
-                Sent::Batch(&built)
+                BatchInput::Batch(&built)
             }
             LogBatch::InTransaction {
                 producer,
@@ -136,9 +136,9 @@ impl CoordinatorLog {
             } => {
                 let stamp = self.partition.log().next_stamp(*producer, *epoch);
                 built = self.build(records, now, Some(stamp))?;
-                Sent::InTransaction(&built, self.guard.get())
+                BatchInput::InTransaction(&built, self.guard.get())
             }
-            LogBatch::Marker(marker, flow) => Sent::Marker(marker, *flow),
+            LogBatch::Marker(marker, flow) => BatchInput::Marker(marker, *flow),
         };
         let begun = millrace_runtime::now();
         let produced = ProducedBatch {
@@ -148,7 +148,7 @@ impl CoordinatorLog {
             receive_nanos: 0,
             whole: begun,
             turn: begun,
-            teller: Rc::clone(teller),
+            completion: Rc::clone(completion),
             place,
             acks: Acks::All,
         };

@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hyper::StatusCode;
 use millrace_console::assets::{self, Asset, POLICY};
-use millrace_net::http::{Asked, Reply};
+use millrace_net::http::{HttpRequest, Reply};
 use millrace_runtime::blocking;
 
 /// The path prefix of the console.
 pub(super) const CONSOLE: &str = "/ui/";
 
 /// Handles a request under [`CONSOLE`].
-pub(super) async fn answer(asked: &Asked, path: &str) -> Reply {
+pub(super) async fn answer(asked: &HttpRequest, path: &str) -> Reply {
     let asset = assets::find(path);
     let tag = asset.tag();
     let known = asked.header("if-none-match").unwrap_or_default();
@@ -26,7 +26,7 @@ pub(super) async fn answer(asked: &Asked, path: &str) -> Reply {
         .with("vary", "accept-encoding")
 }
 
-async fn whole(asked: &Asked, asset: Asset) -> Reply {
+async fn whole(asked: &HttpRequest, asset: Asset) -> Reply {
     let encodings = asked.header("accept-encoding").unwrap_or_default();
     let takes_gzip = encodings.split(',').any(|encoding| {
         let (name, weight) = encoding.split_once(';').unwrap_or((encoding, ""));

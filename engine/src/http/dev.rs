@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use millrace_model::ErrorCode;
-use millrace_net::http::{Asked, Method, Reply};
+use millrace_net::http::{HttpRequest, Method, Reply};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::faults::{self, Fault, Refused};
+use crate::faults::{self, Fault, FaultTarget};
 use crate::shard::Switchboard;
 
 /// The path prefix of these endpoints.
@@ -25,7 +25,7 @@ struct ClockAdvance {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FaultRequest {
-    request: Refused,
+    request: FaultTarget,
     topic: String,
     /// The Kafka name of the error.
     error: String,
@@ -47,7 +47,7 @@ struct Clock {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(switchboard: &Switchboard, asked: &Asked) -> Reply {
+pub(super) async fn answer(switchboard: &Switchboard, asked: &HttpRequest) -> Reply {
     match (asked.path.as_str(), asked.method == Method::POST) {
         ("/dev/clock", true) => advance(switchboard, &asked.body).await,
         ("/dev/clock", false) => clock(),

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use hyper::StatusCode;
-use millrace_net::http::{self, Asked, HttpLimits, Reply};
+use millrace_net::http::{self, HttpRequest, HttpLimits, Reply};
 use millrace_runtime::sleep;
 
 use assets::CONSOLE;
@@ -88,7 +88,7 @@ pub(crate) fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Sw
         ..HttpLimits::default()
     };
     shard.spawn(async move {
-        let handler = async move |asked: Asked| match &dev {
+        let handler = async move |asked: HttpRequest| match &dev {
             Some(dev) if asked.path.starts_with(dev::ROOT) => {
                 let guarded = api::check_host(&console.shard, &asked)
                     .and_then(|()| api::check_origin(&console.shard, &asked));
@@ -106,7 +106,7 @@ pub(crate) fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Sw
     });
 }
 
-async fn reply(console: &Rc<Console>, asked: Asked) -> Reply {
+async fn reply(console: &Rc<Console>, asked: HttpRequest) -> Reply {
     let shard = &console.shard;
     if asked.path.starts_with(api::ROOT) {
         return console.counting(api::answer(console, asked)).await;

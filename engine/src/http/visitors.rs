@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
-use millrace_net::http::{Asked, Reply};
+use millrace_net::http::{HttpRequest, Reply};
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::{Resource, Rules};
@@ -45,7 +45,7 @@ pub(super) struct HttpClient {
 }
 
 impl HttpClient {
-    pub(super) fn of(shard: &Shard, asked: &Asked, user: Option<Principal>) -> Option<Self> {
+    pub(super) fn of(shard: &Shard, asked: &HttpRequest, user: Option<Principal>) -> Option<Self> {
         let address = asked.from?;
         let is_forwarded = FORWARDED.iter().any(|name| asked.has_header(name));
         Some(Self {
@@ -76,7 +76,7 @@ impl HttpClient {
 ///
 /// # Errors
 /// Access is denied. The error is the response to send.
-pub(super) async fn admit(shard: &Shard, asked: &Asked) -> Result<(), Reply> {
+pub(super) async fn admit(shard: &Shard, asked: &HttpRequest) -> Result<(), Reply> {
     if shard.access().rules().is_none() {
         return Ok(());
     }

@@ -26,9 +26,9 @@ use super::connection::Memory;
 use super::produce::AppendResults;
 use crate::budget::{MemoryBudget, Permit};
 use crate::coordinator::transactions::{InTransaction, admit, refusal_of};
-use crate::lane::Place;
+use crate::lane::LaneSlot;
 use crate::metrics::Stage;
-use crate::partition::{BatchRefusal, Partition, ProducedBatch, Scrutiny, Sent, stamp_of};
+use crate::partition::{BatchRefusal, Partition, ProducedBatch, ValidationLevel, BatchInput, stamp_of};
 use crate::shard::Shard;
 
 /// Timing and acks of a Produce request.
@@ -47,7 +47,7 @@ pub(super) struct Append {
     pub(super) log: LogId,
     pub(super) batch: Bytes,
     /// How thoroughly its records are validated.
-    pub(super) scrutiny: Scrutiny,
+    pub(super) validation: ValidationLevel,
     /// The transaction that the batch belongs to, if any.
     pub(super) transaction: Option<InTransaction>,
     /// The guard under which the coordinator verified that transaction.
@@ -58,7 +58,7 @@ pub(super) struct Append {
     pub(super) arrival: Arrival,
     /// Collects the results of the request's batches.
     pub(super) batch_fates: Rc<AppendResults>,
-    pub(super) place: Place,
+    pub(super) place: LaneSlot,
     /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,
     /// The memory of the request, unless another shard accounts for it.
@@ -235,7 +235,7 @@ async fn serve_line(shard: &Rc<Shard>, log: LogId) {
 /// Appends a batch, waiting while the log is at its limit of pending writes. The wait ends because
 /// those writes complete.
 async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budget: &MemoryBudget) {
-    let checked = partition.check_records(&mut next.batch, next.scrutiny, budget);
+    let checked = partition.check_records(&mut next.batch, next.validation, budget);
     match checked.await {
         Ok(growth) => next.growth = growth,
         Err(refused) => return refuse(next, refused),
@@ -255,9 +255,9 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
 
 /// Appends or rejects a batch. Returns it if neither is possible without waiting.
 fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
-    match partition.look_at_records(&mut append.batch, append.scrutiny) {
+    match partition.look_at_records(&mut append.batch, append.validation) {
         Some(Ok(())) => {
-            append.scrutiny = Scrutiny::Header;
+            append.validation = ValidationLevel::Header;
             append_checked(partition, append)
         }
         Some(Err(refused)) => {
@@ -273,8 +273,8 @@ fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
 fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
     let produced = ProducedBatch {
         sent: match append.transaction {
-            None => Sent::Batch(&append.batch),
-            Some(_) => Sent::InTransaction(&append.batch, append.guard),
+            None => BatchInput::Batch(&append.batch),
+            Some(_) => BatchInput::InTransaction(&append.batch, append.guard),
         },
         // The request holds the memory.
         memory: None,
@@ -282,7 +282,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         receive_nanos: append.arrival.receive_nanos,
         whole: append.arrival.whole,
         turn: millrace_runtime::now(),
-        teller: Rc::clone(&append.batch_fates) as _,
+        completion: Rc::clone(&append.batch_fates) as _,
         place: append.place,
         acks: append.arrival.acks,
     };

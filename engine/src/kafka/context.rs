@@ -14,8 +14,8 @@ use millrace_security::rules::{Remembered, Rules};
 use super::charge::Charge;
 use super::connection::LaterRequests;
 use crate::audit::Audit;
-use crate::operations::{Caller, Intent, Protocol, Rights, Who};
-use crate::partition::Acquaintance;
+use crate::operations::{Caller, Intent, Protocol, Rights, CallerIdentity};
+use crate::partition::ValidationSampler;
 
 /// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(crate) struct RequestContext {
     /// Watches for later requests on the same connection.
     pub(crate) behind: LaterRequests,
     /// Decides which of the client's batches are fully validated.
-    pub(crate) acquaintance: Rc<Acquaintance>,
+    pub(crate) sampler: Rc<ValidationSampler>,
 }
 
 impl RequestContext {
@@ -87,7 +87,7 @@ impl RequestContext {
     /// Returns the caller to pass to operations.
     pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
-            who: self.user.as_ref().map_or(Who::Anonymous, Who::User),
+            who: self.user.as_ref().map_or(CallerIdentity::Anonymous, CallerIdentity::User),
             client_id: self.client_id.as_deref(),
             address: self.peer.ip(),
             protocol: Protocol::Kafka,

@@ -14,7 +14,7 @@ use super::context::RequestContext;
 use super::fetch::signed;
 use super::guard::{self, Verdict};
 use crate::operations::Caller;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::operations::records;
 use crate::shard::Shard;
 
@@ -26,7 +26,7 @@ pub(super) async fn delete_records(
 ) -> DeleteRecordsResponse {
     let mut questions = Vec::new();
     for topic in &request.topics {
-        let named = names::find(shard, Asked::Name(&topic.name));
+        let named = names::find(shard, TopicRef::Name(&topic.name));
         for partition in &topic.partitions {
             let log = named
                 .as_ref()

@@ -11,7 +11,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
 
 use super::cluster::{KnownBroker, known_brokers, signed_epoch, signed_id};
 use super::context::RequestContext;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::shard::Shard;
 
 /// The leader hints of one response.
@@ -44,7 +44,7 @@ impl<'a> Leaders<'a> {
     pub(super) fn instead(
         &mut self,
         code: ErrorCode,
-        topic: Asked<'_>,
+        topic: TopicRef<'_>,
         partition: i32,
     ) -> Option<Leader> {
         let is_news = matches!(
@@ -66,7 +66,7 @@ impl<'a> Leaders<'a> {
     }
 
     /// Returns the next leader of a partition, if this broker is shutting down.
-    pub(super) fn next(&mut self, topic: Asked<'_>, partition: i32) -> Option<Leader> {
+    pub(super) fn next(&mut self, topic: TopicRef<'_>, partition: i32) -> Option<Leader> {
         if !self.are_told || !self.shard.metadata().is_leaving() {
             return None;
         }

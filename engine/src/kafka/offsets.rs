@@ -18,7 +18,7 @@ use super::distinct::doubles;
 use super::fetch::{isolation, signed};
 use super::guard::{self, Verdict};
 use crate::operations::Caller;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::operations::records::{self, Position};
 use crate::shard::Shard;
 
@@ -54,7 +54,7 @@ pub(super) async fn list(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
-        let named = names::find(shard, Asked::Name(&topic.name));
+        let named = names::find(shard, TopicRef::Name(&topic.name));
         for partition in &topic.partitions {
             let log = named
                 .as_ref()
@@ -156,7 +156,7 @@ pub(super) async fn for_leader_epoch(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
-        let named = names::find(shard, Asked::Name(&topic.topic));
+        let named = names::find(shard, TopicRef::Name(&topic.topic));
         for partition in &topic.partitions {
             let log = named
                 .as_ref()

@@ -16,8 +16,8 @@ use super::fetch::signed;
 use super::guard::{self, Verdict};
 use super::transactions::producer;
 use crate::operations::Caller;
-use crate::operations::names::{self, Asked};
-use crate::operations::producers::{self, Described};
+use crate::operations::names::{self, TopicRef};
+use crate::operations::producers::{self, DescribedProducer};
 use crate::operations::{records, transactions};
 use crate::shard::Shard;
 
@@ -73,7 +73,7 @@ pub(super) async fn describe(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partition_indexes.len()).await;
-        let named = names::find(shard, Asked::Name(&topic.name));
+        let named = names::find(shard, TopicRef::Name(&topic.name));
         for index in &topic.partition_indexes {
             let log = named
                 .as_ref()
@@ -113,7 +113,7 @@ pub(super) async fn describe(
     }
 }
 
-fn state(described: Described) -> ProducerState {
+fn state(described: DescribedProducer) -> ProducerState {
     let producer = described.producer;
     ProducerState {
         producer_id: producer.id.0,

@@ -19,7 +19,7 @@ use crate::budget::{BudgetError, MemoryBudget, Permit};
 use crate::refused_sequences::RefusedSequences;
 use crate::shard::Shard;
 use crate::shard::certificates::CertificateFiles;
-use crate::shard::services::{Connected, Gathered, Service};
+use crate::shard::services::{Connected, ServiceFuture, Service};
 
 /// Maximum frames waiting for the overdraft; further connections are closed. Large enough for all
 /// connections.
@@ -87,7 +87,7 @@ impl Service for KafkaShard {
         self.is_overdraft_awaited()
     }
 
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> Gathered<'a, Vec<Connected>> {
+    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         Box::pin(connected(shard))
     }
 

@@ -33,7 +33,8 @@ use millrace_wire::{MarkerToWrite, ProducerIdentity, TopicPartitions};
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use crate::operations::Caller;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
+use crate::coordinator::groups::Groups;
 use crate::operations::transactions;
 use crate::shard::Shard;
 
@@ -54,7 +55,7 @@ pub(super) async fn add_partitions(
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     let check = |topic: &str, partition: i32| {
-        let named = names::find(shard, Asked::Name(topic))?;
+        let named = names::find(shard, TopicRef::Name(topic))?;
         let log = named.partition(partition)?;
         shard.metadata().refuse_internal(log)
     };
@@ -116,7 +117,7 @@ pub(super) async fn add_offsets(
     context: &RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
-    let code = match shard.groups().partition_of(&request.group_id).await {
+    let code = match Groups::of(shard).partition_of(&request.group_id).await {
         Err(_) => ErrorCode::CoordinatorNotAvailable,
         Ok(partition) => {
             let partitions = [(GROUP_OFFSETS_TOPIC, partition.0)].into_iter().collect();

@@ -20,7 +20,7 @@ use super::login::{self, Login};
 use crate::clock;
 use crate::notice::Notice;
 use crate::shard::Shard;
-use crate::shard::services::{Connected, Gathered, Service};
+use crate::shard::services::{Connected, ServiceFuture, Service};
 
 /// Names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 256;
@@ -80,11 +80,11 @@ impl Service for NativeConnections {
         }
     }
 
-    fn minute_over(&self) -> Gathered<'_, ()> {
+    fn minute_over(&self) -> ServiceFuture<'_, ()> {
         Box::pin(self.look())
     }
 
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> Gathered<'a, Vec<Connected>> {
+    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
         Box::pin(self.told(shard))
     }
 }

@@ -23,12 +23,12 @@ use super::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, re
 use super::stream::AbortReason;
 use crate::budget::Permit;
 use crate::coordinator::transactions::InTransaction;
-use crate::lane::{Lane, Outcome, Place};
+use crate::lane::{Lane, Outcome, LaneSlot};
 use crate::notice::Signal;
 use crate::operations::readers::ConsumeOptions;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
-use crate::partition::{Acquaintance, Partition, ProducedBatch, checked};
+use crate::partition::{ValidationSampler, Partition, ProducedBatch, checked};
 use crate::shard::Shard;
 use crate::shard::mesh::{Message, Reply};
 
@@ -95,7 +95,7 @@ pub(super) struct ProduceLink {
 
 #[derive(Default)]
 struct Waiting {
-    frames: RefCell<VecDeque<(Rc<Lane>, Place, Permit)>>,
+    frames: RefCell<VecDeque<(Rc<Lane>, LaneSlot, Permit)>>,
     owner_ended: Signal<ErrorCode>,
 }
 
@@ -225,7 +225,7 @@ async fn append_all(
     lane: &Rc<Lane>,
     frames: &flume::Receiver<ForwardedFrame>,
 ) {
-    let client = Acquaintance::default();
+    let client = ValidationSampler::default();
     while let Ok(frame) = across(frames.recv_async()).await {
         let mut chunks = frame.chunks;
         lane.room().await;
@@ -249,7 +249,7 @@ async fn append_all(
             receive_nanos: frame.receive_nanos,
             whole: frame.whole,
             turn: millrace_runtime::now(),
-            teller: Rc::clone(lane) as _,
+            completion: Rc::clone(lane) as _,
             place,
             acks,
         };

@@ -191,9 +191,9 @@ async fn serve_stream(
                 Ok(()) => {
                     let from = open.broker;
                     let host = Rc::clone(shard.replicas());
-                    let streams = (incoming.stream, send);
+                    let recv = incoming.stream;
                     let serving =
-                        serve_replica_stream((host, Rc::clone(&shard)), from, open, streams, rest);
+                        serve_replica_stream(host, Rc::clone(&shard), from, open, recv, send, rest);
                     // The result is irrelevant: the follower sees the end of the stream.
                     let serving = async {
                         serving.await;

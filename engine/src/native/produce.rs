@@ -37,16 +37,16 @@ use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, 
 use crate::budget::{BudgetError, Permit};
 use crate::clock;
 use crate::coordinator::transactions::{InTransaction, admit};
-use crate::lane::{Lane, Outcome, Place};
+use crate::lane::{Lane, Outcome, LaneSlot};
 use crate::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
 use crate::notice::Signal;
 use crate::operations::names::Operation;
 use crate::operations::{Caller, records};
 use crate::partition::{
-    Acquaintance, Partition, ProducedBatch, Sent, checked, nanos, stamp_of_frame,
+    ValidationSampler, Partition, ProducedBatch, BatchInput, checked, nanos, stamp_of_frame,
 };
 use crate::shard::Shard;
-use crate::stall::{Held, Watch};
+use crate::stall::{HeldMemory, Watch};
 
 /// Maximum acknowledgements per write: 32 KiB, a few datagrams.
 const ACKS_A_WRITE: usize = 1024;
@@ -166,7 +166,7 @@ pub(super) async fn serve(
         max_batch_len: opened.max_message_bytes,
         client_resends: open.acks != Acks::None,
         stint: Stint::default(),
-        client: Acquaintance::default(),
+        client: ValidationSampler::default(),
         spending,
         incoming: &mut incoming,
     };
@@ -250,7 +250,7 @@ struct Reader<'a> {
     /// Whether the client resends unacknowledged frames after the stream ends.
     client_resends: bool,
     stint: Stint,
-    client: Acquaintance,
+    client: ValidationSampler,
     spending: QuotaMeter,
     incoming: &'a mut Incoming,
 }
@@ -365,7 +365,7 @@ impl Reader<'_> {
                 break chunks;
             }
             self.incoming.watch.begin_once();
-            self.incoming.watch.holds(Held::Budget(header.len()));
+            self.incoming.watch.holds(HeldMemory::Budget(header.len()));
             match self.stint.awaiting(self.incoming.chunk()).await? {
                 Some(chunk) => self.cutter.push(chunk),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
@@ -409,7 +409,7 @@ impl Reader<'_> {
                     receive_nanos: frame.receive_nanos,
                     whole: frame.whole,
                     turn: frame.whole,
-                    teller: Rc::clone(&self.stream.lane) as _,
+                    completion: Rc::clone(&self.stream.lane) as _,
                     place,
                     acks: self.acks,
                 };
@@ -472,15 +472,15 @@ pub(super) fn sent(
     frame: &[Bytes],
     keys: Result<(), ErrorCode>,
     leave: TransactionAdmission,
-) -> Sent<'_> {
+) -> BatchInput<'_> {
     match leave {
-        TransactionAdmission::NotNeeded => Sent::Frame(frame, keys),
-        TransactionAdmission::Given(guard) => Sent::FrameInTransaction(frame, keys, guard),
+        TransactionAdmission::NotNeeded => BatchInput::Frame(frame, keys),
+        TransactionAdmission::Given(guard) => BatchInput::FrameInTransaction(frame, keys, guard),
     }
 }
 
 /// Rejects a frame before it reaches the log.
-pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, place: Place) {
+pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, place: LaneSlot) {
     partition.count_refused(code);
     lane.settle(place, Outcome::refused(code, partition.log_start()));
 }
@@ -549,7 +549,7 @@ impl Acker<'_> {
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), AbortReason> {
         self.watch.begin(millrace_runtime::now());
-        self.watch.holds(Held::Beside(bytes.len()));
+        self.watch.holds(HeldMemory::Beside(bytes.len()));
         let write = async { Ok(self.send.write_chunk(bytes).await?) };
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let result = or(write, stalled).await;

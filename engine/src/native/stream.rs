@@ -19,7 +19,7 @@ use quinn::{ReadError, VarInt, WriteError};
 use crate::budget::MemoryBudget;
 use crate::refusal::wire_error;
 use crate::shard::Shard;
-use crate::stall::{Held, Watch};
+use crate::stall::{HeldMemory, Watch};
 
 /// Maximum bytes per read from a stream. Reads return the chunks that quinn already holds.
 pub(super) const READ_LEN: usize = 256 << 10;
@@ -138,7 +138,7 @@ impl Opening {
     /// Reads the preface.
     pub(super) async fn begin(incoming: &mut Incoming) -> Result<(Self, Preface), OpeningError> {
         incoming.watch.begin(millrace_runtime::now());
-        incoming.watch.holds(Held::Beside(OPENING_LEN));
+        incoming.watch.holds(HeldMemory::Beside(OPENING_LEN));
         let mut reader = MessageReader::default();
         loop {
             if let Some(preface) = reader.preface()? {

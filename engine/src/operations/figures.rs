@@ -9,7 +9,7 @@ use millrace_runtime::collections::HashMap;
 use serde::{Deserialize, Serialize};
 
 use super::as_text;
-use crate::partition::{Partition, Taken};
+use crate::partition::{Partition, ProducedTotals};
 use crate::shard::Shard;
 
 /// The offsets and size of an open log.
@@ -32,11 +32,11 @@ pub(crate) struct Figures {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sum {
     pub(crate) bytes: u64,
-    pub(crate) taken: Taken,
+    pub(crate) taken: ProducedTotals,
 }
 
 impl Sum {
-    pub(crate) fn add(&mut self, bytes: u64, taken: Taken) {
+    pub(crate) fn add(&mut self, bytes: u64, taken: ProducedTotals) {
         self.bytes += bytes;
         self.taken.bytes += taken.bytes;
         self.taken.records += taken.records;

@@ -140,8 +140,8 @@ impl Logins {
         key: &[u8; LOGIN_KEY_LEN],
     ) -> io::Result<Result<BoundLogin, LoginFailure>> {
         let (cluster, nonce) = (shard.metadata().cluster(), nonce()?);
-        let by = (&*cluster, &decoy(&cluster));
-        Ok(BoundLogin::begin(message, key, by, nonce))
+        let decoy = decoy(&cluster);
+        Ok(BoundLogin::begin(message, key, &cluster, &decoy, nonce))
     }
 
     /// Authenticates a user, for protocols that carry only a name and a password.

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::owners::ask_owner;
 use super::{Caller, records};
 use crate::clock;
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{Outcome, LaneSlot, Settle};
 use crate::notice::Signal;
-use crate::partition::{ProducedBatch, Scrutiny, Sent};
+use crate::partition::{ProducedBatch, ValidationLevel, BatchInput};
 use crate::shard::Shard;
 
 /// Timeout for replication. A replica that takes longer is unlikely to finish soon.
@@ -69,18 +69,18 @@ fn batch(record: &NewRecord) -> Result<Bytes, Refusal> {
 
 async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offset, Refusal> {
     let partition = shard.partition(log).await?;
-    let checked = partition.check_records(&mut batch, Scrutiny::Header, shard.budget());
+    let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
     let growth = checked.await.map_err(|refused| refused.refusal)?;
     let (fate, now) = (Rc::new(Completion::default()), millrace_runtime::now());
     partition.append(ProducedBatch {
-        sent: Sent::Batch(&batch),
+        sent: BatchInput::Batch(&batch),
         memory: None,
         receive_nanos: 0,
         whole: now,
         turn: now,
         growth,
-        teller: Rc::clone(&fate) as Rc<dyn Settle>,
-        place: Place(0),
+        completion: Rc::clone(&fate) as Rc<dyn Settle>,
+        place: LaneSlot(0),
         acks: Acks::All,
     })?;
     let too_late = async {
@@ -102,7 +102,7 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
 struct Completion(Signal<Outcome>);
 
 impl Settle for Completion {
-    fn settle(&self, _: Place, outcome: Outcome) {
+    fn settle(&self, _: LaneSlot, outcome: Outcome) {
         self.0.raise(outcome);
     }
 }

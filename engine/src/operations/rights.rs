@@ -67,7 +67,7 @@ impl Caller<'_> {
         let is_allowed = match remembered {
             Some(known) => {
                 let mut known = known.borrow_mut();
-                known.allows(rules, self.subject(), operation, (id, name))
+                known.allows(rules, self.subject(), operation, id, name)
             }
             None => rules.allows(self.subject(), operation, Resource::topic(name)),
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_model::{BrokerId, ShardCount, ShardId};
 use millrace_net::{initial_cid_for, initial_cid_for_first_shard};
-use millrace_replication::cluster::{Acquaintance, Broker, Cluster, MAX_ACQUAINTANCES};
+use millrace_replication::cluster::{PeerAddress, Broker, Cluster, MAX_PEER_ADDRESSES};
 use quinn::ConnectionId;
 
 use crate::config::Voter;
@@ -123,8 +123,8 @@ impl Addresses {
 
     /// Merges addresses reported by another broker or found in this broker's log. The latest report
     /// for each broker wins, and brokers that are not mentioned keep their address.
-    pub(super) fn meet(&mut self, brokers: &[Acquaintance]) {
-        let place = |it: &Acquaintance| BrokerAddress {
+    pub(super) fn meet(&mut self, brokers: &[PeerAddress]) {
+        let place = |it: &PeerAddress| BrokerAddress {
             host: it.host.clone(),
             port: it.port,
             shards: ShardCount::new(it.shards),
@@ -134,7 +134,7 @@ impl Addresses {
 
     fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, BrokerAddress)>) {
         self.told.extend(places);
-        while self.told.len() > MAX_ACQUAINTANCES {
+        while self.told.len() > MAX_PEER_ADDRESSES {
             self.told.pop_last();
         }
     }
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn what_others_say_counts_until_an_image_comes() {
-        let told = |port| Acquaintance {
+        let told = |port| PeerAddress {
             broker: ONE,
             host: "told".into(),
             port,

@@ -13,7 +13,7 @@ use millrace_controller::PeerTransport;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Acquaintance, FoundingClaim};
+use millrace_replication::cluster::{PeerAddress, FoundingClaim};
 use millrace_runtime::sleep;
 use millrace_wire::{QuorumOpen, Request, Response, StreamKind, encode, reset_error};
 
@@ -94,7 +94,7 @@ impl PeerTransport for ControllerPeers {
         self.liveness.is_gone(&self.peers, broker).await
     }
 
-    fn meet(&self, brokers: &[Acquaintance]) {
+    fn meet(&self, brokers: &[PeerAddress]) {
         self.peers.meet(brokers);
     }
 }

@@ -49,7 +49,7 @@ use millrace_net::transport::Connection;
 use millrace_net::{
     PeerFiles, PeerIdentity, ShardRuntime, TransportLimits, outgoing_endpoint, proven_peer,
 };
-use millrace_replication::cluster::{Acquaintance, Cluster};
+use millrace_replication::cluster::{PeerAddress, Cluster};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, Endpoint};
@@ -231,7 +231,7 @@ impl Peers {
     }
 
     /// Adds broker addresses reported by a peer. They apply until an image contains the broker.
-    pub fn meet(&self, brokers: &[Acquaintance]) {
+    pub fn meet(&self, brokers: &[PeerAddress]) {
         self.0.addresses.borrow_mut().meet(brokers);
     }
 

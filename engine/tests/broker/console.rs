@@ -396,7 +396,7 @@ async fn topics_are_changed_and_each_change_says_its_command() {
         (late.status, told),
         (
             409,
-            &json!("somebody has set segment.ms to `5000` meanwhile")
+            &json!("another user has set segment.ms to `5000` in the meantime")
         )
     );
     let wrong = json!({"id": id, "configs": {"retention.ms": "soon"}});

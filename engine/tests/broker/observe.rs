@@ -195,9 +195,9 @@ async fn what_cannot_be_told_is_explained() {
         ("/hist?window=2m", 400, "start, 1m, 5m, 10m"),
         ("/hist?format=hgrm", 400, "add stage="),
         ("/hist?shard=2", 404, "only 0 to 1"),
-        ("/hist?topic=nothing", 404, "no topic is called `nothing`"),
-        ("/slow?limit=x", 400, "limit is a number"),
-        ("/connections?limit=x", 400, "limit is a number"),
+        ("/hist?topic=nothing", 404, "topic `nothing` does not exist"),
+        ("/slow?limit=x", 400, "limit must be a number"),
+        ("/connections?limit=x", 400, "limit must be a number"),
         ("/troubles?shard=0", 400, "`shard` is not one of format"),
     ] {
         let answer = get(&rig, path);

@@ -10,7 +10,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::identity::provider;
 use super::{Fingerprint, TlsError};
-use crate::text::to_utf8;
+use millrace_model::text::to_utf8;
 
 /// A certificate chain and private key read from files.
 pub(super) struct Credentials {

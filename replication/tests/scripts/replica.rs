@@ -96,7 +96,7 @@ impl Machine {
             subscribe_timeout_ms: 100,
             catch_up_lag: 100,
         };
-        self.replica = Some(Replica::new((BrokerId(2), LIFE.into()), log, settings));
+        self.replica = Some(Replica::new(BrokerId(2), LIFE.into(), log, settings));
     }
 
     fn input(&mut self, words: &[&str]) -> Input {

@@ -183,11 +183,11 @@ fn records_that_lie_about_themselves_are_refused() {
     let refused: [(&[u8], &str); 10] = [
         (
             &[0, 0, 2, 1, 1, 0],
-            "its offset is not its place in the batch",
+            "its offset does not match its position in the batch",
         ),
         (
             &[0, 0, 1, 1, 1, 0],
-            "its offset is not its place in the batch",
+            "its offset does not match its position in the batch",
         ),
         (&[0, 0, 0, 40, 1, 0], "its key is cut off"),
         (&[0, 0, 0, 3, 1, 0], "its key is cut off"),

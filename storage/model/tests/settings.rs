@@ -148,70 +148,70 @@ fn refusals_say_what_would_be_right() {
         (
             "retention.hours",
             "168",
-            "of a topic this is retention.ms=604800000",
+            "the topic setting is retention.ms=604800000",
         ),
         ("flush.seconds", "1", "there is no such setting"),
         ("colour", "blue", "there is no such setting"),
         (
             "cleanup.policy",
             "shred",
-            "it is delete, compact, or compact,delete",
+            "must be a comma-separated list of compact, delete",
         ),
         (
             "min.cleanable.dirty.ratio",
             "50",
-            "it is a number from 0 to 1",
+            "must be a number from 0 to 1",
         ),
         (
             "compression.type",
             "brotli",
-            "it is one of producer, uncompressed, gzip, snappy, lz4 and zstd",
+            "must be one of uncompressed, zstd, lz4, snappy, gzip, producer",
         ),
-        ("write.caching", "1", "it is either true or false"),
+        ("write.caching", "1", "must be either true or false"),
         (
             "message.timestamp.type",
             "createtime",
-            "it is either CreateTime or LogAppendTime",
+            "must be one of CreateTime, LogAppendTime",
         ),
         (
             "segment.bytes",
             "13",
-            "it is a whole number from 14 to 2147483647 bytes",
+            "must be a whole number from 14 to 2147483647 bytes",
         ),
         (
             "segment.bytes",
             "2GiB",
-            "it is a whole number from 14 to 2147483647 bytes",
+            "must be a whole number from 14 to 2147483647 bytes",
         ),
         (
             "max.message.bytes",
             "-1",
-            "it is a whole number from 0 to 2147483647 bytes",
+            "must be a whole number from 0 to 2147483647 bytes",
         ),
         (
             "compression.gzip.level",
             "0",
-            "it is a whole number from 1 to 9, or -1",
+            "must be a whole number from 1 to 9, or -1",
         ),
         (
             "segment.ms",
             "100us",
-            "it is a whole number from 1 to 9223372036854775807 milliseconds",
+            "must be a whole number from 1 to 9223372036854775807 milliseconds",
         ),
         (
             "min.insync.replicas",
             "0",
-            "it is a whole number from 1 to 2147483647 replicas",
+            "must be a whole number from 1 to 2147483647 replicas",
         ),
         (
             "retention.ms",
             "-2",
-            "it is -1 for no limit, or a whole number from 0 to 9223372036854775807 milliseconds",
+            "must be a whole number from 0 to 9223372036854775807 milliseconds, or -1 for no limit",
         ),
         (
             "segment.ms",
             "",
-            "it is a whole number from 1 to 9223372036854775807 milliseconds",
+            "must be a whole number from 1 to 9223372036854775807 milliseconds",
         ),
     ];
     for (name, value, why) in refused {
@@ -224,7 +224,7 @@ fn refusals_say_what_would_be_right() {
 #[test]
 fn a_setting_given_twice_is_refused() {
     let error = resolve(&[("segment.ms", "1"), ("flush.ms", "1"), ("segment.ms", "1")]);
-    assert_eq!(error.unwrap_err().why, "it is given twice");
+    assert_eq!(error.unwrap_err().why, "is given more than once");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn a_record_may_be_compacted_when_it_has_to_be() {
     let error = lags("6", "5").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "min.compaction.lag.ms=6: it is at most max.compaction.lag.ms, which is 5"
+        "min.compaction.lag.ms=6: must be at most max.compaction.lag.ms, which is 5"
     );
 }
 

@@ -118,7 +118,7 @@ class Served:
 
     def secure(self, security: str) -> None:
         """Changes the setting while the broker runs."""
-        word = "in force from now on: security"
+        word = "reloaded; changed settings: security"
         before = self.log().count(word)
         self.settings.write_text(f"security={security}\n")
         os.kill(self.broker.process.pid, signal.SIGHUP)

@@ -183,7 +183,7 @@ impl<'a> Transactions<'a> {
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         };
         or(
-            self.shard.ask_about_transaction((broker, to), request),
+            self.shard.ask_about_transaction(broker, to, request),
             late,
         )
         .await

@@ -24,9 +24,9 @@ use millrace_wire::MarkerToWrite;
 use super::TransactionMachine;
 use crate::coordinator::{ShardCoordinators, groups};
 use crate::join::Together;
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{Outcome, LaneSlot, Settle};
 use crate::notice::Signal;
-use crate::partition::{Partition, ProducedBatch, Sent};
+use crate::partition::{Partition, ProducedBatch, BatchInput};
 use crate::planted::{Planted, is_planted};
 use crate::shard::{Shard, partition_count};
 
@@ -243,14 +243,14 @@ impl InFlightMarker {
         };
         let now = millrace_runtime::now();
         let produced = ProducedBatch {
-            sent: Sent::Marker(&self.ending.marker, self.ending.flow),
+            sent: BatchInput::Marker(&self.ending.marker, self.ending.flow),
             memory: None,
             growth: None,
             receive_nanos: 0,
             whole: now,
             turn: now,
-            teller: me,
-            place: Place(0),
+            completion: me,
+            place: LaneSlot(0),
             acks: match is_planted(Planted::HastyMarker) {
                 true => Acks::Leader,
                 false => Acks::All,
@@ -272,7 +272,7 @@ impl InFlightMarker {
 }
 
 impl Settle for InFlightMarker {
-    fn settle(&self, _: Place, outcome: Outcome) {
+    fn settle(&self, _: LaneSlot, outcome: Outcome) {
         let code = ErrorCode::from_i16(outcome.ack.code);
         let shard = self.shard.upgrade().filter(|_| code == ErrorCode::None);
         let partition = shard.and_then(|shard| shard.open_partition(self.ending.log));

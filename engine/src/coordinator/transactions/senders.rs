@@ -170,7 +170,7 @@ async fn write(
         return Ok(write_markers(shard, MarkerOrigin::Coordinator, markers).await);
     }
     let request = TransactionRequest::WriteMarkers(markers);
-    let asked = shard.ask_about_transaction((to, ShardId(0)), request);
+    let asked = shard.ask_about_transaction(to, ShardId(0), request);
     let late = async {
         sleep(ANSWER_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");

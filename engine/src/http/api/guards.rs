@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use hyper::{Method, StatusCode};
 use millrace_model::ErrorCode;
-use millrace_net::http::Asked;
+use millrace_net::http::HttpRequest;
 
 use super::problem::Problem;
 use crate::shard::Shard;
@@ -19,7 +19,7 @@ use crate::shard::Shard;
 const TOKEN: &str = "x-millrace";
 
 /// Rejects requests that may come from a foreign page.
-pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
+pub(super) fn check(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
     check_host(shard, asked)?;
     if [Method::GET, Method::HEAD].contains(&asked.method) {
         return Ok(());
@@ -41,7 +41,7 @@ pub(super) fn check(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
 ///
 /// # Errors
 /// `Origin` is present and is not this broker.
-pub(in crate::http) fn check_origin(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
+pub(in crate::http) fn check_origin(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
     if asked.has_header("origin") && !is_own_origin(shard, asked) {
         let message = "cross-origin requests are not allowed";
         return Err(refused(StatusCode::FORBIDDEN, message));
@@ -53,7 +53,7 @@ pub(in crate::http) fn check_origin(shard: &Shard, asked: &Asked) -> Result<(), 
 ///
 /// # Errors
 /// `Host` is not an IP address, `localhost`, or a name in `console.hosts`.
-pub(in crate::http) fn check_host(shard: &Shard, asked: &Asked) -> Result<(), Problem> {
+pub(in crate::http) fn check_host(shard: &Shard, asked: &HttpRequest) -> Result<(), Problem> {
     let host = name_of(asked.header("host").unwrap_or_default());
     match is_address(host) || is_named(shard, host) {
         true => Ok(()),
@@ -69,7 +69,7 @@ fn refused(status: StatusCode, message: impl Into<String>) -> Problem {
     Problem::new(status, ErrorCode::InvalidRequest, message)
 }
 
-fn is_own_origin(shard: &Shard, asked: &Asked) -> bool {
+fn is_own_origin(shard: &Shard, asked: &HttpRequest) -> bool {
     let origin = asked.header("origin").unwrap_or_default();
     let Some((_, authority)) = origin.split_once("://") else {
         return false;

@@ -38,7 +38,7 @@ use millrace_console::address::{Query, parts};
 use millrace_console::answers::Understood;
 use millrace_console::query;
 use millrace_model::ErrorCode;
-use millrace_net::http::{Asked, Reply};
+use millrace_net::http::{HttpRequest, Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -66,7 +66,7 @@ struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
     visitor: &'a HttpClient,
-    asked: &'a Asked,
+    asked: &'a HttpRequest,
     query: Query,
 }
 
@@ -88,7 +88,7 @@ pub(super) fn refusal(status: StatusCode, message: String) -> Reply {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(console: &Rc<Console>, asked: Asked) -> Reply {
+pub(super) async fn answer(console: &Rc<Console>, asked: HttpRequest) -> Reply {
     let reply = match respond(console, &asked).await {
         Ok(reply) => reply,
         Err(problem) => problem.into(),
@@ -98,7 +98,7 @@ pub(super) async fn answer(console: &Rc<Console>, asked: Asked) -> Reply {
         .with("x-content-type-options", "nosniff")
 }
 
-async fn respond(console: &Rc<Console>, asked: &Asked) -> Answer {
+async fn respond(console: &Rc<Console>, asked: &HttpRequest) -> Answer {
     let shard = &console.shard;
     guards::check(shard, asked)?;
     let path = parts(&asked.path[ROOT.len()..]);

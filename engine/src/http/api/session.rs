@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use millrace_console::answers::Session;
 use millrace_model::ErrorCode;
-use millrace_net::http::{Asked, Reply};
+use millrace_net::http::{HttpRequest, Reply};
 use millrace_replication::cluster::Operation;
 use millrace_security::Secret;
 use millrace_security::rules::Resource;
@@ -29,7 +29,7 @@ struct Login {
 }
 
 /// Identifies the client of a request.
-pub(super) async fn visitor(console: &Console, asked: &Asked) -> Result<HttpClient, Problem> {
+pub(super) async fn visitor(console: &Console, asked: &HttpRequest) -> Result<HttpClient, Problem> {
     let shard = &console.shard;
     let Some(address) = asked.from else {
         return Err(stranger(AuthFailure::Refused("the connection has ended")));
@@ -180,7 +180,7 @@ fn cookie(request: &Request<'_>, token: &str) -> String {
     format!("{name}={token}; HttpOnly; SameSite=Strict{secure}")
 }
 
-fn token<'a>(shard: &Shard, asked: &'a Asked) -> Option<&'a str> {
+fn token<'a>(shard: &Shard, asked: &'a HttpRequest) -> Option<&'a str> {
     let name = cookie_name(shard);
     let cookies = asked.header("cookie")?.split(';');
     let mut pairs = cookies.filter_map(|cookie| cookie.trim().split_once('='));

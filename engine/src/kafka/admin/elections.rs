@@ -13,7 +13,7 @@ use millrace_replication::cluster::{ClusterTopic, ElectionKind, Partition};
 use super::told;
 use crate::kafka::context::RequestContext;
 use crate::operations::cluster;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::shard::Shard;
 
 /// The election types of the request.
@@ -94,7 +94,7 @@ async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<P
     let (mut wanted, mut pace) = (Vec::new(), shard.pace());
     for topic in topics {
         pace.steps(1 + topic.partitions.len()).await;
-        let named = names::find(shard, Asked::Name(&topic.topic));
+        let named = names::find(shard, TopicRef::Name(&topic.topic));
         wanted.extend(topic.partitions.iter().map(|index| {
             PartitionElection {
                 topic: topic.topic.clone(),

@@ -13,7 +13,7 @@ use super::batches::{in_batches, topics_per_batch};
 use super::{assignments, doubles, told};
 use crate::kafka::context::RequestContext;
 use crate::kafka::distinct::distinct;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::operations::{Intent, topics};
 use crate::shard::Shard;
 
@@ -60,19 +60,19 @@ async fn grow(
     let chosen = topic.assignments.as_ref();
     let chosen = chosen.map(|chosen| assignments(chosen.iter().map(|a| &a.broker_ids[..])));
     let caller = context.caller();
-    let wanted = (topic.name.as_str(), u32::try_from(topic.count).unwrap_or(0));
+    let total = u32::try_from(topic.count).unwrap_or(0);
     let intent = Intent::of(validate_only);
     match chosen.transpose() {
         Ok(chosen) => {
-            let present = names::find(shard, Asked::Name(&topic.name));
+            let present = names::find(shard, TopicRef::Name(&topic.name));
             let present = present.map_or(0, |known| known.partitions);
             context.admit_change(intent, KNOWS_QUOTA)?;
-            topics::grow(shard, &caller, wanted, chosen, intent).await?;
-            context.has_changed(intent, KNOWS_QUOTA, wanted.1.saturating_sub(present));
+            topics::grow(shard, &caller, &topic.name, total, chosen, intent).await?;
+            context.has_changed(intent, KNOWS_QUOTA, total.saturating_sub(present));
             Ok(())
         }
         // An unknown topic or an invalid partition count takes precedence over this error.
-        Err(refusal) => topics::grow(shard, &caller, wanted, None, Intent::Rehearse)
+        Err(refusal) => topics::grow(shard, &caller, &topic.name, total, None, Intent::Rehearse)
             .await
             .and(Err(refusal)),
     }

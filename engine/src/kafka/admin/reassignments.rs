@@ -18,7 +18,7 @@ use crate::join::all;
 use crate::kafka::cluster::signed_ids;
 use crate::kafka::context::RequestContext;
 use crate::operations::cluster;
-use crate::operations::names::{self, Asked, Named};
+use crate::operations::names::{self, TopicRef, ResolvedTopic};
 use crate::shard::Shard;
 
 /// Maximum commands in flight per request: enough to share writes to the metadata log, without
@@ -35,7 +35,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     let may_resize = request.allow_replication_factor_change;
     let mut pace = shard.pace();
     let with_name = |topic: ReassignableTopic| {
-        let named = names::find(shard, Asked::Name(&topic.name));
+        let named = names::find(shard, TopicRef::Name(&topic.name));
         (topic, named)
     };
     let topics = pace.map(request.topics, with_name).await;
@@ -82,7 +82,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
 async fn reassign(
     shard: &Shard,
     context: &RequestContext,
-    named: &Result<Named, Refusal>,
+    named: &Result<ResolvedTopic, Refusal>,
     partition: &ReassignablePartition,
     may_resize: bool,
 ) -> Result<(), Refusal> {

@@ -21,7 +21,7 @@ use crate::kafka::context::RequestContext;
 use crate::kafka::distinct::distinct;
 use crate::operations::Intent;
 use crate::operations::layers::Layers;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::operations::topics::{self, NewTopic, Placement};
 use crate::shard::Shard;
 
@@ -260,7 +260,7 @@ pub(in crate::kafka) async fn delete_topics(
 async fn delete(
     shard: &Shard,
     context: &RequestContext,
-    asked: Asked<'_>,
+    asked: TopicRef<'_>,
     partitions: u32,
 ) -> Result<(String, Option<TopicId>), Refusal> {
     context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
@@ -270,16 +270,16 @@ async fn delete(
 }
 
 /// Returns the topic's name or id. Exactly one must be given.
-fn asked(topic: &DeleteTopicState) -> Result<Asked<'_>, Refusal> {
+fn asked(topic: &DeleteTopicState) -> Result<TopicRef<'_>, Refusal> {
     let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     match &topic.name {
         Some(_) if topic.topic_id != TopicId::default() => {
             refuse("specify a topic name or a topic ID, not both")
         }
-        Some(name) => Ok(Asked::Name(name)),
+        Some(name) => Ok(TopicRef::Name(name)),
         None if topic.topic_id == TopicId::default() => {
             refuse("specify a topic name or a topic ID")
         }
-        None => Ok(Asked::Id(topic.topic_id)),
+        None => Ok(TopicRef::Id(topic.topic_id)),
     }
 }

@@ -21,6 +21,7 @@ use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use super::telemetry;
 use crate::operations::Caller;
+use crate::coordinator::groups::Groups;
 use crate::operations::transactions;
 use crate::shard::Shard;
 pub(super) use metadata::metadata;
@@ -264,7 +265,7 @@ async fn coordinator(
 ) -> Coordinator {
     let found = match key_type {
         OF_GROUPS => {
-            let found = shard.groups().coordinator_of(&key).await;
+            let found = Groups::of(shard).coordinator_of(&key).await;
             at(shard, context, found)
         }
         OF_TRANSACTIONS => {

@@ -23,7 +23,7 @@ use crate::budget::{BudgetError, Permit};
 use crate::kafka::groups::speaks_for_itself;
 use crate::metrics::Counter;
 use crate::shard::Shard;
-use crate::stall::{Held, Watch};
+use crate::stall::{HeldMemory, Watch};
 
 /// Bytes per read while the frame length is unknown: enough for several requests without records.
 /// At most this much of a longer frame is copied again, into the frame's own buffer.
@@ -261,13 +261,13 @@ impl<'a> Frames<'a> {
         let here = self.pending.len().min(len);
         body.extend_from_slice(&self.pending.split_to(here));
         self.watch.begin(millrace_runtime::now());
-        self.watch.holds(Held::Budget(granted));
+        self.watch.holds(HeldMemory::Budget(granted));
         while body.len() < len {
             check_length(&body, len)?;
             if body.len() >= granted {
                 granted = self.next_piece(granted, len, &mut memory).await?;
                 self.watch.begin(millrace_runtime::now());
-                self.watch.holds(Held::Budget(match memory._overdraft {
+                self.watch.holds(HeldMemory::Budget(match memory._overdraft {
                     None => granted,
                     // Holding the overdraft blocks all other readers.
                     Some(_) => self.shard.budget().limit(),

@@ -18,7 +18,7 @@ use super::super::fetch;
 use super::super::listener::ConnectionPermit;
 use super::account::ConnectionStats;
 use super::login::Login;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::shard::Shard;
 
 /// Maximum moves per connection, so that a client that alternates between shards eventually stays
@@ -120,8 +120,8 @@ fn owners(
     partitions: impl Iterator<Item = i32>,
 ) -> impl Iterator<Item = Option<ShardId>> {
     let asked = match name.is_empty() {
-        true => Asked::Id(id),
-        false => Asked::Name(name),
+        true => TopicRef::Id(id),
+        false => TopicRef::Name(name),
     };
     let topic = names::find(shard, asked).ok();
     partitions.map(move |index| {

@@ -38,6 +38,7 @@ use crate::kafka::dispatch::{self, Decoded};
 use crate::kafka::{issuer, logins};
 use crate::metrics::Counter;
 use crate::operations::Protocol;
+use crate::operations::logins::Logins;
 use crate::shard::Shard;
 
 /// Time allowed from a client's first byte to the end of its login.
@@ -179,7 +180,7 @@ impl Connection {
     pub(super) fn admit(&self, frame: &[u8], whole: Instant) -> Admission {
         let asks = self.shard.access().asks_for_logins();
         let has_users =
-            self.shard.metadata().cluster().users().len() > 0 || self.shard.logins().take_tokens();
+            self.shard.metadata().cluster().users().len() > 0 || self.shard.service::<Logins>().take_tokens();
         let login = &mut self.handoff.borrow_mut().login;
         if login.tls.is_none() && self.socket.has_tls() {
             match login.learn(&self.socket, &self.shard.config()) {
@@ -248,7 +249,7 @@ impl Connection {
     fn shake_hands(&self, version: i16, request: &SaslHandshakeRequest) -> HandshakeAnswer {
         let is_here = self.socket.peer().ip().to_canonical().is_loopback();
         let is_private = is_here || self.socket.has_tls();
-        let logins = self.shard.logins();
+        let logins = self.shard.service::<Logins>();
         let offered = logins.offered(&self.shard.config(), is_private);
         let session = &mut self.handoff.borrow_mut().login.session;
         let session = session.get_or_insert_default();
@@ -259,7 +260,7 @@ impl Connection {
         &self,
         request: &SaslAuthenticateRequest,
     ) -> io::Result<AuthenticateAnswer> {
-        let logins = self.shard.logins();
+        let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
         let mechanism = self.attempted();
         let progress = logins.judge(&self.shard, |by| {

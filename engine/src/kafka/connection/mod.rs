@@ -45,10 +45,10 @@ use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
 use super::{fetch, groups, guard, large, listener};
 use crate::budget::Permit;
-use crate::lane::{Lane, Place};
+use crate::lane::{Lane, LaneSlot};
 use crate::metrics::Counter;
 use crate::notice::{Notice, Signal};
-use crate::partition::Acquaintance;
+use crate::partition::ValidationSampler;
 use crate::shard::Shard;
 pub(crate) use account::connected;
 use arrivals::Arrivals;
@@ -93,7 +93,7 @@ pub(super) struct Connection {
     unwritten_memory: RefCell<Permit>,
     arrivals: Rc<Arrivals>,
     /// Decides which of the client's batches are fully validated.
-    acquaintance: Rc<Acquaintance>,
+    sampler: Rc<ValidationSampler>,
     /// The client's cached topic permissions.
     rights: Rc<RefCell<Remembered>>,
     /// The client's quotas and throttle state.
@@ -149,7 +149,7 @@ impl Connection {
             unwritten: Cell::new(0),
             unwritten_memory: RefCell::new(shard.responses().empty_permit()),
             arrivals: Rc::default(),
-            acquaintance: Rc::default(),
+            sampler: Rc::default(),
             rights: Rc::default(),
             throttle: Throttle::default(),
             handoff: RefCell::new(handoff),
@@ -400,7 +400,7 @@ impl Connection {
             whole,
             is_patient,
             behind: self.arrivals.behind(),
-            acquaintance: Rc::clone(&self.acquaintance),
+            sampler: Rc::clone(&self.sampler),
         };
         self.in_flight.set(self.in_flight.get() + 1);
         let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));
@@ -448,7 +448,7 @@ impl Connection {
         api: ApiKey,
         version: i16,
         correlation_id: i32,
-        place: Option<Place>,
+        place: Option<LaneSlot>,
         reply: &Reply,
     ) -> usize {
         self.shard.metrics().kafka_request(api.name());
@@ -469,7 +469,7 @@ impl Connection {
         }
     }
 
-    fn put(&self, place: Place, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
+    fn put(&self, place: LaneSlot, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         self.set_unwritten(self.unwritten.get() + len);
         self.answers

@@ -8,7 +8,7 @@ use millrace_net::Rope;
 
 use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
 use crate::metrics::Counter;
-use crate::stall::{Held, PROGRESS};
+use crate::stall::{HeldMemory, PROGRESS};
 
 /// Writes until the lane is closed and empty, or the connection is broken.
 pub(super) async fn run(connection: &Rc<Connection>) {
@@ -48,7 +48,7 @@ async fn write(connection: &Connection, rope: &mut Rope) -> io::Result<()> {
     let watch = connection.shard.stalls().watch();
     while !rope.is_empty() {
         watch.begin(millrace_runtime::now());
-        watch.holds(Held::Beside(rope.len()));
+        watch.holds(HeldMemory::Beside(rope.len()));
         let writing = connection.socket.write(rope, PROGRESS);
         let stalled = async {
             watch.stalled().await;

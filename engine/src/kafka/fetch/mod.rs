@@ -427,7 +427,7 @@ fn locate(
     let wanted = &item.wanted;
     let named =
         names::find_for(shard, caller, Operation::Read, item.topic.asked()).and_then(|named| {
-            faults::strike(faults::Refused::Fetch, &named.name)?;
+            faults::strike(faults::FaultTarget::Fetch, &named.name)?;
             named.partition(wanted.partition)
         });
     Ok(PartitionRead {

@@ -42,10 +42,10 @@ pub(super) enum TopicKey {
 }
 
 impl TopicKey {
-    pub(super) fn asked(&self) -> names::Asked<'_> {
+    pub(super) fn asked(&self) -> names::TopicRef<'_> {
         match self {
-            Self::Name(name) => names::Asked::Name(name),
-            Self::Id(id) => names::Asked::Id(*id),
+            Self::Name(name) => names::TopicRef::Name(name),
+            Self::Id(id) => names::TopicRef::Id(*id),
         }
     }
 }

@@ -16,6 +16,7 @@ use millrace_runtime::{blocking, sleep};
 use millrace_security::token::{KeyRefresh, KeySet, TokenVerifier};
 
 use crate::notice::Notice;
+use crate::operations::logins::Logins;
 use crate::shard::Shard;
 use settings::IssuerSettings;
 
@@ -108,7 +109,7 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
 }
 
 async fn hand_over(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
-    let learn = move |shard: Rc<Shard>| async move { shard.logins().take_tokens_of(verifier) };
+    let learn = move |shard: Rc<Shard>| async move { shard.service::<Logins>().take_tokens_of(verifier) };
     // Ignore errors: a shard that has ended handles no logins.
     shard.on_all(learn).await;
 }

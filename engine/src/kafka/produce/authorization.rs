@@ -9,7 +9,7 @@ use millrace_replication::cluster::Operation;
 
 use crate::kafka::guard::{self, Verdict};
 use crate::operations::Caller;
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::shard::Shard;
 
 /// Authorizes a Produce request, including its transactional id if it has one. With `acks=0`, a
@@ -23,8 +23,8 @@ pub(in crate::kafka) fn authorize(
     let allowed = id.map_or(Ok(()), |id| guard::may_write_transaction(caller, id));
     let may_write = |topic: &TopicProduceData| {
         let asked = match topic.topic_id == TopicId::default() {
-            true => Asked::Name(&topic.name),
-            false => Asked::Id(topic.topic_id),
+            true => TopicRef::Name(&topic.name),
+            false => TopicRef::Id(topic.topic_id),
         };
         let found = names::find_for(shard, caller, Operation::Write, asked);
         // The handler reports unknown topics with their own error code.

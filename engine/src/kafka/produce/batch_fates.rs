@@ -7,7 +7,7 @@ use millrace_model::ErrorCode;
 use millrace_model::batch::RecordFault;
 use millrace_replication::Refusal;
 
-use crate::lane::{Outcome, Place, Settle};
+use crate::lane::{Outcome, LaneSlot, Settle};
 use crate::notice::Signal;
 use crate::partition::BatchRefusal;
 use crate::trace::Trace;
@@ -81,7 +81,7 @@ pub(crate) struct AppendResults {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlowestBatch {
     /// Its index in the request.
-    pub(super) place: Place,
+    pub(super) place: LaneSlot,
     /// Its stage timings until it was stored.
     pub(super) trace: Trace,
     /// When it was stored.
@@ -103,12 +103,12 @@ impl AppendResults {
     }
 
     /// Records that the batch at `place` was rejected.
-    pub(crate) fn refuse(&self, place: Place, refusal: Refusal) {
+    pub(crate) fn refuse(&self, place: LaneSlot, refusal: Refusal) {
         self.set(place, refusal.into());
     }
 
     /// Records the result of the batch at `place`.
-    pub(crate) fn set(&self, place: Place, fate: AppendResult) {
+    pub(crate) fn set(&self, place: LaneSlot, fate: AppendResult) {
         if let Some((trace, due)) = fate.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {
@@ -140,7 +140,7 @@ impl AppendResults {
 }
 
 impl Settle for AppendResults {
-    fn settle(&self, place: Place, outcome: Outcome) {
+    fn settle(&self, place: LaneSlot, outcome: Outcome) {
         self.set(place, outcome.into());
     }
 }

@@ -44,11 +44,11 @@ use crate::clock;
 use crate::coordinator::transactions::InTransaction;
 use crate::faults;
 use crate::join::Together;
-use crate::lane::Place;
+use crate::lane::LaneSlot;
 use crate::metrics::{Counter, SlowBatch, Stage};
-use crate::operations::names::{self, Asked};
+use crate::operations::names::{self, TopicRef};
 use crate::operations::records;
-use crate::partition::{Scrutiny, nanos};
+use crate::partition::{ValidationLevel, nanos};
 use crate::shard::Shard;
 pub(super) use authorization::authorize;
 use batch_fates::SlowestBatch;
@@ -138,7 +138,7 @@ pub(super) async fn produce(
     doubt(shard, &mut fates, &plan.placed).await;
     let mut known = fates.iter().flatten();
     if known.any(|fate| fate.code == ErrorCode::InvalidRecord) {
-        context.acquaintance.begin_anew();
+        context.sampler.begin_anew();
     }
     if let Some(last) = batch_fates.last() {
         plan.account(shard, context, last);
@@ -222,7 +222,7 @@ fn timeout(request: &ProduceRequest) -> Duration {
 
 /// A batch and its index in the request, to be sent to the shard that owns its log.
 struct Forward {
-    place: Place,
+    place: LaneSlot,
     placed: PlacedBatch,
 }
 
@@ -230,7 +230,7 @@ struct Forward {
 struct PlacedBatch {
     log: LogId,
     batch: Bytes,
-    scrutiny: Scrutiny,
+    validation: ValidationLevel,
     transaction: Option<InTransaction>,
     /// An earlier batch of the same producer that was rejected before the log was known.
     behind: Option<(ProducerStamp, ErrorCode)>,
@@ -267,12 +267,12 @@ impl Plan {
         for topic in &request.topic_data {
             let named = names::find(shard, asked(context, topic));
             for partition in &topic.partition_data {
-                let place = Place(self.placed.len() as u64);
+                let place = LaneSlot(self.placed.len() as u64);
                 let mut takes_append_time = false;
                 let checked = match (terms, &named) {
                     (Err(refusal), _) | (Ok(_), Err(refusal)) => Err(refusal.clone()),
                     (Ok(_), Ok(named)) => named.partition(partition.index).and_then(|log| {
-                        faults::strike(faults::Refused::Produce, &named.name)?;
+                        faults::strike(faults::FaultTarget::Produce, &named.name)?;
                         let takes = records::admit_producer(shard, &caller, log)?;
                         takes_append_time =
                             takes.settings.message_timestamp_type == TimestampType::LogAppendTime;
@@ -291,7 +291,7 @@ impl Plan {
                             log,
                             transaction: transaction.cloned(),
                             batch,
-                            scrutiny: context.acquaintance.scrutiny(compression),
+                            validation: context.sampler.validation(compression),
                             behind: unplaced::refused_before(shard, topic, partition),
                         };
                         self.add(shard, Forward { place, placed });
@@ -376,7 +376,7 @@ async fn forward(
     arrival: Arrival,
     batch_fates: &AppendResults,
 ) {
-    let places: Vec<Place> = batches.iter().map(|batch| batch.place).collect();
+    let places: Vec<LaneSlot> = batches.iter().map(|batch| batch.place).collect();
     let batches: Vec<PlacedBatch> = batches.into_iter().map(|forward| forward.placed).collect();
     let fates: Result<Vec<AppendResult>, Refusal> = shard
         .on(owner, move |owner| append_all(&owner, batches, arrival))
@@ -400,7 +400,7 @@ fn append_all(
     arrival: Arrival,
 ) -> impl Future<Output = Vec<AppendResult>> + use<> {
     let batch_fates = Rc::new(AppendResults::new(batches.len()));
-    for (place, placed) in (0..).map(Place).zip(batches) {
+    for (place, placed) in (0..).map(LaneSlot).zip(batches) {
         append_one(shard, placed, arrival, None, &batch_fates, place);
     }
     async move {
@@ -415,13 +415,13 @@ fn append_one(
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
     batch_fates: &Rc<AppendResults>,
-    place: Place,
+    place: LaneSlot,
 ) {
     let batch_fates = Rc::clone(batch_fates);
     let one = Append {
         log: placed.log,
         batch: placed.batch,
-        scrutiny: placed.scrutiny,
+        validation: placed.validation,
         transaction: placed.transaction,
         guard: None,
         behind: placed.behind,
@@ -434,10 +434,10 @@ fn append_one(
     append(shard, one);
 }
 
-fn asked<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> Asked<'a> {
+fn asked<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> TopicRef<'a> {
     match context.version {
-        ..13 => Asked::Name(&topic.name),
-        _ => Asked::Id(topic.topic_id),
+        ..13 => TopicRef::Name(&topic.name),
+        _ => TopicRef::Id(topic.topic_id),
     }
 }
 
@@ -501,7 +501,7 @@ fn response(
     let is_in_transaction = request.transactional_id.is_some();
     let mut fates = fates.into_iter().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
-    let mut partition = |topic: Asked<'_>, index: i32| {
+    let mut partition = |topic: TopicRef<'_>, index: i32| {
         let (mut fate, takes_append_time) = fates.next().expect("every partition has a place");
         if let Some(fate) = fate.as_mut().filter(|_| is_in_transaction) {
             fate.code = code_for(Api::Produce, context.version, fate.code);

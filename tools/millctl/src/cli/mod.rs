@@ -360,21 +360,21 @@ mod tests {
                 Some(delete_topic(name)),
                 Some(describe_topic(name)),
                 Some(delete_group(name)),
-                Some(reset_group(name, "orders", None, ("--to-earliest", None))),
+                Some(reset_group(name, "orders", None, "--to-earliest", None)),
                 Some(reset_group(
                     name,
                     "orders",
                     Some(&[0, 3]),
-                    ("--to-offset", Some("7")),
+                    "--to-offset", Some("7"),
                 )),
                 Some(reset_group(
                     name,
                     "orders",
                     None,
-                    ("--to-datetime", Some("1700000000000")),
+                    "--to-datetime", Some("1700000000000"),
                 )),
-                produce(name, Some(1), (None, Some(name)), &headers),
-                produce(name, None, (Some(name), Some(name)), &[]),
+                produce(name, Some(1), None, Some(name), &headers),
+                produce(name, None, Some(name), Some(name), &[]),
             ];
             for command in commands {
                 let command = command.expect("all of it fits into a line");

@@ -67,7 +67,7 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     assert!(
         broker
             .fails(5, &create, b"")
-            .contains("User:alice has no right")
+            .contains("User:alice is not authorized")
     );
     as_admin(&["acl", "remove", "alice", "write", "topic:orders"]);
     broker.fails(3, &produce, b"x\n");

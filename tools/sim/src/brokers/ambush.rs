@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use millrace_engine::simulated::{ANSWER_TO_PROPOSAL, PROPOSAL, ReplicaView};
 use millrace_model::BrokerId;
-use millrace_runtime::simulated::Hitch;
+use millrace_runtime::simulated::FaultPointHit;
 
 use super::faults::Fault;
 use super::history::History;
@@ -37,17 +37,17 @@ impl History {
     /// Enables or disables the delays.
     pub(super) fn set_ambushes(&self, are_set: bool) {
         for (name, longest) in HOLDS {
-            self.world.set_hitch(name, are_set.then_some(longest));
+            self.world.set_fault_point(name, are_set.then_some(longest));
         }
     }
 
     /// Injects a fault when a broker's proposal, or the response to it, starts being delayed.
-    pub(super) fn ambush(&self, hitch: Hitch, nemesis: &mut Nemesis, random: &mut fastrand::Rng) {
+    pub(super) fn ambush(&self, fault_point: FaultPointHit, nemesis: &mut Nemesis, random: &mut fastrand::Rng) {
         self.setting.faults.borrow_mut().add(Fault::LateProposal);
-        let leader = BrokerId(hitch.process.0);
+        let leader = BrokerId(fault_point.process.0);
         let mut led = self.machine(leader).replicas(self.setting.topic);
         led.retain(|it| it.state.leader == Some(leader) && outsiders(it).next().is_some());
-        if hitch.name == PROPOSAL {
+        if fault_point.name == PROPOSAL {
             let mut joiners: Vec<_> = led.iter().flat_map(outsiders).collect();
             joiners.retain(|id| self.machine(*id).is_up());
             if let Some(joiner) = random.choice(joiners) {

@@ -101,14 +101,14 @@ impl History {
     ) -> Result<(), Violation> {
         let (world, struck) = (&self.world, &self.setting.struck);
         while world.age() < until {
-            let is_time = || struck.get().is_some() || world.has_hitch();
+            let is_time = || struck.get().is_some() || world.has_fault_point_hit();
             self.pass_until(history::LOOK, is_time)?;
             nemesis.mend_due(world);
             if let Some(broker) = struck.take() {
                 nemesis.strike_at(world, broker);
             }
-            while let Some(hitch) = world.take_hitch() {
-                self.ambush(hitch, nemesis, random);
+            while let Some(fault_point) = world.take_fault_point_hit() {
+                self.ambush(fault_point, nemesis, random);
             }
         }
         Ok(())

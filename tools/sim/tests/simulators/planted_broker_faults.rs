@@ -7,7 +7,7 @@
 //! Whole brokers do not show every fault. These are noticed in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
 //!   `FallingHighWatermark`, `ForgottenProposal` and `SkippedDivergence`: `replication/tests/partition_simulation/planted.rs`;
-//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum.rs`;
+//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/main.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
 use std::sync::{Mutex, PoisonError};

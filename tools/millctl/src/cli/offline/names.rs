@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use millrace_controller::{LogJournal, QUORUM_DIR};
+use millrace_controller::{DiskMetadataLog, QUORUM_DIR};
 use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicId};
 use millrace_replication::cluster::{Cluster, Command};
 use millrace_replication::quorum::Payload;
@@ -30,7 +30,7 @@ impl Names {
         };
         // Open the journal as a broker would, but keep all writes in memory.
         let disk = OverlayDisk::default();
-        let opening = LogJournal::open(disk, directory, LeaderEpoch(0), || Timestamp(0));
+        let opening = DiskMetadataLog::open(disk, directory, LeaderEpoch(0), || Timestamp(0));
         let Ok((_, recovered)) = runtime.block_on(opening) else {
             return Self::default();
         };
