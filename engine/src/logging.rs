@@ -18,10 +18,21 @@ static LOG: OnceLock<Log> = OnceLock::new();
 /// Third-party crates that log.
 const OTHER_CRATES: [&str; 3] = ["quinn", "quinn_proto", "rustls"];
 
-/// The name of this crate. Its `lib.rs` and manifest, below, supply the names of the other loggers.
-const OWN_CRATE: &str = env!("CARGO_CRATE_NAME");
-const OWN_MODULES: &str = include_str!("lib.rs");
-const MANIFEST: &str = include_str!("../Cargo.toml");
+/// The prefix of the broker's own loggers. It does not depend on the crate; see `millrace_log`.
+const BROKER: &str = "millrace_engine";
+
+/// The top-level modules of the broker's crates, and `neighbours`, which earlier releases had.
+const MODULES: &str = "\
+    audit broker budget catalogue checks clock cluster_queries command_line config coordinator \
+    data_dir dev device_memory faults file_system health http join kafka lane logging metrics \
+    native neighbours notice observe operations otlp pages partition peers planted process \
+    reader_memory refusal refused_sequences reload shard signals stall supervisor tasks \
+    tls_client trace tune watchdog";
+
+/// The libraries of the broker, which log under their own names.
+const LIBRARIES: &str = "\
+    console controller groups kafka latency model net replication runtime security storage \
+    transactions wire";
 
 struct Log {
     exchange: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
@@ -172,17 +183,9 @@ pub(crate) fn loggers() -> Vec<(String, String)> {
 }
 
 fn known_loggers() -> impl Iterator<Item = String> {
-    let modules = OWN_MODULES.lines().filter_map(|line| {
-        let (_, module) = line.strip_suffix(';')?.rsplit_once("mod ")?;
-        Some(format!("{OWN_CRATE}::{module}"))
-    });
-    let parts = MANIFEST.lines().filter_map(|line| {
-        let line = line.strip_prefix("[dependencies.").unwrap_or(line);
-        let name = line.split([' ', '.', ']']).next()?;
-        name.starts_with("millrace-")
-            .then(|| name.replace('-', "_"))
-    });
-    let crates = [ROOT_LOGGER, OWN_CRATE].into_iter().chain(OTHER_CRATES);
+    let modules = MODULES.split(' ').map(|name| format!("{BROKER}::{name}"));
+    let parts = LIBRARIES.split(' ').map(|name| format!("millrace_{name}"));
+    let crates = [ROOT_LOGGER, BROKER].into_iter().chain(OTHER_CRATES);
     crates.map(str::to_owned).chain(parts).chain(modules)
 }
 
@@ -268,6 +271,19 @@ mod tests {
                 .all(|it| it.is_alphanumeric() || "_:".contains(it))
         };
         assert!(known.iter().all(is_plain), "{known:?}");
+    }
+
+    #[test]
+    fn every_module_of_the_broker_is_listed() {
+        let engine = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for directory in [".", "config", "shard", "operations", "http"] {
+            let root = std::fs::read_to_string(engine.join(directory).join("src/lib.rs"));
+            for line in root.expect("the crate exists").lines() {
+                if let Some((_, module)) = line.strip_suffix(';').and_then(|it| it.rsplit_once("mod ")) {
+                    assert!(MODULES.split(' ').any(|name| name == module), "{module}");
+                }
+            }
+        }
     }
 
     #[test]

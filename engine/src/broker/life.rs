@@ -23,9 +23,7 @@ use super::StartError;
 use crate::audit::Trail;
 use crate::clock;
 use crate::config::{Config, DiskMode};
-use crate::coordinator::groups::GroupMachine;
-use crate::coordinator::transactions::TransactionMachine;
-use crate::coordinator::{self, Coordinators};
+use crate::coordinator;
 use crate::http;
 use crate::kafka::{self, KafkaShard};
 use crate::native::{self, NativeConnections};
@@ -191,6 +189,7 @@ fn compose(
     storage: Storage<ShardDisk>,
 ) -> (Rc<Shard>, ShardListeners) {
     let entrance = inputs.entrance;
+    let [groups, transactions] = coordinator::services();
     let shard = Shard::begin(ShardParts {
         id: inputs.id,
         shards: inputs.shards,
@@ -213,8 +212,7 @@ fn compose(
             Box::new(KafkaShard::default()),
             Box::new(NativeConnections::default()),
             Box::new(Logins::default()),
-            Box::new(Coordinators::<GroupMachine>::default()),
-            Box::new(Coordinators::<TransactionMachine>::default()),
+groups, transactions,
         ]),
     });
     (shard, entrance)
@@ -326,13 +324,9 @@ fn connection_limits(shard: &Shard) -> ConnectionLimits {
 }
 
 async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
-    shard.spawn(native::accept_connections(
-        Rc::clone(&shard),
-        endpoint.clone(),
-    ));
+    native::serve(&shard, endpoint.clone());
     shard.maintain();
-    shard.spawn_background(coordinator::wake::<GroupMachine>(Rc::clone(&shard)));
-    shard.spawn_background(coordinator::wake::<TransactionMachine>(Rc::clone(&shard)));
+    coordinator::start(&shard);
     shard.told_to_stop().await;
     endpoint
         .shut_down("the broker is shutting down", FAREWELL)

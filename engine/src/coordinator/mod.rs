@@ -313,8 +313,21 @@ impl<M: Machine> Coordinators<M> {
     }
 }
 
-/// Loads, after startup, this shard's coordinators whose log has a directory.
-pub(crate) async fn wake<M: Machine>(shard: Rc<Shard>) {
+/// Returns a shard's services for the group and transaction coordinators.
+pub(crate) fn services() -> [Box<dyn Service>; 2] {
+    [
+        Box::new(Coordinators::<groups::GroupMachine>::default()),
+        Box::new(Coordinators::<transactions::TransactionMachine>::default()),
+    ]
+}
+
+/// Starts loading this shard's coordinators whose log has a directory.
+pub(crate) fn start(shard: &Rc<Shard>) {
+    shard.spawn_background(wake::<groups::GroupMachine>(Rc::clone(shard)));
+    shard.spawn_background(wake::<transactions::TransactionMachine>(Rc::clone(shard)));
+}
+
+async fn wake<M: Machine>(shard: Rc<Shard>) {
     let coordinators = shard.coordinators::<M>();
     let logs = match M::TOPIC.find(&shard) {
         None => Vec::new(),

@@ -24,6 +24,7 @@ use millrace_storage::Guard;
 
 use super::connection::Memory;
 use super::produce::AppendResults;
+use crate::kafka::KafkaShard;
 use crate::budget::{MemoryBudget, Permit};
 use crate::coordinator::transactions::{InTransaction, admit, refusal_of};
 use crate::lane::LaneSlot;
@@ -123,7 +124,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     if let Some((stamp, code)) = append.behind {
         shard.replicas().refused_sequences.note(log, stamp, code);
     }
-    let Some(append) = shard.kafka().appends().queue((log, None), append) else {
+    let Some(append) = shard.service::<KafkaShard>().appends().queue((log, None), append) else {
         return;
     };
     let Some(append) = behind_its_producer(shard, append) else {
@@ -138,7 +139,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         None => Some(append),
     };
     if let Some(first) = left {
-        shard.kafka().appends().begin((log, None), first);
+        shard.service::<KafkaShard>().appends().begin((log, None), first);
         let server = Rc::clone(shard);
         shard.spawn(async move { serve_line(&server, log).await });
     }
@@ -148,7 +149,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
 /// returns it.
 fn behind_its_producer(shard: &Shard, append: Append) -> Option<Append> {
     match append.line() {
-        Some(line) => shard.kafka().appends().queue(line, append),
+        Some(line) => shard.service::<KafkaShard>().appends().queue(line, append),
         None => Some(append),
     }
 }
@@ -165,14 +166,14 @@ fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
     let line = append
         .line()
         .expect("a transactional batch has a producer ID");
-    shard.kafka().appends().begin(line, append);
+    shard.service::<KafkaShard>().appends().begin(line, append);
     let server = Rc::clone(shard);
     shard.spawn(async move { serve_producer(&server, line).await });
 }
 
 /// Appends a producer's queued batches once the coordinator has admitted the producer.
 async fn serve_producer(shard: &Rc<Shard>, line: Line) {
-    while let Some(mut next) = shard.kafka().appends().next(line) {
+    while let Some(mut next) = shard.service::<KafkaShard>().appends().next(line) {
         let partition = match shard.partition(next.log).await {
             Ok(partition) => partition,
             Err(refusal) => {
@@ -216,7 +217,7 @@ async fn serve_line(shard: &Rc<Shard>, log: LogId) {
     if let Ok(partition) = &opened {
         partition.leadership().await;
     }
-    while let Some(next) = shard.kafka().appends().next((log, None)) {
+    while let Some(next) = shard.service::<KafkaShard>().appends().next((log, None)) {
         match &opened {
             Ok(partition) => {
                 let Some(next) = behind_its_producer(shard, next) else {

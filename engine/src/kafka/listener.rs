@@ -15,6 +15,7 @@ use millrace_runtime::sleep;
 use super::connection::{Connection, Handoff, MovingConnection};
 use super::socket_buffers::{BufferShare, SocketBuffers};
 use super::{issuer, openness};
+use crate::kafka::KafkaShard;
 use crate::config::ByteSize;
 use crate::metrics::{Counter, Gauge};
 use crate::notice::Notice;
@@ -36,12 +37,12 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the Kafka protocol until the shard drains.
 pub(crate) fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
-    let connections = Rc::clone(shard.kafka().connections());
+    let connections = Rc::clone(shard.service::<KafkaShard>().connections());
     let shards = u64::from(shard.shards().get());
     // `max.connections` is dynamic, so it is checked for each connection instead of here.
     let most = crate::checks::kafka_connections(&shard.config(), shards, usize::MAX);
     connections.limit.set(most);
-    shard.kafka().renew_identity(shard);
+    shard.service::<KafkaShard>().renew_identity(shard);
     shard.spawn(accept(Rc::clone(shard), acceptor));
     shard.spawn(close_idle(Rc::clone(shard), connections));
     if shard.id().0 == 0 {
@@ -164,7 +165,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     let metrics = shard.metrics();
     let wanted = shard.connections_limit();
     let buffers = shard.config().budgets.buffers;
-    let Some(permit) = shard.kafka().connections().permit(wanted, buffers) else {
+    let Some(permit) = shard.service::<KafkaShard>().connections().permit(wanted, buffers) else {
         metrics.count(Counter::KafkaConnectionsRefused);
         tracing::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
         return;
@@ -208,7 +209,7 @@ fn begin(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
     let metrics = shard.metrics();
     metrics.raise(Gauge::KafkaConnections, 1);
     let connection = Connection::new(shard, socket, handoff);
-    let connections = shard.kafka().connections();
+    let connections = shard.service::<KafkaShard>().connections();
     connections.add(&connection);
     let (counted, metrics) = (Rc::clone(connections), metrics.clone());
     let serving = async move {

@@ -101,13 +101,6 @@ fn new_identity(shard: &Shard) -> Result<TcpIdentity, TlsError> {
     shard.certificates().over_tcp(authority.as_deref())
 }
 
-impl Shard {
-    /// Returns this shard's Kafka state.
-    pub(super) fn kafka(&self) -> &KafkaShard {
-        self.service()
-    }
-}
-
 impl KafkaShard {
     /// The connections that this shard serves.
     pub(crate) fn connections(&self) -> &Rc<Connections> {

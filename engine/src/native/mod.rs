@@ -56,8 +56,12 @@ pub(crate) use windows::transport_limits;
 /// a few KiB, so this bounds their total to a few hundred MiB.
 const MAX_STREAMS: usize = 64 * 1024;
 
-/// Accepts connections until the endpoint closes or the shard drains.
-pub(crate) async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint) {
+/// Starts the task that accepts connections until the endpoint closes or the shard drains.
+pub(crate) fn serve(shard: &Rc<Shard>, endpoint: ShardEndpoint) {
+    shard.spawn(accept_connections(Rc::clone(shard), endpoint));
+}
+
+async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint) {
     while let Some(connection) = endpoint.accept().await {
         shard.metrics().count(Counter::ConnectionsOpened);
         shard.spawn(serve_connection(Rc::clone(&shard), connection));

@@ -18,6 +18,7 @@ use super::{
     controller_id, leader_error, listed_brokers, offline_replicas, signed_epoch, signed_id,
     signed_ids,
 };
+use crate::kafka::KafkaShard;
 use crate::operations::names::{KAFKAS_METADATA, is_legal};
 use crate::operations::topics::{self, NewTopic};
 use crate::operations::{Caller, Intent};
@@ -46,7 +47,7 @@ pub(in crate::kafka) async fn metadata(
     };
     let _turn;
     let topics = if asks_for_all {
-        _turn = shard.kafka().listings().turn_of(ApiKey::Metadata).await;
+        _turn = shard.service::<KafkaShard>().listings().turn_of(ApiKey::Metadata).await;
         all(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;

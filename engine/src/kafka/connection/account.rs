@@ -13,6 +13,7 @@ use millrace_model::Timestamp;
 use millrace_net::{Stint, TcpConnection};
 
 use super::Connection;
+use crate::kafka::KafkaShard;
 use crate::clock;
 use crate::shard::Shard;
 use crate::shard::services::Connected;
@@ -109,7 +110,7 @@ fn short(text: &str) -> String {
 /// Lists the Kafka connections of a shard.
 pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
     let (mut told, mut stint) = (Vec::new(), Stint::default());
-    for connection in shard.kafka().connections().all() {
+    for connection in shard.service::<KafkaShard>().connections().all() {
         if let Some(connection) = connection.upgrade() {
             told.push(connection.told());
         }

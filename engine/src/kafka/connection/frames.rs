@@ -19,6 +19,7 @@ use millrace_kafka::ApiKey;
 use millrace_net::tls::TlsError;
 use millrace_net::{Room, Stint, TcpConnection};
 
+use crate::kafka::KafkaShard;
 use crate::budget::{BudgetError, Permit};
 use crate::kafka::groups::speaks_for_itself;
 use crate::metrics::Counter;
@@ -191,7 +192,7 @@ impl<'a> Frames<'a> {
             }
         }
         if self.pending.starts_with(&TLS_HELLO) && !self.socket.has_tls() {
-            let identity = self.shard.kafka().identity(self.shard)?;
+            let identity = self.shard.service::<KafkaShard>().identity(self.shard)?;
             self.socket.begin_tls(&identity, self.pending.split())?;
             // The bytes already read still have to be decrypted.
             self.is_drained = false;
@@ -256,7 +257,7 @@ impl<'a> Frames<'a> {
             self.pending.advance(len);
             return Ok((bytes, memory));
         }
-        let kafka = self.shard.kafka();
+        let kafka = self.shard.service::<KafkaShard>();
         let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
         let here = self.pending.len().min(len);
         body.extend_from_slice(&self.pending.split_to(here));
@@ -326,7 +327,7 @@ impl<'a> Frames<'a> {
         }
         self.shard.metrics().count(Counter::BudgetWaits);
         self.watch.done();
-        memory._overdraft = Some(self.shard.kafka().overdraft().await?);
+        memory._overdraft = Some(self.shard.service::<KafkaShard>().overdraft().await?);
         Ok(len)
     }
 

@@ -18,6 +18,7 @@ use super::super::fetch;
 use super::super::listener::ConnectionPermit;
 use super::account::ConnectionStats;
 use super::login::Login;
+use crate::kafka::KafkaShard;
 use crate::operations::names::{self, TopicRef};
 use crate::shard::Shard;
 
@@ -88,7 +89,7 @@ pub(crate) struct MovingConnection {
 pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
     let owner = match request {
         Request::Produce(produce)
-            if !handoff.has_session && shard.kafka().unplaced().is_empty() =>
+            if !handoff.has_session && shard.service::<KafkaShard>().unplaced().is_empty() =>
         {
             only(produce.topic_data.iter().flat_map(|topic| {
                 let indexes = topic.partition_data.iter().map(|data| data.index);

@@ -44,6 +44,7 @@ use super::charge::{Charge, Timed};
 use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
 use super::{fetch, groups, guard, large, listener};
+use crate::kafka::KafkaShard;
 use crate::budget::Permit;
 use crate::lane::{Lane, LaneSlot};
 use crate::metrics::Counter;
@@ -350,7 +351,7 @@ impl Connection {
         {
             if let Request::Fetch(fetch) = &request {
                 // The client starts a new session on the other shard.
-                let sessions = self.shard.kafka().fetch_sessions();
+                let sessions = self.shard.service::<KafkaShard>().fetch_sessions();
                 sessions.close(fetch.session_id);
             }
             return ControlFlow::Break(StopReason::Move(owner, frame));
@@ -407,7 +408,7 @@ impl Connection {
         let (version, correlation_id, api) = (header.version, header.correlation_id, header.api);
         let charged = charge.clone();
         let mut serving = Timed::new(charge, async move {
-            let _turn = connection.shard.kafka().listings().turn(&request).await;
+            let _turn = connection.shard.service::<KafkaShard>().listings().turn(&request).await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &charged {
                 connection.tell_wait(api, charge, &mut reply);

@@ -32,6 +32,7 @@ use super::cluster::signed_id;
 use super::connection::LaterRequests;
 use super::context::RequestContext;
 use super::leaders::Leaders;
+use crate::kafka::KafkaShard;
 use crate::budget::Permit;
 use crate::config::ReplicaSelector;
 use crate::faults;
@@ -86,7 +87,7 @@ pub(super) async fn fetch(
     mut request: FetchRequest,
 ) -> FetchResponse {
     let by_id = context.version >= FIRST_WITH_IDS;
-    let asked = match shard.kafka().fetch_sessions().open(&request, by_id) {
+    let asked = match shard.service::<KafkaShard>().fetch_sessions().open(&request, by_id) {
         Ok(asked) => asked,
         Err(code) => {
             return FetchResponse {
@@ -109,7 +110,7 @@ pub(super) async fn fetch(
     for one in &mut found {
         one.code = known_code(one.code, context.version);
     }
-    shard.kafka().fetch_sessions().told(&asked, &mut found);
+    shard.service::<KafkaShard>().fetch_sessions().told(&asked, &mut found);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let responses = by_topic(
         &asked,
@@ -136,7 +137,7 @@ pub(super) async fn fetch(
 /// was to create a session, the client creates it with its next request.
 fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &FetchPlan) -> FetchResponse {
     if names_all(request) {
-        shard.kafka().fetch_sessions().close(asked.session);
+        shard.service::<KafkaShard>().fetch_sessions().close(asked.session);
         return FetchResponse::default();
     }
     FetchResponse {

@@ -15,6 +15,7 @@ use millrace_model::ShardId;
 use millrace_runtime::{blocking, sleep};
 use millrace_security::token::{KeyRefresh, KeySet, TokenVerifier};
 
+use crate::kafka::KafkaShard;
 use crate::notice::Notice;
 use crate::operations::logins::Logins;
 use crate::shard::Shard;
@@ -37,7 +38,7 @@ impl Issuer {
 /// Requests a key refresh because a token refers to an unknown key.
 pub(super) fn miss_key(shard: &Rc<Shard>) {
     let asking = Rc::clone(shard);
-    let miss = async move |shard: Rc<Shard>| shard.kafka().issuer().key_is_missing.notify();
+    let miss = async move |shard: Rc<Shard>| shard.service::<KafkaShard>().issuer().key_is_missing.notify();
     shard.spawn(async move {
         // A shard that has ended needs no keys.
         let _ = asking.on(ShardId(0), miss).await;
@@ -48,7 +49,7 @@ pub(super) fn miss_key(shard: &Rc<Shard>) {
 pub(super) async fn keep_keys(shard: Rc<Shard>) {
     let mut known = None;
     loop {
-        let configured = shard.kafka().issuer().configured.notified();
+        let configured = shard.service::<KafkaShard>().issuer().configured.notified();
         let named = IssuerSettings::of(&shard.config());
         if named != known {
             hand_over(&shard, None).await;
@@ -73,7 +74,7 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
     let mut refresh = KeyRefresh::new(0, settings.intervals);
     loop {
         while let left @ 1.. = refresh.due_ms().saturating_sub(now()) {
-            let missing = shard.kafka().issuer().key_is_missing.notified();
+            let missing = shard.service::<KafkaShard>().issuer().key_is_missing.notified();
             let due = async {
                 sleep(Duration::from_millis(left)).await;
                 false

@@ -5,6 +5,7 @@
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
 use millrace_model::{ErrorCode, ProducerStamp};
 
+use crate::kafka::KafkaShard;
 use crate::operations::names::is_legal;
 use crate::partition::stamp_of;
 use crate::shard::Shard;
@@ -20,7 +21,7 @@ pub(super) fn note_refused(
         return;
     }
     if let Some(stamp) = partition.records.as_deref().and_then(stamp_of) {
-        let unplaced = shard.kafka().unplaced();
+        let unplaced = shard.service::<KafkaShard>().unplaced();
         unplaced.note(key(topic, partition), stamp, code);
     }
 }
@@ -31,7 +32,7 @@ pub(super) fn refused_before(
     topic: &TopicProduceData,
     partition: &PartitionProduceData,
 ) -> Option<(ProducerStamp, ErrorCode)> {
-    let unplaced = shard.kafka().unplaced();
+    let unplaced = shard.service::<KafkaShard>().unplaced();
     if unplaced.is_empty() {
         return None;
     }

@@ -27,6 +27,7 @@ use millrace_replication::cluster::{Cluster, NamedKind};
 use millrace_runtime::{blocking, elapsed, now, random_bits};
 
 use super::context::RequestContext;
+use crate::kafka::KafkaShard;
 use crate::shard::Shard;
 use subscriptions::{RequestedMetrics, Subject};
 
@@ -134,7 +135,7 @@ pub(super) async fn subscriptions(
         },
     };
     let wanted = wanted(shard, context, id);
-    shard.kafka().telemetry().asked(id);
+    shard.service::<KafkaShard>().telemetry().asked(id);
     let accepted = [
         Compression::Zstd,
         Compression::Lz4,
@@ -175,7 +176,7 @@ async fn take(
         return Err(ErrorCode::InvalidRequest);
     }
     let wanted = wanted(shard, context, id);
-    let telemetry = shard.kafka().telemetry();
+    let telemetry = shard.service::<KafkaShard>().telemetry();
     if !request.terminating && telemetry.is_too_early(id) {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
