@@ -25,6 +25,19 @@ use std::time::Duration;
 use millrace_controller::{
     ControllerError, ControllerIdentity, KAFKA_LISTENER, QUIC_LISTENER, random_incarnation,
 };
+use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_config::checks;
+use millrace_config::config::{Config, Period};
+use millrace_config::data_dir::{DataDir, DataDirError};
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::replicas::Throttle;
+use millrace_shard::peers;
+use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::certificates::CertificateFiles;
+use millrace_shard::shard::journal::JournalError;
+use millrace_shard::shard::mesh::{self, Message, ask_blocking};
+use millrace_shard::shard::quotas::Accounts;
+use millrace_shard::shard::{Shard, Switchboard, bound, controller_settings};
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, IncarnationId, LeaderEpoch, ShardCount, ShardId,
 };
@@ -38,20 +51,7 @@ use millrace_replication::cluster::{Endpoint, LeaseSettings};
 use millrace_runtime::{Kind, Running, Start};
 use millrace_storage::disk::DiskError;
 
-use crate::audit::{ChangeKind, Origin, Trail};
-use crate::checks;
-use crate::config::{Config, Period};
-use crate::data_dir::{DataDir, DataDirError};
-use crate::metrics::Counter;
-use crate::partition::replicas::Throttle;
-use crate::peers;
 use crate::reader_memory::ReaderMemory;
-use crate::shard::access::SharedRules;
-use crate::shard::certificates::CertificateFiles;
-use crate::shard::journal::JournalError;
-use crate::shard::mesh::{self, Message, ask_blocking};
-use crate::shard::quotas::Accounts;
-use crate::shard::{Shard, Switchboard, bound, controller_settings};
 use crate::watchdog::{self, Watchdog};
 use life::{ShardInputs, ShardListeners, ShardSockets, StartupRole};
 

@@ -15,13 +15,14 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use crate::broker::{Broker, cores};
-use crate::checks::kernel::Kernel;
-use crate::checks::{self, Facts, Finding, Severity};
-use crate::command_line::{DevOptions, Invocation, Task, environment};
-use crate::config::{Config, Effective, Resources};
+use millrace_config::checks::kernel::Kernel;
+use millrace_config::checks::{self, Facts, Finding, Severity};
+use millrace_config::command_line::{DevOptions, Invocation, Task, environment};
+use millrace_config::config::{Config, Effective, Resources};
 use crate::reload::Reloader;
-use crate::signals::{SignalAction, Signals};
-use crate::{command_line, dev, health, supervisor, tune};
+use millrace_config::signals::{SignalAction, Signals};
+use crate::{dev, health, supervisor};
+use millrace_config::{command_line, tune};
 
 /// Exit code of `tune` when a host setting limits performance.
 const LACKING: u8 = 1;
@@ -211,14 +212,14 @@ fn prepare(
     effective: &mut Effective,
     resources: &Resources,
 ) -> Result<flume::Receiver<SignalAction>, ExitCode> {
-    crate::logging::start(effective);
+    millrace_config::logging::start(effective);
     let (sender, signals) = flume::unbounded();
     let tell = move |asked| {
         // The channel buffers signals that arrive before the broker is running.
         let _ = sender.send(asked);
     };
     Signals::block()
-        .and_then(|signals| signals.log_fatal(crate::logging::crash_format(effective)))
+        .and_then(|signals| signals.log_fatal(millrace_config::logging::crash_format(effective)))
         .and_then(|signals| signals.listen(tell))
         .map_err(|error| complain(&format!("cannot wait for signals: {error}"), FAILED))?;
     for remark in &effective.remarks {
@@ -335,7 +336,7 @@ fn write_error(text: &str) {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use crate::config::Layers;
+    use millrace_config::config::Layers;
 
     fn on(quic: &str) -> Listening {
         Listening {

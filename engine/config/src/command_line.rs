@@ -15,7 +15,7 @@ use crate::config::{self, ConfigError, Effective, KEYS, Layers, closest_key};
 const PROMINENT: [&str; 5] = ["data.dir", "quic", "kafka", "http", "cores"];
 
 /// Returns the environment variables that are valid UTF-8.
-pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
 }
@@ -134,7 +134,7 @@ impl Invocation {
 
     /// Layers the configuration file and the flags over `defaults`. Environment variables are
     /// ignored.
-    pub(crate) fn layers_over(
+    pub fn layers_over(
         &self,
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
     ) -> Result<Layers, ConfigError> {
@@ -356,7 +356,7 @@ fn dev_options(matches: &ArgMatches) -> DevOptions {
 
 /// Returns whether the arguments, which start with the program name, select `millrace dev`, even if
 /// they are invalid.
-pub(crate) fn is_dev(arguments: &[OsString]) -> bool {
+pub fn is_dev(arguments: &[OsString]) -> bool {
     let mut arguments = arguments.iter().skip(1).map(|text| text.to_string_lossy());
     while let Some(argument) = arguments.next() {
         match argument.starts_with('-') {

@@ -207,7 +207,7 @@ impl DataDir {
             _ => sync_directory(path)?,
         }
         let (shown, epoch) = (path.display(), meta.epoch);
-        tracing::info!(path = %shown, epoch, ?last_shutdown, "data directory");
+        millrace_log::info!(path = %shown, epoch, ?last_shutdown, "data directory");
         Ok(Self {
             path: path.to_owned(),
             meta,
@@ -344,7 +344,7 @@ impl Meta {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub(crate) fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
+pub fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_TRANSACTIONS)
 }
 
@@ -353,7 +353,7 @@ pub(crate) fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub(crate) fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
+pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_JOURNALS)
 }
 

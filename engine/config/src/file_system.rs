@@ -7,18 +7,18 @@ use std::path::Path;
 
 /// The space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Space {
+pub struct Space {
     /// The total size.
-    pub(crate) total: u64,
+    pub total: u64,
     /// The space available to the broker.
-    pub(crate) usable: u64,
+    pub usable: u64,
 }
 
 /// Returns the space on the file system that contains `path`.
 ///
 /// # Errors
 /// The path does not exist, or the file system does not support `statvfs`.
-pub(crate) fn space(path: &Path) -> io::Result<Space> {
+pub fn space(path: &Path) -> io::Result<Space> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.
     let mut answer: libc::statvfs = unsafe { std::mem::zeroed() };

@@ -103,7 +103,7 @@ fn install(subscriber: impl tracing::Subscriber + Send + Sync) {
 
 /// Returns the format in which a fatal signal is logged. That report bypasses `tracing`, which
 /// locks and allocates.
-pub(crate) fn crash_format(effective: &Effective) -> signals::Format {
+pub fn crash_format(effective: &Effective) -> signals::Format {
     match effective.config.log_format {
         LogFormat::Text => signals::Format::Text,
         LogFormat::Json => signals::Format::Json,
@@ -111,7 +111,7 @@ pub(crate) fn crash_format(effective: &Effective) -> signals::Format {
 }
 
 /// Applies the configured log level if it has changed, which clears the levels set at run time.
-pub(crate) fn configure(effective: &Effective) {
+pub fn configure(effective: &Effective) {
     let Some(log) = LOG.get() else { return };
     let mut levels = log.levels();
     let configured = level(effective);
@@ -123,7 +123,7 @@ pub(crate) fn configure(effective: &Effective) {
 }
 
 /// Disables logging because the process is exiting.
-pub(crate) fn end() {
+pub fn end() {
     if let Some(log) = LOG.get() {
         (log.exchange)(EnvFilter::new("off"));
     }
@@ -141,7 +141,7 @@ fn level(effective: &Effective) -> LogLevel {
 
 /// The reason a logger's level cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LoggerError {
+pub enum LoggerError {
     /// The broker is embedded in a program that has its own logging.
     #[error("the broker does not control this process's logging")]
     NotOurs,
@@ -165,7 +165,7 @@ pub(crate) enum LoggerError {
 
 /// Returns every logger and its level. Module paths use dots, because Kafka tools do not accept
 /// colons in names. Returns an empty list if the broker does not own the process's logging.
-pub(crate) fn loggers() -> Vec<(String, String)> {
+pub fn loggers() -> Vec<(String, String)> {
     let Some(log) = LOG.get() else {
         return Vec::new();
     };
@@ -194,7 +194,7 @@ fn known_loggers() -> impl Iterator<Item = String> {
 ///
 /// # Errors
 /// The error of the first invalid change.
-pub(crate) fn change_loggers(
+pub fn change_loggers(
     changes: &[(&str, Option<&str>)],
     is_trial: bool,
 ) -> Result<(), LoggerError> {

@@ -14,7 +14,7 @@
 //! | `commands` | equivalent `millctl` commands |
 //!
 //! The crate is pure: it has no executor, socket or clock. The broker's handlers are in
-//! `engine/src/http`.
+//! `engine/http/src/http`.
 
 pub mod address;
 pub mod answers;

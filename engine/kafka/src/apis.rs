@@ -19,6 +19,8 @@
 use std::rc::Rc;
 
 use millrace_kafka::{ApiKey, Request, Response};
+use millrace_operations::operations::Caller;
+use millrace_shard::shard::Shard;
 
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
@@ -26,8 +28,6 @@ use super::{
     admin, cluster, connection, delete_records, groups, offsets, produce, producers, telemetry,
     transactions,
 };
-use crate::operations::Caller;
-use crate::shard::Shard;
 
 /// Expands the guard of a row to an expression of type [`Verdict`].
 macro_rules! verdict {

@@ -10,6 +10,12 @@
 //! delayed.
 
 use millrace_runtime::collections::HashMap;
+use millrace_shard::budget::{MemoryBudget, Permit};
+use millrace_operations::coordinator::transactions::{InTransaction, admit, refusal_of};
+use millrace_shard::lane::LaneSlot;
+use millrace_shard::metrics::Stage;
+use millrace_shard::partition::{BatchRefusal, Partition, ProducedBatch, ValidationLevel, BatchInput, stamp_of};
+use millrace_shard::shard::Shard;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -24,13 +30,7 @@ use millrace_storage::Guard;
 
 use super::connection::Memory;
 use super::produce::AppendResults;
-use crate::kafka::KafkaShard;
-use crate::budget::{MemoryBudget, Permit};
-use crate::coordinator::transactions::{InTransaction, admit, refusal_of};
-use crate::lane::LaneSlot;
-use crate::metrics::Stage;
-use crate::partition::{BatchRefusal, Partition, ProducedBatch, ValidationLevel, BatchInput, stamp_of};
-use crate::shard::Shard;
+use crate::KafkaShard;
 
 /// Timing and acks of a Produce request.
 #[derive(Clone, Copy)]
@@ -71,7 +71,7 @@ type Line = (LogId, Option<ProducerId>);
 
 /// Queued batches. Their memory is accounted to their requests.
 #[derive(Default)]
-pub(crate) struct Appends {
+pub struct Appends {
     lines: RefCell<HashMap<Line, VecDeque<Append>>>,
 }
 

@@ -7,27 +7,27 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_controller::KAFKA_LISTENER;
+use millrace_shard::audit::Audit;
+use millrace_operations::operations::{Caller, Intent, Protocol, Rights, CallerIdentity};
+use millrace_shard::partition::ValidationSampler;
 use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Rules};
 
 use super::charge::Charge;
 use super::connection::LaterRequests;
-use crate::audit::Audit;
-use crate::operations::{Caller, Intent, Protocol, Rights, CallerIdentity};
-use crate::partition::ValidationSampler;
 
 /// The information that a handler needs besides the request itself.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestContext {
+pub struct RequestContext {
     /// The authenticated principal, if any.
-    pub(crate) user: Option<Principal>,
+    pub user: Option<Principal>,
     /// The ACLs, or `None` if everything is allowed.
-    pub(crate) rules: Option<Arc<Rules>>,
+    pub rules: Option<Arc<Rules>>,
     /// The connection's cached permissions.
     pub(crate) rights: Rc<RefCell<Remembered>>,
     /// The audit log.
-    pub(crate) audit: Rc<Audit>,
+    pub audit: Rc<Audit>,
     /// The request's quota accounting, or `None` if no quota applies.
     pub(crate) charge: Option<Rc<Charge>>,
     /// `client.id`.
@@ -35,15 +35,15 @@ pub(crate) struct RequestContext {
     /// Name and version of the client's library. Set for telemetry requests only.
     pub(crate) software: Option<Arc<(String, String)>>,
     /// The client's address.
-    pub(crate) peer: SocketAddr,
+    pub peer: SocketAddr,
     /// The TLS server name that the client connected to.
     pub(crate) called: Option<Arc<str>>,
     /// The address that the client connected to.
-    pub(crate) local: SocketAddr,
+    pub local: SocketAddr,
     /// The API version of the request and its response.
-    pub(crate) version: i16,
+    pub version: i16,
     /// When the request's first bytes were seen.
-    pub(crate) begun: Instant,
+    pub begun: Instant,
     /// When its last byte arrived.
     pub(crate) whole: Instant,
     /// Whether the client tolerates held heartbeats.
@@ -85,7 +85,7 @@ impl RequestContext {
     }
 
     /// Returns the caller to pass to operations.
-    pub(crate) fn caller(&self) -> Caller<'_> {
+    pub fn caller(&self) -> Caller<'_> {
         Caller {
             who: self.user.as_ref().map_or(CallerIdentity::Anonymous, CallerIdentity::User),
             client_id: self.client_id.as_deref(),

@@ -6,6 +6,10 @@ use millrace_kafka::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::records;
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -13,10 +17,6 @@ use millrace_replication::cluster::Operation;
 use super::context::RequestContext;
 use super::fetch::signed;
 use super::guard::{self, Verdict};
-use crate::operations::Caller;
-use crate::operations::names::{self, TopicRef};
-use crate::operations::records;
-use crate::shard::Shard;
 
 /// Handles DeleteRecords.
 pub(super) async fn delete_records(

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ApiVersionsResponse, Request, RequestError, RequestHeader, Response, decode_request,
     encode_response,
@@ -14,7 +15,6 @@ use super::connection::Memory;
 use super::context::RequestContext;
 use super::produce::{self, ProduceReply};
 use super::{apis, cluster, fetch, groups};
-use crate::shard::Shard;
 
 /// The result of decoding a frame.
 pub(super) enum Decoded {
@@ -92,7 +92,7 @@ pub(super) fn encode(version: i16, correlation_id: i32, response: &Response) -> 
     encode_response(version, correlation_id, response)
         .inspect_err(|error| {
             let api = response.api().name();
-            tracing::error!(api, version, %error, "a response cannot be encoded");
+            millrace_log::error!(api, version, %error, "a response cannot be encoded");
         })
         .ok()
 }

@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
+use millrace_shard::budget::{MemoryBudget, Permit};
+use millrace_shard::shard::pace::beside;
 use millrace_kafka::{ApiKey, Request, Response};
 
 use super::dispatch::{self, Decoded, Reply};
-use crate::budget::{MemoryBudget, Permit};
-use crate::shard::pace::beside;
 
 /// Approximate request bytes per name or partition.
 const ITEM_LEN: usize = 32;

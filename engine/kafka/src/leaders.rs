@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_shard::shard::Shard;
 
 use super::cluster::{KnownBroker, known_brokers, signed_epoch, signed_id};
 use super::context::RequestContext;
-use crate::operations::names::{self, TopicRef};
-use crate::shard::Shard;
 
 /// The leader hints of one response.
 pub(super) struct Leaders<'a> {

@@ -19,7 +19,7 @@
 //!
 //! Any shard accepts a connection. If its requests concern a single other shard, the connection
 //! moves there. Otherwise, work on other shards' partitions runs on those shards
-//! ([`Shard::on`](crate::shard::Shard::on)) and the results are gathered.
+//! ([`Shard::on`](millrace_shard::shard::Shard::on)) and the results are gathered.
 //!
 //! **Invariant:** the handlers of a connection are first polled in request order, so the work
 //! before a handler's first await keeps that order. Produce does all its appends in that poll. The
@@ -27,6 +27,8 @@
 //!
 //! Authorization is checked by the operations and by `guard`, before a handler looks up whether a
 //! resource exists.
+
+#![allow(missing_docs, reason = "only the broker uses this crate")]
 
 mod admin;
 mod apis;
@@ -55,7 +57,10 @@ mod state;
 mod telemetry;
 mod transactions;
 
-use crate::operations::logins;
+use millrace_operations::operations::logins;
 
-pub(crate) use listener::serve;
-pub(crate) use state::KafkaShard;
+pub use listener::serve;
+pub use state::KafkaShard;
+
+/// See `millrace_log`.
+const LOG_TARGET: &str = "millrace_engine::kafka";

@@ -7,6 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_config::config::ByteSize;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::{Stint, TcpAcceptor, TcpConnection};
 use millrace_replication::cluster::Cluster;
@@ -15,11 +19,7 @@ use millrace_runtime::sleep;
 use super::connection::{Connection, Handoff, MovingConnection};
 use super::socket_buffers::{BufferShare, SocketBuffers};
 use super::{issuer, openness};
-use crate::kafka::KafkaShard;
-use crate::config::ByteSize;
-use crate::metrics::{Counter, Gauge};
-use crate::notice::Notice;
-use crate::shard::Shard;
+use crate::KafkaShard;
 
 /// Pause after a failed `accept`, for example when file descriptors run out. The client stays in
 /// the backlog, so an immediate retry would be a busy loop.
@@ -36,11 +36,11 @@ const LOOKS: u32 = 8;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the Kafka protocol until the shard drains.
-pub(crate) fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
+pub fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
     let connections = Rc::clone(shard.service::<KafkaShard>().connections());
     let shards = u64::from(shard.shards().get());
     // `max.connections` is dynamic, so it is checked for each connection instead of here.
-    let most = crate::checks::kafka_connections(&shard.config(), shards, usize::MAX);
+    let most = millrace_config::checks::kafka_connections(&shard.config(), shards, usize::MAX);
     connections.limit.set(most);
     shard.service::<KafkaShard>().renew_identity(shard);
     shard.spawn(accept(Rc::clone(shard), acceptor));
@@ -53,7 +53,7 @@ pub(crate) fn serve(shard: &Rc<Shard>, acceptor: TcpAcceptor) {
 
 /// The connections of a shard.
 #[derive(Default)]
-pub(crate) struct Connections {
+pub struct Connections {
     all: RefCell<Vec<Weak<Connection>>>,
     open: Cell<usize>,
     /// The number of open connections accepted here, including those that moved to other shards.
@@ -66,7 +66,7 @@ pub(crate) struct Connections {
 }
 
 /// A slot in the accepting shard's connection limit. It is released on drop, on any shard.
-pub(crate) struct ConnectionPermit {
+pub struct ConnectionPermit {
     permits: Arc<AtomicUsize>,
     buffers: Option<BufferShare>,
 }
@@ -153,7 +153,7 @@ async fn accept(shard: Rc<Shard>, acceptor: TcpAcceptor) {
         match stint.awaiting(or(draining, accepted)).await {
             Some(Ok(socket)) => admit(&shard, socket),
             Some(Err(error)) => {
-                tracing::warn!(%error, "accepting a Kafka connection failed");
+                millrace_log::warn!(%error, "accepting a Kafka connection failed");
                 sleep(ACCEPT_PAUSE).await;
             }
             None => return,
@@ -167,7 +167,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     let buffers = shard.config().budgets.buffers;
     let Some(permit) = shard.service::<KafkaShard>().connections().permit(wanted, buffers) else {
         metrics.count(Counter::KafkaConnectionsRefused);
-        tracing::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
+        millrace_log::debug!(peer = %socket.peer(), "a Kafka connection over the limit is closed");
         return;
     };
     let account = shard.quotas().of_address(socket.peer().ip());
@@ -175,7 +175,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
         let owed = account.owed();
         if !owed.is_zero() {
             metrics.count(Counter::KafkaConnectionsRefused);
-            tracing::debug!(peer = %socket.peer(), "a Kafka connection over connection_creation_rate is closed");
+            millrace_log::debug!(peer = %socket.peer(), "a Kafka connection over connection_creation_rate is closed");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.
                 sleep(owed.min(LONGEST_REFUSAL)).await;
@@ -188,7 +188,7 @@ fn admit(shard: &Rc<Shard>, socket: TcpConnection) {
     if let Some(len) = permit.buffers.as_ref().and_then(|share| share.len)
         && let Err(error) = socket.limit_buffers(len)
     {
-        tracing::debug!(%error, "the buffers of a Kafka connection are not limited");
+        millrace_log::debug!(%error, "the buffers of a Kafka connection are not limited");
     }
     metrics.count(Counter::KafkaConnectionsOpened);
     begin(shard, socket, Handoff::new(permit));
@@ -201,7 +201,7 @@ pub(crate) fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
             shard.metrics().count(Counter::KafkaConnectionsMoved);
             begin(shard, socket.with_tls(moving.tls), moving.handoff);
         }
-        Err(error) => tracing::debug!(%error, "a Kafka connection ended while it moved"),
+        Err(error) => millrace_log::debug!(%error, "a Kafka connection ended while it moved"),
     }
 }
 

@@ -7,6 +7,10 @@ use millrace_kafka::{
     ListOffsetsResponse, ListOffsetsTopicResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::records::{self, Position};
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -17,10 +21,6 @@ use super::context::RequestContext;
 use super::distinct::doubles;
 use super::fetch::{isolation, signed};
 use super::guard::{self, Verdict};
-use crate::operations::Caller;
-use crate::operations::names::{self, TopicRef};
-use crate::operations::records::{self, Position};
-use crate::shard::Shard;
 
 /// Special timestamps that select a position in the log.
 const LATEST: i64 = -1;

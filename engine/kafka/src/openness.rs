@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::config::Security;
-use crate::shard::Shard;
+use millrace_config::config::Security;
+use millrace_shard::shard::Shard;
 
 /// The setting that names the token issuer.
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
@@ -17,13 +17,13 @@ pub(super) async fn tell(shard: Rc<Shard>) {
         return;
     };
     match config.security {
-        Security::Auto if !kafka.ip().is_loopback() => tracing::warn!(
+        Security::Auto if !kafka.ip().is_loopback() => millrace_log::warn!(
             "any client that can reach {kafka} may read and delete everything: create a user to require authentication (docs/security.md), and \
              set security = open if open access is intended"
         ),
         // Clients with a token need no user.
         Security::Required if config.settings_of_kafka.contains_key(ISSUER) => {}
-        Security::Required => tracing::error!(
+        Security::Required => millrace_log::error!(
             "security = required, but no client can log in because the cluster has no user: listen on 127.0.0.1 with security = auto, create \
              one, and change it back; or allow unauthenticated clients, subject to ACLs, with security = optional"
         ),

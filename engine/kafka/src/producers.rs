@@ -6,6 +6,11 @@ use millrace_kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerState,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::producers::{self, DescribedProducer};
+use millrace_operations::operations::{records, transactions};
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::Operation;
 use millrace_transactions::codes::{Api, code_for};
@@ -15,11 +20,6 @@ use super::context::RequestContext;
 use super::fetch::signed;
 use super::guard::{self, Verdict};
 use super::transactions::producer;
-use crate::operations::Caller;
-use crate::operations::names::{self, TopicRef};
-use crate::operations::producers::{self, DescribedProducer};
-use crate::operations::{records, transactions};
-use crate::shard::Shard;
 
 /// Handles InitProducerId. Without a transactional id, it always allocates a new producer id.
 pub(super) async fn init(

@@ -4,6 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
+use millrace_shard::refused_sequences::RefusedSequences;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::certificates::CertificateFiles;
+use millrace_shard::shard::services::{Connected, ServiceFuture, Service};
 use millrace_latency::ClientEntry;
 use millrace_net::tls::{TcpIdentity, TlsError};
 use millrace_replication::cluster::Changed;
@@ -15,11 +20,6 @@ use super::issuer::Issuer;
 use super::large::Listings;
 use super::listener::Connections;
 use super::telemetry::Telemetry;
-use crate::budget::{BudgetError, MemoryBudget, Permit};
-use crate::refused_sequences::RefusedSequences;
-use crate::shard::Shard;
-use crate::shard::certificates::CertificateFiles;
-use crate::shard::services::{Connected, ServiceFuture, Service};
 
 /// Maximum frames waiting for the overdraft; further connections are closed. Large enough for all
 /// connections.
@@ -32,7 +32,7 @@ const SPARE_LEN: usize = 1 << 20;
 const PAGE: usize = 4096;
 
 /// The state shared by all Kafka connections of a shard.
-pub(crate) struct KafkaShard {
+pub struct KafkaShard {
     connections: Rc<Connections>,
     overdraft: MemoryBudget,
     appends: Appends,
@@ -103,7 +103,7 @@ fn new_identity(shard: &Shard) -> Result<TcpIdentity, TlsError> {
 
 impl KafkaShard {
     /// The connections that this shard serves.
-    pub(crate) fn connections(&self) -> &Rc<Connections> {
+    pub fn connections(&self) -> &Rc<Connections> {
         &self.connections
     }
 
@@ -150,10 +150,10 @@ impl KafkaShard {
         match new {
             Ok(new) => drop(self.identity.replace(Some(new))),
             Err(error) if self.identity.borrow().is_some() => {
-                tracing::error!(%error, "cannot load the CA for client certificates; the previous CA remains in use");
+                millrace_log::error!(%error, "cannot load the CA for client certificates; the previous CA remains in use");
             }
             Err(error) => {
-                tracing::error!(%error, "cannot load the CA for client certificates; TLS clients cannot connect");
+                millrace_log::error!(%error, "cannot load the CA for client certificates; TLS clients cannot connect");
             }
         }
     }

@@ -19,6 +19,11 @@ use millrace_kafka::{
     WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::coordinator::groups::Groups;
+use millrace_operations::operations::transactions;
+use millrace_shard::shard::Shard;
 use millrace_model::{
     CoordinatorEpoch, ErrorCode, GROUP_OFFSETS_TOPIC, ProducerEpoch, ProducerId, TransactionFlow,
 };
@@ -32,11 +37,6 @@ use millrace_wire::{MarkerToWrite, ProducerIdentity, TopicPartitions};
 
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
-use crate::operations::Caller;
-use crate::operations::names::{self, TopicRef};
-use crate::coordinator::groups::Groups;
-use crate::operations::transactions;
-use crate::shard::Shard;
 
 /// The first version of EndTxn that bumps the producer epoch for every transaction.
 const FIRST_WITH_EPOCHS: i16 = 5;

@@ -3,6 +3,9 @@
 use std::net::IpAddr;
 
 use millrace_model::ErrorCode;
+use millrace_operations::operations::users::{self, Role};
+use millrace_operations::operations::{Caller, rules};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Acl;
 use millrace_security::Principal;
@@ -12,9 +15,6 @@ use millrace_security::native::{
 use millrace_security::rules::{Resource, Subject};
 use millrace_wire::{AccessAsk, AccessTold, Response, UserEntry};
 
-use crate::operations::users::{self, Role};
-use crate::operations::{Caller, rules};
-use crate::shard::Shard;
 
 /// Handles one request.
 pub(super) async fn answer(

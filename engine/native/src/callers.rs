@@ -9,6 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_controller::QUIC_LISTENER;
+use millrace_shard::audit::Audit;
+use millrace_config::config::Security;
+use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights, names};
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, TopicId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -17,10 +21,6 @@ use millrace_security::rules::{Resource, Rules};
 
 use super::connections::NativeConnection;
 use super::stream::AbortReason;
-use crate::audit::Audit;
-use crate::config::Security;
-use crate::operations::{Caller, CallerIdentity, Protocol, Rights, names};
-use crate::shard::Shard;
 
 /// The identity of a stream's client and the ACLs that currently apply to it.
 pub(super) struct CallerState {

@@ -3,6 +3,9 @@
 use std::rc::Rc;
 
 use millrace_controller::ControllerStatus;
+use millrace_operations::observe::{ClusterSummary, count_partition, glance};
+use millrace_operations::operations::{Caller, cluster};
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -17,9 +20,6 @@ use millrace_wire::{
 };
 
 use super::control::told_broker;
-use crate::observe::{ClusterSummary, count_partition, glance};
-use crate::operations::{Caller, cluster};
-use crate::shard::Shard;
 
 /// Handles one request.
 pub(super) async fn answer(

@@ -10,6 +10,10 @@ use std::rc::{Rc, Weak};
 use std::time::Instant;
 
 use millrace_latency::ConnectionEntry;
+use millrace_shard::clock;
+use millrace_shard::notice::Notice;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::{Connected, ServiceFuture, Service};
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_net::Stint;
 use millrace_net::transport::Connection;
@@ -17,10 +21,6 @@ use millrace_replication::cluster::Changed;
 use millrace_wire::{GroupHeartbeat, GroupRequest, Request};
 
 use super::login::{self, Login};
-use crate::clock;
-use crate::notice::Notice;
-use crate::shard::Shard;
-use crate::shard::services::{Connected, ServiceFuture, Service};
 
 /// Names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 256;
@@ -31,7 +31,7 @@ const MAX_OPENING: usize = 64;
 
 /// The registry of a shard's native connections.
 #[derive(Default)]
-pub(crate) struct NativeConnections {
+pub struct NativeConnections {
     all: RefCell<Vec<Weak<NativeConnection>>>,
 }
 

@@ -14,6 +14,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::fetch::{self, Cursor, Opened};
+use millrace_operations::operations::names::Operation;
+use millrace_operations::operations::readers::{ConsumeOptions, Isolation, ReadSource};
+use millrace_operations::operations::records::Position;
+use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::{Frames, Run};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use futures_lite::future::or;
 use millrace_model::Offset;
 use millrace_net::transport::SendStream;
@@ -25,16 +35,6 @@ use super::callers::Need;
 use super::forward::{self, ForwardedRun};
 use super::quotas::QuotaMeter;
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
-use crate::metrics::{Counter, Gauge};
-use crate::operations::Caller;
-use crate::operations::fetch::{self, Cursor, Opened};
-use crate::operations::names::Operation;
-use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
-use crate::operations::records::Position;
-use crate::pages::home_bytes::share;
-use crate::pages::{Frames, Run};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// Bytes read from the log at a time; a larger frame is read alone. Large enough for full device
 /// speed, small enough for fairness between streams.

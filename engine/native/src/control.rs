@@ -3,6 +3,17 @@
 use std::rc::Rc;
 
 use millrace_controller::QUIC_LISTENER;
+use millrace_operations::cluster_queries;
+use millrace_shard::metrics::{Counter, Exposition};
+use millrace_operations::observe::{self, PageError};
+use millrace_operations::operations::names::TopicRef;
+use millrace_operations::operations::readers::Isolation;
+use millrace_operations::operations::records::{self, FoundOffset, PartitionStatus, Position};
+use millrace_operations::operations::settings::{self, Subject};
+use millrace_operations::operations::topics::{self, NewTopic, Placement};
+use millrace_operations::operations::{Caller, Intent};
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
 use millrace_net::transport::SendStream;
 use millrace_replication::Refusal;
@@ -21,17 +32,6 @@ use super::groups;
 use super::metadata;
 use super::stream::{AbortReason, finish, refuse, reset};
 use super::transactions;
-use crate::cluster_queries;
-use crate::metrics::{Counter, Exposition};
-use crate::observe::{self, PageError};
-use crate::operations::names::TopicRef;
-use crate::operations::readers::Isolation;
-use crate::operations::records::{self, FoundOffset, PartitionStatus, Position};
-use crate::operations::settings::{self, Subject};
-use crate::operations::topics::{self, NewTopic, Placement};
-use crate::operations::{Caller, Intent};
-use crate::shard::pace::beside;
-use crate::shard::{Shard, overrides, topic_settings_of};
 
 /// Handles one request and ends its stream.
 pub(super) async fn serve(

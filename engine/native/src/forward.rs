@@ -11,6 +11,16 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use millrace_shard::budget::Permit;
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_shard::lane::{Lane, Outcome, LaneSlot};
+use millrace_shard::notice::Signal;
+use millrace_operations::operations::readers::ConsumeOptions;
+use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::{Frames, Run};
+use millrace_shard::partition::{ValidationSampler, Partition, ProducedBatch, checked};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::{Message, Reply};
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Refusal;
@@ -21,16 +31,6 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, ProduceOpened};
 use super::consume::{self, FrameSink};
 use super::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
 use super::stream::AbortReason;
-use crate::budget::Permit;
-use crate::coordinator::transactions::InTransaction;
-use crate::lane::{Lane, Outcome, LaneSlot};
-use crate::notice::Signal;
-use crate::operations::readers::ConsumeOptions;
-use crate::pages::home_bytes::share;
-use crate::pages::{Frames, Run};
-use crate::partition::{ValidationSampler, Partition, ProducedBatch, checked};
-use crate::shard::Shard;
-use crate::shard::mesh::{Message, Reply};
 
 /// Frames of one produce stream in transit between shards. Their memory is charged on the receiving
 /// shard.

@@ -6,6 +6,10 @@
 use std::rc::Rc;
 
 use millrace_groups as groups;
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::{self, Caller};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{GroupState, GroupType};
 use millrace_model::{ErrorCode, TransactionFlow};
@@ -16,10 +20,6 @@ use millrace_wire::{
     MAX_MESSAGE_LEN, NO_EPOCH, OwnedPartitions, Response, TopicPartitions,
 };
 
-use crate::coordinator::transactions::InTransaction;
-use crate::operations::{self, Caller};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 /// Maximum bytes per page of a group listing. A group id has at most 32,767 bytes, so at least one
 /// group always fits.

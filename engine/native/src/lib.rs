@@ -1,8 +1,10 @@
 //! The native protocol over QUIC: control requests, produce streams and consume streams.
 //!
 //! Every stream is a task on its shard. A stream ends when the client ends it, its partition goes
-//! away, the client stalls ([`crate::stall`]), or the broker shuts down. One stream never ends
+//! away, the client stalls ([`millrace_shard::stall`]), or the broker shuts down. One stream never ends
 //! another.
+
+#![allow(missing_docs, reason = "only the broker uses this crate")]
 
 mod access;
 mod allowance;
@@ -27,6 +29,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::{or, pending};
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::metrics::{Counter, Gauge};
+use millrace_shard::partition::replicas::serve_replica_stream;
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_net::ShardEndpoint;
 use millrace_net::task_watch::{Work, named};
@@ -39,25 +45,24 @@ use millrace_wire::{
     StreamKind, TransactionalProduceOpen,
 };
 
-use crate::budget::MemoryBudget;
-use crate::metrics::{Counter, Gauge};
-use crate::partition::replicas::serve_replica_stream;
-use crate::shard::Shard;
 use allowance::StreamLimit;
 use callers::{CallerState, Need};
 use connections::NativeConnection;
 use quotas::{Direction, QuotaMeter};
 use stream::{AbortReason, Incoming, Opening, OpeningError, refuse, reset};
 
-pub(crate) use connections::NativeConnections;
-pub(crate) use windows::transport_limits;
+pub use connections::NativeConnections;
+pub use windows::transport_limits;
+
+/// See `millrace_log`.
+const LOG_TARGET: &str = "millrace_engine::native";
 
 /// Maximum concurrent streams per shard; further ones get a throttling error. An idle stream costs
 /// a few KiB, so this bounds their total to a few hundred MiB.
 const MAX_STREAMS: usize = 64 * 1024;
 
 /// Starts the task that accepts connections until the endpoint closes or the shard drains.
-pub(crate) fn serve(shard: &Rc<Shard>, endpoint: ShardEndpoint) {
+pub fn serve(shard: &Rc<Shard>, endpoint: ShardEndpoint) {
     shard.spawn(accept_connections(Rc::clone(shard), endpoint));
 }
 

@@ -8,6 +8,10 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
+use millrace_shard::audit::Attempt;
+use millrace_operations::operations::Protocol;
+use millrace_operations::operations::logins::{self, Logins};
+use millrace_shard::shard::Shard;
 use millrace_net::transport::Connection;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Cluster;
@@ -16,10 +20,6 @@ use millrace_security::Principal;
 use millrace_security::sasl::{BoundLogin, LoginFailure, Mechanism};
 use millrace_wire::{LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Response};
 
-use crate::audit::Attempt;
-use crate::operations::Protocol;
-use crate::operations::logins::{self, Logins};
-use crate::shard::Shard;
 
 /// The login state of a connection.
 #[derive(Default)]
@@ -133,7 +133,7 @@ impl Login {
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
         let begun = shard.service::<Logins>().begin_bound(shard, message, &key);
         let begun = begun.map_err(|error| {
-            tracing::error!(%error, "credentials cannot be verified");
+            millrace_log::error!(%error, "credentials cannot be verified");
             Refusal::new(
                 ErrorCode::UnknownServerError,
                 "the credentials cannot be verified",

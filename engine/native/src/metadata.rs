@@ -1,14 +1,14 @@
 //! Metadata for native clients: brokers, topics and leaders.
 
 use millrace_model::ErrorCode;
+use millrace_operations::operations::Caller;
+use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 use millrace_wire::{MAX_MESSAGE_LEN, Metadata, Topic};
 
 use super::control::{told_broker, told_leader};
-use crate::operations::Caller;
-use crate::shard::{Shard, topic_settings_of};
 
 /// A page ends with the topic that takes it beyond this many bytes.
 const PAGE_LEN: usize = MAX_MESSAGE_LEN / 4;

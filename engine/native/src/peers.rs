@@ -4,6 +4,8 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_shard::refusal::wire_error;
+use millrace_shard::shard::Shard;
 use millrace_controller::ControllerClient;
 use millrace_model::{BrokerId, ClusterId, ErrorCode};
 use millrace_net::transport::SendStream;
@@ -12,8 +14,6 @@ use millrace_replication::cluster::FoundingClaim;
 use millrace_wire::{ChunkQueue, QuorumOpen, QuorumReader, Response, StreamKind};
 
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
-use crate::refusal::wire_error;
-use crate::shard::Shard;
 
 /// Checks the identity that a peer claims in a stream against the one that its connection
 /// authenticated.
@@ -64,7 +64,7 @@ pub(super) async fn serve_quorum(
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {
-            tracing::warn!(broker = %from, ?code, "invalid quorum messages");
+            millrace_log::warn!(broker = %from, ?code, "invalid quorum messages");
             incoming.stop(code);
             reset(&mut send, code);
         }
@@ -122,7 +122,7 @@ pub(super) async fn serve_request(
 
 /// Rejects a peer's stream.
 pub(super) async fn turn_away(incoming: &mut Incoming, send: &mut SendStream, refusal: Refusal) {
-    tracing::warn!(%refusal, "rejected a stream from another broker");
+    millrace_log::warn!(%refusal, "rejected a stream from another broker");
     incoming.stop(refusal.code);
     refuse(send, refusal).await;
 }

@@ -18,6 +18,19 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use millrace_shard::budget::{BudgetError, Permit};
+use millrace_shard::clock;
+use millrace_operations::coordinator::transactions::{InTransaction, admit};
+use millrace_shard::lane::{Lane, Outcome, LaneSlot};
+use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
+use millrace_shard::notice::Signal;
+use millrace_operations::operations::names::Operation;
+use millrace_operations::operations::{Caller, records};
+use millrace_shard::partition::{
+    ValidationSampler, Partition, ProducedBatch, BatchInput, checked, nanos, stamp_of_frame,
+};
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, FrameHeader, LogId, Offset, TransactionFlow};
 use millrace_net::Stint;
@@ -34,19 +47,6 @@ use super::forward;
 use super::frames::FrameCutter;
 use super::quotas::QuotaMeter;
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
-use crate::budget::{BudgetError, Permit};
-use crate::clock;
-use crate::coordinator::transactions::{InTransaction, admit};
-use crate::lane::{Lane, Outcome, LaneSlot};
-use crate::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
-use crate::notice::Signal;
-use crate::operations::names::Operation;
-use crate::operations::{Caller, records};
-use crate::partition::{
-    ValidationSampler, Partition, ProducedBatch, BatchInput, checked, nanos, stamp_of_frame,
-};
-use crate::shard::Shard;
-use crate::stall::{HeldMemory, Watch};
 
 /// Maximum acknowledgements per write: 32 KiB, a few datagrams.
 const ACKS_A_WRITE: usize = 1024;

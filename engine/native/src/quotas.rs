@@ -6,14 +6,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_shard::metrics::Counter;
+use millrace_operations::operations::{Caller, CallerIdentity};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::quotas::{ClientQuotas, Meter};
 use millrace_net::transport::Connection;
 use millrace_runtime::sleep;
 
 use super::connections::NativeConnection;
-use crate::metrics::Counter;
-use crate::operations::{Caller, CallerIdentity};
-use crate::shard::Shard;
-use crate::shard::quotas::{ClientQuotas, Meter};
 
 /// The direction of a stream's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

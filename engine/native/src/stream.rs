@@ -5,6 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::refusal::wire_error;
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::or;
 use millrace_model::ErrorCode;
 use millrace_net::transport::{RecvStream, SendStream};
@@ -16,10 +20,6 @@ use millrace_wire::{
 };
 use quinn::{ReadError, VarInt, WriteError};
 
-use crate::budget::MemoryBudget;
-use crate::refusal::wire_error;
-use crate::shard::Shard;
-use crate::stall::{HeldMemory, Watch};
 
 /// Maximum bytes per read from a stream. Reads return the chunks that quinn already holds.
 pub(super) const READ_LEN: usize = 256 << 10;

@@ -4,6 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, ProducerEpoch, Timestamp};
+use millrace_shard::join::Together;
+use millrace_operations::operations::{Caller, transactions};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_transactions::ListedTransaction;
 use millrace_wire::{
@@ -12,9 +15,6 @@ use millrace_wire::{
 };
 
 use super::peers::no_broker;
-use crate::join::Together;
-use crate::operations::{Caller, transactions};
-use crate::shard::Shard;
 
 /// Maximum transactions per response. They are all described concurrently.
 const MOST_LISTED: usize = 250;

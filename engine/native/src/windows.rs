@@ -5,10 +5,10 @@
 //! streams that wait would otherwise use it up, and starve the one that has memory.
 
 use millrace_net::TransportLimits;
+use millrace_shard::budget::Permit;
+use millrace_shard::shard::Shard;
 use millrace_net::transport::Connection;
 
-use crate::budget::Permit;
-use crate::shard::Shard;
 
 /// The smallest window of a stream: 64 MB/s at a round trip of 1 ms.
 const MIN_WINDOW: u32 = 64 << 10;
@@ -17,7 +17,7 @@ const MIN_WINDOW: u32 = 64 << 10;
 const WAITING_STREAMS: usize = 256;
 
 /// Returns the transport limits for a client of this shard.
-pub(crate) fn transport_limits(shard: &Shard) -> TransportLimits {
+pub fn transport_limits(shard: &Shard) -> TransportLimits {
     let usual = TransportLimits::broker();
     let share = shard.waiting_streams().limit() / WAITING_STREAMS;
     let share = u32::try_from(share).unwrap_or(u32::MAX);

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 
 /// A memory budget. Clones share the same state.
 #[derive(Clone, Debug)]
-pub(crate) struct MemoryBudget {
+pub struct MemoryBudget {
     state: Rc<RefCell<State>>,
 }
 
@@ -40,7 +40,7 @@ struct Waiter {
 
 /// The reason a request for memory failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BudgetError {
+pub enum BudgetError {
     /// The request exceeds the whole budget and can never be granted.
     #[error("{bytes} bytes are over the shard's memory budget of {limit}")]
     TooLarge {
@@ -57,7 +57,7 @@ pub(crate) enum BudgetError {
 impl MemoryBudget {
     /// Creates a budget of `limit` bytes with at most `max_waiters` queued requests.
     #[must_use]
-    pub(crate) fn new(limit: usize, max_waiters: usize) -> Self {
+    pub fn new(limit: usize, max_waiters: usize) -> Self {
         let queue = VecDeque::new();
         let state = State {
             limit,
@@ -81,7 +81,7 @@ impl MemoryBudget {
     ///
     /// # Errors
     /// The request exceeds the whole budget, or the wait queue is full.
-    pub(crate) async fn acquire(&self, bytes: usize) -> Result<Permit, BudgetError> {
+    pub async fn acquire(&self, bytes: usize) -> Result<Permit, BudgetError> {
         if let Some(permit) = self.try_acquire(bytes)? {
             return Ok(permit);
         }
@@ -99,7 +99,7 @@ impl MemoryBudget {
     ///
     /// # Errors
     /// The request exceeds the whole budget.
-    pub(crate) fn try_acquire(&self, bytes: usize) -> Result<Option<Permit>, BudgetError> {
+    pub fn try_acquire(&self, bytes: usize) -> Result<Option<Permit>, BudgetError> {
         let mut state = self.state.borrow_mut();
         if bytes > state.limit {
             return Err(BudgetError::TooLarge {
@@ -118,7 +118,7 @@ impl MemoryBudget {
     }
 
     /// Returns a permit for zero bytes, which [`Permit::resize`] can grow.
-    pub(crate) fn empty_permit(&self) -> Permit {
+    pub fn empty_permit(&self) -> Permit {
         Permit {
             budget: self.clone(),
             bytes: 0,
@@ -127,19 +127,19 @@ impl MemoryBudget {
 
     /// Returns the number of bytes in use.
     #[must_use]
-    pub(crate) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.state.borrow().used
     }
 
     /// Returns the size of the budget in bytes.
     #[must_use]
-    pub(crate) fn limit(&self) -> usize {
+    pub fn limit(&self) -> usize {
         self.state.borrow().limit
     }
 
     /// Returns the number of queued requests.
     #[must_use]
-    pub(crate) fn waiters(&self) -> usize {
+    pub fn waiters(&self) -> usize {
         self.state.borrow().queue.len()
     }
 
@@ -244,7 +244,7 @@ impl Drop for Acquire<'_> {
 /// Bytes acquired from a budget. Dropping the permit releases them.
 #[derive(Debug)]
 #[must_use = "dropping a permit gives its bytes back"]
-pub(crate) struct Permit {
+pub struct Permit {
     budget: MemoryBudget,
     bytes: usize,
 }
@@ -252,14 +252,14 @@ pub(crate) struct Permit {
 impl Permit {
     /// Resizes the permit to cover `bytes` that are already allocated. This may overdraw the
     /// budget, in which case other requests wait until enough is released.
-    pub(crate) fn resize(&mut self, bytes: usize) {
+    pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         self.budget.state.borrow_mut().used += bytes;
         self.budget.release(before);
     }
 
     /// Merges another permit of the same budget into this one.
-    pub(crate) fn absorb(&mut self, mut other: Self) {
+    pub fn absorb(&mut self, mut other: Self) {
         debug_assert!(
             Rc::ptr_eq(&self.budget.state, &other.budget.state),
             "permits are of one budget"

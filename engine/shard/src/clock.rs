@@ -21,7 +21,7 @@ static STANDS_AT_MS: AtomicI64 = AtomicI64::new(RUNS);
 const RUNS: i64 = i64::MIN;
 
 /// Returns the current time. A system time before 1970 is reported as 1970.
-pub(crate) fn timestamp() -> Timestamp {
+pub fn timestamp() -> Timestamp {
     let system = match STANDS_AT_MS.load(Ordering::Relaxed) {
         RUNS => i64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(i64::MAX),
         stands_at => stands_at,
@@ -30,12 +30,12 @@ pub(crate) fn timestamp() -> Timestamp {
 }
 
 /// Returns the total time by which the clock has been advanced.
-pub(crate) fn ahead() -> Duration {
+pub fn ahead() -> Duration {
     Duration::from_millis(AHEAD_MS.load(Ordering::Relaxed).unsigned_abs())
 }
 
 /// Returns the time remaining until `at`, or `None` if the clock is frozen before `at`.
-pub(crate) fn until(at: Timestamp) -> Option<Duration> {
+pub fn until(at: Timestamp) -> Option<Duration> {
     let millis = u64::try_from(at.0.saturating_sub(timestamp().0)).unwrap_or(0);
     let comes = millis == 0 || STANDS_AT_MS.load(Ordering::Relaxed) == RUNS;
     comes.then_some(Duration::from_millis(millis))
@@ -43,7 +43,7 @@ pub(crate) fn until(at: Timestamp) -> Option<Duration> {
 
 /// Advances the clock. Returns `false` and changes nothing if the total offset would exceed `most`.
 /// The caller must wake the tasks whose deadlines have passed.
-pub(crate) fn turn(by: Duration, most: Duration) -> bool {
+pub fn turn(by: Duration, most: Duration) -> bool {
     let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
     let turned = AHEAD_MS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ahead| {
         let ahead = ahead.checked_add(millis(by))?;
@@ -53,6 +53,6 @@ pub(crate) fn turn(by: Duration, most: Duration) -> bool {
 }
 
 /// Freezes the clock, so that it moves only when it is advanced explicitly.
-pub(crate) fn stop() {
+pub fn stop() {
     STANDS_AT_MS.store(timestamp().0, Ordering::Relaxed);
 }

@@ -20,19 +20,19 @@ static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 /// The type of request that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum FaultTarget {
+pub enum FaultTarget {
     Produce,
     Fetch,
 }
 
 /// An active fault and its remaining count.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Fault {
-    pub(crate) request: FaultTarget,
-    pub(crate) topic: String,
+pub struct Fault {
+    pub request: FaultTarget,
+    pub topic: String,
     #[serde(serialize_with = "by_name")]
-    pub(crate) error: ErrorCode,
-    pub(crate) count: u32,
+    pub error: ErrorCode,
+    pub count: u32,
 }
 
 fn by_name<S: serde::Serializer>(code: &ErrorCode, to: S) -> Result<S::Ok, S::Error> {
@@ -45,7 +45,7 @@ fn faults() -> MutexGuard<'static, Vec<Fault>> {
 
 /// Activates a fault, replacing any for the same request type and topic. Returns `false` if too
 /// many faults are active.
-pub(crate) fn plant(fault: Fault) -> bool {
+pub fn plant(fault: Fault) -> bool {
     let mut all = faults();
     all.retain(|known| (known.request, &known.topic) != (fault.request, &fault.topic));
     if fault.count > 0 {
@@ -59,7 +59,7 @@ pub(crate) fn plant(fault: Fault) -> bool {
 }
 
 /// Returns the active faults.
-pub(crate) fn left() -> Vec<Fault> {
+pub fn left() -> Vec<Fault> {
     faults().clone()
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn left() -> Vec<Fault> {
 /// # Errors
 /// The injected error.
 #[inline]
-pub(crate) fn strike(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
+pub fn strike(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
     match ANY.load(Ordering::Relaxed) {
         false => Ok(()),
         true => strike_one(request, topic),

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 /// Polls futures in order until all have completed. The first poll polls every future.
-pub(crate) struct Together<'a> {
+pub struct Together<'a> {
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
 }
 
 impl<'a> Together<'a> {
-    pub(crate) fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
+    pub fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
         let boxed = |future| Some(Box::pin(future) as Pin<Box<dyn Future<Output = ()> + 'a>>);
         Self {
             futures: futures.into_iter().map(boxed).collect(),
@@ -41,12 +41,12 @@ impl Future for Together<'_> {
 
 /// Polls futures in order until one completes, and drops the others. Never completes if there are
 /// none.
-pub(crate) struct First<'a, T> {
+pub struct First<'a, T> {
     futures: Vec<Pin<Box<dyn Future<Output = T> + 'a>>>,
 }
 
 impl<'a, T> First<'a, T> {
-    pub(crate) fn new<F: Future<Output = T> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
+    pub fn new<F: Future<Output = T> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
         let boxed = |future| Box::pin(future) as Pin<Box<dyn Future<Output = T> + 'a>>;
         Self {
             futures: futures.into_iter().map(boxed).collect(),
@@ -70,7 +70,7 @@ impl<T> Future for First<'_, T> {
 /// A proxy for a task's waker that can be cloned without limit. glommio counts a task's wakers in
 /// 15 bits and aborts the process on overflow.
 #[derive(Default)]
-pub(crate) struct Relay {
+pub struct Relay {
     kept: Option<(Waker, Waker)>,
 }
 
@@ -84,7 +84,7 @@ impl Wake for Relayed {
 
 impl Relay {
     /// Returns the waker to use in place of `task`.
-    pub(crate) fn of(&mut self, task: &Waker) -> &Waker {
+    pub fn of(&mut self, task: &Waker) -> &Waker {
         let kept = self.kept.take().filter(|(of, _)| of.will_wake(task));
         let relayed = || Waker::from(Arc::new(Relayed(task.clone())));
         let (_, relay) = self
@@ -95,7 +95,7 @@ impl Relay {
 }
 
 /// Runs the futures in batches of `at_a_time` and returns their results in order.
-pub(crate) async fn all<T, F: Future<Output = T>>(
+pub async fn all<T, F: Future<Output = T>>(
     futures: impl IntoIterator<Item = F>,
     at_a_time: usize,
 ) -> Vec<T> {

@@ -16,18 +16,18 @@ use crate::trace::Trace;
 
 /// The result of appending a frame, and the time its acknowledgement became due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The acknowledgement for the client.
-    pub(crate) ack: Ack,
+    pub ack: Ack,
     /// The time at which the frame became durable or was rejected.
-    pub(crate) due: Instant,
+    pub due: Instant,
     /// The frame's latency trace up to that time. Empty if the frame was not stored.
-    pub(crate) trace: Trace,
+    pub trace: Trace,
 }
 
 impl Outcome {
     /// Returns the outcome of a rejected frame.
-    pub(crate) fn refused(code: ErrorCode, log_start: Offset) -> Self {
+    pub fn refused(code: ErrorCode, log_start: Offset) -> Self {
         let ack = Ack::refused(code, log_start);
         Self {
             ack,
@@ -38,17 +38,17 @@ impl Outcome {
 }
 
 /// A receiver of the outcomes of frames and batches.
-pub(crate) trait Settle {
+pub trait Settle {
     /// Reports the outcome for a slot. Must be called once per slot.
     fn settle(&self, place: LaneSlot, outcome: Outcome);
 }
 
 /// The slot of a request in a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LaneSlot(pub(crate) u64);
+pub struct LaneSlot(pub u64);
 
 /// A queue whose slots are settled in any order and taken in the order they were reserved.
-pub(crate) struct Lane<T = Outcome> {
+pub struct Lane<T = Outcome> {
     /// Maximum number of slots reserved but not yet taken.
     limit: usize,
     /// The slot number of the first element of `entries`.
@@ -67,7 +67,7 @@ impl Settle for Lane<Outcome> {
 
 impl<T> Lane<T> {
     /// Creates a lane on which [`Lane::room`] waits while `limit` slots are outstanding.
-    pub(crate) fn new(limit: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Self {
             limit,
             front: Cell::new(0),
@@ -78,14 +78,14 @@ impl<T> Lane<T> {
     }
 
     /// Reserves the slot for the next request.
-    pub(crate) fn reserve(&self) -> LaneSlot {
+    pub fn reserve(&self) -> LaneSlot {
         let mut entries = self.entries.borrow_mut();
         entries.push_back(None);
         LaneSlot(self.front.get() + entries.len() as u64 - 1)
     }
 
     /// Stores the response for a slot.
-    pub(crate) fn settle(&self, place: LaneSlot, answer: T) {
+    pub fn settle(&self, place: LaneSlot, answer: T) {
         let at = place
             .0
             .checked_sub(self.front.get())
@@ -104,18 +104,18 @@ impl<T> Lane<T> {
     }
 
     /// Signals that no more slots will be reserved.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.closed.set(true);
         self.changed.notify();
     }
 
     /// Returns whether every reserved slot has been settled and taken.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.entries.borrow().is_empty()
     }
 
     /// Moves up to `limit` settled responses from the front to `into`.
-    pub(crate) fn take_settled(&self, into: &mut Vec<T>, limit: usize) {
+    pub fn take_settled(&self, into: &mut Vec<T>, limit: usize) {
         let mut entries = self.entries.borrow_mut();
         let before = into.len();
         while into.len() - before < limit
@@ -133,7 +133,7 @@ impl<T> Lane<T> {
 
     /// Waits until the first slot is settled and returns `true`. Returns `false` once the lane is
     /// closed and empty.
-    pub(crate) async fn settled(&self) -> bool {
+    pub async fn settled(&self) -> bool {
         loop {
             let changed = self.changed.notified();
             match self.entries.borrow().front() {
@@ -146,7 +146,7 @@ impl<T> Lane<T> {
     }
 
     /// Waits until there is room for another request.
-    pub(crate) async fn room(&self) {
+    pub async fn room(&self) {
         loop {
             let changed = self.changed.notified();
             if self.entries.borrow().len() < self.limit {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Wakes all waiting tasks on each notification.
 #[derive(Debug, Default)]
-pub(crate) struct Notice {
+pub struct Notice {
     generation: Cell<u64>,
     /// The waiters' slots. Free slots are `None` and are reused.
     waiters: RefCell<Vec<Option<Waker>>>,
@@ -16,7 +16,7 @@ pub(crate) struct Notice {
 
 impl Notice {
     /// Wakes all current waiters.
-    pub(crate) fn notify(&self) {
+    pub fn notify(&self) {
         self.generation.set(self.generation.get() + 1);
         for waiter in self.waiters.borrow().iter().flatten() {
             waiter.wake_by_ref();
@@ -24,7 +24,7 @@ impl Notice {
     }
 
     /// Resolves at the first [`Notice::notify`] after this call.
-    pub(crate) fn notified(&self) -> Notified<'_> {
+    pub fn notified(&self) -> Notified<'_> {
         Notified {
             notice: self,
             seen: self.generation.get(),
@@ -49,7 +49,7 @@ impl Notice {
 }
 
 /// See [`Notice::notified`].
-pub(crate) struct Notified<'a> {
+pub struct Notified<'a> {
     notice: &'a Notice,
     seen: u64,
     slot: Option<usize>,
@@ -76,7 +76,7 @@ impl Drop for Notified<'_> {
 }
 
 /// A one-time event with a value, such as the reason a partition or session ended.
-pub(crate) struct Signal<T> {
+pub struct Signal<T> {
     value: Cell<Option<T>>,
     notice: Notice,
 }
@@ -92,30 +92,30 @@ impl<T> Default for Signal<T> {
 
 impl<T> Signal<T> {
     /// Returns a handle that can wait for the signal but not raise it.
-    pub(crate) fn awaited(&self) -> Awaited<'_, T> {
+    pub fn awaited(&self) -> Awaited<'_, T> {
         Awaited(self)
     }
 }
 
 /// A wait-only handle, returned by [`Signal::awaited`].
 #[derive(Clone, Copy)]
-pub(crate) struct Awaited<'a, T>(&'a Signal<T>);
+pub struct Awaited<'a, T>(&'a Signal<T>);
 
 impl<T: Copy> Awaited<'_, T> {
     /// Returns the value if the signal has been raised.
-    pub(crate) fn raised(self) -> Option<T> {
+    pub fn raised(self) -> Option<T> {
         self.0.raised()
     }
 
     /// Waits until the signal is raised and returns its value.
-    pub(crate) async fn wait(self) -> T {
+    pub async fn wait(self) -> T {
         self.0.wait().await
     }
 }
 
 impl<T: Copy> Signal<T> {
     /// Raises the signal. Later calls have no effect.
-    pub(crate) fn raise(&self, value: T) {
+    pub fn raise(&self, value: T) {
         if self.value.get().is_none() {
             self.value.set(Some(value));
             self.notice.notify();
@@ -123,12 +123,12 @@ impl<T: Copy> Signal<T> {
     }
 
     /// Returns the value if the signal has been raised.
-    pub(crate) fn raised(&self) -> Option<T> {
+    pub fn raised(&self) -> Option<T> {
         self.value.get()
     }
 
     /// Waits until the signal is raised and returns its value.
-    pub(crate) async fn wait(&self) -> T {
+    pub async fn wait(&self) -> T {
         loop {
             let notified = self.notice.notified();
             if let Some(value) = self.value.get() {

@@ -4,7 +4,7 @@ use millrace_replication::Refusal;
 use millrace_wire::WireError;
 
 /// Returns the wire form of a refusal.
-pub(crate) fn wire_error(refusal: Refusal) -> WireError {
+pub fn wire_error(refusal: Refusal) -> WireError {
     WireError {
         code: refusal.code as i16,
         message: refusal.message,

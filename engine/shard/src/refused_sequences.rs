@@ -30,7 +30,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
 /// The first rejected batch of each producer, by partition. `K` identifies the partition at the
 /// point of rejection.
-pub(crate) struct RefusedSequences<K> {
+pub struct RefusedSequences<K> {
     refused: RefCell<BTreeMap<(K, ProducerId), RejectedBatch>>,
     /// The time of the last scan for expired entries.
     looked_at: Cell<Option<Instant>>,
@@ -60,7 +60,7 @@ impl<K> Default for RefusedSequences<K> {
 impl<K: Ord> RefusedSequences<K> {
     /// Removes expired entries and returns whether no producer is tracked, which is the common
     /// case.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         let mut refused = self.refused.borrow_mut();
         if refused.is_empty() {
             return true;
@@ -76,7 +76,7 @@ impl<K: Ord> RefusedSequences<K> {
     }
 
     /// Records a rejected batch if the error is retriable.
-    pub(crate) fn note(&self, partition: K, stamp: ProducerStamp, code: ErrorCode) {
+    pub fn note(&self, partition: K, stamp: ProducerStamp, code: ErrorCode) {
         if !code.is_retriable() {
             return;
         }
@@ -129,7 +129,7 @@ impl<K: Ord> RefusedSequences<K> {
 
     /// Removes and returns a producer's entry, so that the caller can track it under a more precise
     /// partition key.
-    pub(crate) fn take(&self, partition: K, id: ProducerId) -> Option<(ProducerStamp, ErrorCode)> {
+    pub fn take(&self, partition: K, id: ProducerId) -> Option<(ProducerStamp, ErrorCode)> {
         let first = self.refused.borrow_mut().remove(&(partition, id))?;
         let stamp = ProducerStamp {
             id,

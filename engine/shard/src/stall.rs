@@ -29,7 +29,7 @@ use crate::notice::{Notice, Signal};
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of transferred bytes that restarts a client's timer.
-pub(crate) const PROGRESS: usize = 64 << 10;
+pub const PROGRESS: usize = 64 << 10;
 
 /// The share of a shard's budget that slow clients may hold while others wait for it, as a divisor.
 const SLOW_SHARE: usize = 8;
@@ -39,14 +39,14 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All watches of a shard.
 #[derive(Default)]
-pub(crate) struct StallWatches {
+pub struct StallWatches {
     watches: RefCell<Vec<Weak<Watch>>>,
     begun: Cell<usize>,
     first_begun: Notice,
 }
 
 /// Tracks the progress of one client's transfers.
-pub(crate) struct Watch {
+pub struct Watch {
     of: Rc<StallWatches>,
     since: Cell<Option<Instant>>,
     moved: Cell<usize>,
@@ -56,7 +56,7 @@ pub(crate) struct Watch {
 
 /// The memory that a transfer in progress holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeldMemory {
+pub enum HeldMemory {
     /// Bytes of the shard's budget.
     Budget(usize),
     /// Bytes outside the budget.
@@ -73,18 +73,18 @@ impl HeldMemory {
 
 /// A shard's memory budgets and whether requests are waiting for them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Memory {
+pub struct Memory {
     /// The size of the budget in bytes.
-    pub(crate) budget: usize,
+    pub budget: usize,
     /// Whether a request is waiting for the budget.
-    pub(crate) is_awaited: bool,
+    pub is_awaited: bool,
     /// The size of the response budget, if a request is waiting for it.
     pub(crate) awaited_responses: Option<usize>,
 }
 
 impl StallWatches {
     /// Registers a new watch.
-    pub(crate) fn watch(self: &Rc<Self>) -> Rc<Watch> {
+    pub fn watch(self: &Rc<Self>) -> Rc<Watch> {
         let watch = Rc::new(Watch {
             of: Rc::clone(self),
             since: Cell::new(None),
@@ -145,7 +145,7 @@ fn end_beyond(allowed: usize, mut slow: Vec<Rc<Watch>>) {
 
 impl Watch {
     /// Starts or restarts the timer of a transfer.
-    pub(crate) fn begin(&self, now: Instant) {
+    pub fn begin(&self, now: Instant) {
         self.moved.set(0);
         if self.since.replace(Some(now)).is_none() {
             let begun = self.of.begun.get() + 1;
@@ -157,19 +157,19 @@ impl Watch {
     }
 
     /// Like [`Watch::begin`], but does not restart a running timer.
-    pub(crate) fn begin_once(&self) {
+    pub fn begin_once(&self) {
         if self.since.get().is_none() {
             self.begin(millrace_runtime::now());
         }
     }
 
     /// Sets the memory that the transfer holds.
-    pub(crate) fn holds(&self, held: HeldMemory) {
+    pub fn holds(&self, held: HeldMemory) {
         self.holds.set(held);
     }
 
     /// Records that `bytes` were received from or sent to the client.
-    pub(crate) fn moved(&self, bytes: usize) {
+    pub fn moved(&self, bytes: usize) {
         let moved = self.moved.get().saturating_add(bytes);
         self.moved.set(moved);
         if moved >= PROGRESS && self.since.get().is_some() {
@@ -178,7 +178,7 @@ impl Watch {
     }
 
     /// Marks the transfer as complete.
-    pub(crate) fn done(&self) {
+    pub fn done(&self) {
         self.holds.set(HeldMemory::Beside(0));
         if self.since.take().is_some() {
             self.of.begun.set(self.of.begun.get() - 1);
@@ -186,7 +186,7 @@ impl Watch {
     }
 
     /// Resolves when the sweep terminates this client to reclaim its memory.
-    pub(crate) async fn stalled(&self) -> ErrorCode {
+    pub async fn stalled(&self) -> ErrorCode {
         self.stalled.wait().await
     }
 

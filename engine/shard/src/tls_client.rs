@@ -10,7 +10,7 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 /// Creates an agent whose requests time out after `timeout`, from name resolution to the last byte.
 /// `is_secret` requires HTTPS, including for redirects.
-pub(crate) fn agent(timeout: Duration, is_secret: bool) -> Agent {
+pub fn agent(timeout: Duration, is_secret: bool) -> Agent {
     let mut config = Agent::config_builder()
         .timeout_global(Some(timeout))
         .https_only(is_secret);

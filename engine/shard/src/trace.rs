@@ -7,15 +7,15 @@ const TRACED: usize = Stage::Ack as usize;
 
 /// The size of a batch and the time it spent in each stage before its acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Trace {
+pub struct Trace {
     /// Bytes that the producer sent.
-    pub(crate) len: u32,
+    pub len: u32,
     nanos: [u64; TRACED],
 }
 
 impl Trace {
     /// Starts the trace of a batch of `len` bytes that took `receive_nanos` to arrive.
-    pub(crate) fn begin(len: usize, receive_nanos: u64) -> Self {
+    pub fn begin(len: usize, receive_nanos: u64) -> Self {
         let mut trace = Self {
             len: u32::try_from(len).unwrap_or(u32::MAX),
             ..Self::default()
@@ -25,17 +25,17 @@ impl Trace {
     }
 
     /// Sets the time spent in a stage before the acknowledgement.
-    pub(crate) fn set(&mut self, stage: Stage, nanos: u64) {
+    pub fn set(&mut self, stage: Stage, nanos: u64) {
         self.nanos[stage as usize] = nanos;
     }
 
     /// Returns the time spent in a stage, or zero if it has not been reached.
-    pub(crate) fn nanos(&self, stage: Stage) -> u64 {
+    pub fn nanos(&self, stage: Stage) -> u64 {
         self.nanos.get(stage as usize).copied().unwrap_or(0)
     }
 
     /// Returns the sum over all recorded stages.
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.nanos
             .iter()
             .fold(0, |sum, nanos| sum.saturating_add(*nanos))

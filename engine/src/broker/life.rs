@@ -5,6 +5,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::or;
+use millrace_shard::audit::Trail;
+use millrace_shard::clock;
+use millrace_config::config::{Config, DiskMode};
+use millrace_operations::coordinator;
+use millrace_http_server::http;
+use millrace_kafka_server::{self as kafka, KafkaShard};
+use millrace_native_server::{self as native, NativeConnections};
+use millrace_operations::operations::bootstrap;
+use millrace_operations::operations::logins::Logins;
+use millrace_http_server::otlp;
+use millrace_shard::partition::replicas::Throttle;
+use millrace_shard::peers::ControllerPeers;
+use millrace_shard::shard::access::SharedRules;
+use millrace_shard::shard::mesh::MeshEndpoint;
+use millrace_shard::shard::quotas::Accounts;
+use millrace_shard::shard::services::Services;
+use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
 use millrace_controller::{
     Controller, ControllerClient, ControllerIdentity, DiskMetadataLog, NoPeers, Published, ShardTime,
 };
@@ -20,23 +37,6 @@ use millrace_storage::disk::ShardDisk;
 use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
 
 use super::StartError;
-use crate::audit::Trail;
-use crate::clock;
-use crate::config::{Config, DiskMode};
-use crate::coordinator;
-use crate::http;
-use crate::kafka::{self, KafkaShard};
-use crate::native::{self, NativeConnections};
-use crate::operations::bootstrap;
-use crate::operations::logins::Logins;
-use crate::otlp;
-use crate::partition::replicas::Throttle;
-use crate::peers::ControllerPeers;
-use crate::shard::access::SharedRules;
-use crate::shard::mesh::MeshEndpoint;
-use crate::shard::quotas::Accounts;
-use crate::shard::services::Services;
-use crate::shard::{Shard, ShardParts, Switchboard, condition, journal, storage};
 
 /// Subdirectory of the data directory in which shard 0 stores the metadata.
 const METADATA_DIR: &str = "metadata";

@@ -11,6 +11,11 @@ use std::sync::Arc;
 use millrace_model::{
     BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, LogId, Offset, ShardCount,
 };
+use millrace_config::config::Config;
+use millrace_shard::partition::replicas;
+use millrace_shard::partition::troubles::TroubleKind;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::{self, Message};
 use millrace_net::PeerIdentity;
 use millrace_replication::cluster::Partition;
 use millrace_runtime::simulated::network::address;
@@ -23,11 +28,6 @@ use super::{
     Identity, Ready, ShardListeners, SharedShardInputs, StartError, StartupInfo,
     controller_identity,
 };
-use crate::config::Config;
-use crate::partition::replicas;
-use crate::partition::troubles::TroubleKind;
-use crate::shard::Shard;
-use crate::shard::mesh::{self, Message};
 
 /// The fault point before a leader sends ISR changes to the controller.
 pub const PROPOSAL: &str = replicas::PROPOSAL;

@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::file_system;
+use millrace_config::file_system;
 
 /// The prefix of the directory name.
 const PREFIX: &str = "millrace-dev-";

@@ -21,6 +21,14 @@ use std::thread;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_config::command_line::{DevClock, DevOptions, Invocation};
+use millrace_config::config::{Effective, Layers, Listener};
+use millrace_operations::operations::topics::NewTopic;
+use millrace_operations::operations::{Caller, Intent, topics as of_topics};
+use millrace_shard::shard::{Shard, Switchboard};
+use millrace_config::signals::Signals;
+use millrace_config::{checks, logging};
+use millrace_shard::{clock};
 use millrace_controller::random_cluster_id;
 use millrace_model::BrokerId;
 use millrace_replication::cluster::BrokerState;
@@ -28,13 +36,6 @@ use millrace_runtime::sleep;
 use serde::Serialize;
 
 use crate::broker::{Broker, RunningBroker, StartError};
-use crate::command_line::{DevClock, DevOptions, Invocation};
-use crate::config::{Effective, Layers, Listener};
-use crate::operations::topics::NewTopic;
-use crate::operations::{Caller, Intent, topics as of_topics};
-use crate::shard::{Shard, Switchboard};
-use crate::signals::Signals;
-use crate::{checks, clock, logging};
 use directory::Directory;
 
 /// Number of attempts to start a cluster if another process takes one of its ports.
@@ -283,7 +284,7 @@ fn start(
     settings: Vec<(&str, String)>,
     switchboard: &Arc<Switchboard>,
 ) -> Result<RunningBroker, DevStartError> {
-    let refused = |error: crate::config::ConfigError| DevStartError::Settings(error.to_string());
+    let refused = |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
     let mut layers = layers.clone();
     for (key, value) in settings {
         layers = layers.flag(key, &value).map_err(refused)?;

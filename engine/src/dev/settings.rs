@@ -3,7 +3,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use crate::config::{Config, Effective};
+use millrace_config::config::{Config, Effective};
 
 /// Defaults that differ from those of `millrace serve`. Flags and the configuration file override
 /// them.

@@ -1,6 +1,6 @@
 //! Parses the topics to create at startup: `orders`, `orders:3`, `orders:3 retention.ms=1000`.
 
-use crate::operations::topics::{NewTopic, Placement};
+use millrace_operations::operations::topics::{NewTopic, Placement};
 
 /// Parses a `--topic` value or a line of a topics file: a name, an optional partition count, and
 /// settings.

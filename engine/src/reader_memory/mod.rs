@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 
 use flume::RecvTimeoutError;
 use millrace_net::Stint;
+use millrace_config::checks::kernel::{Kernel, Limiter};
+use millrace_config::config::{Config, MemorySize};
+use millrace_shard::metrics::{Counter, Gauge, thread_time};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::mesh::Message;
 use millrace_storage::ReaderMemory as Limits;
 
-use crate::checks::kernel::{Kernel, Limiter};
-use crate::config::{Config, MemorySize};
 use crate::device_memory::{self, ReadyChunk};
-use crate::metrics::{Counter, Gauge, thread_time};
-use crate::shard::Shard;
-use crate::shard::mesh::Message;
 use shares::{Order, ReturnReason, STEP, Shares};
 
 /// The share of the extra memory that the read cache may use, as a divisor. The tail uses whatever
@@ -245,7 +245,7 @@ const fn counter(why: ReturnReason) -> Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ByteSize;
+    use millrace_config::config::ByteSize;
 
     #[test]
     fn what_somebody_has_set_stays_as_it_is() {

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::checks::kernel::{Limiter, Room};
+use millrace_config::checks::kernel::{Limiter, Room};
 
 /// The amount by which a shard grows at a time.
 pub(super) const STEP: u64 = 16 << 20;

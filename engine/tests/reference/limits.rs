@@ -20,21 +20,21 @@ bytes of a setting's value | replication/src/metadata/limits.rs | MAX_SETTING_LE
 size of all settings | replication/src/metadata/limits.rs | MAX_SETTINGS_LEN
 groups, brokers and metrics | replication/src/cluster/mod.rs | MAX_NAMED_OWNERS
 bytes of the name of such | replication/src/cluster/mod.rs | MAX_NAME_LEN
-topics that one Metadata | engine/src/kafka/cluster/metadata.rs | MAX_CREATED
-partitions in one Describe | engine/src/kafka/admin/cluster.rs | MAX_PARTITIONS_AN_ANSWER
+topics that one Metadata | engine/kafka/src/cluster/metadata.rs | MAX_CREATED
+partitions in one Describe | engine/kafka/src/admin/cluster.rs | MAX_PARTITIONS_AN_ANSWER
 brokers in a cluster | replication/src/metadata/limits.rs | MAX_BROKERS
-voters of | engine/src/config/cluster.rs | MAX_VOTERS
+voters of | engine/config/src/config/cluster.rs | MAX_VOTERS
 metadata changes waiting | engine/controller/src/asks.rs | MAX_ASKS
-size of a request in which | engine/src/kafka/connection/frames.rs | LONGEST_OF_A_MEMBER
-size of any other request | engine/src/kafka/connection/frames.rs | LONGEST_WITHOUT_RECORDS
-size of a request before login | engine/src/kafka/connection/frames.rs | LONGEST_OF_A_STRANGER
+size of a request in which | engine/kafka/src/connection/frames.rs | LONGEST_OF_A_MEMBER
+size of any other request | engine/kafka/src/connection/frames.rs | LONGEST_WITHOUT_RECORDS
+size of a request before login | engine/kafka/src/connection/frames.rs | LONGEST_OF_A_STRANGER
 elements of an array | net/kafka/src/reader.rs | MAX_ARRAY_LEN
-requests in flight | engine/src/kafka/connection/mod.rs | MAX_IN_FLIGHT
-fetch sessions of a shard | engine/src/kafka/fetch/session.rs | MAX_SESSIONS
-partitions in the fetch sessions | engine/src/kafka/fetch/session.rs | MAX_PARTITIONS
-size of a client's metrics | engine/src/kafka/telemetry/mod.rs | MAX_MESSAGE
+requests in flight | engine/kafka/src/connection/mod.rs | MAX_IN_FLIGHT
+fetch sessions of a shard | engine/kafka/src/fetch/session.rs | MAX_SESSIONS
+partitions in the fetch sessions | engine/kafka/src/fetch/session.rs | MAX_PARTITIONS
+size of a client's metrics | engine/kafka/src/telemetry/mod.rs | MAX_MESSAGE
 size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
-streams of a native connection | engine/src/native/allowance.rs | MAX_STREAMS
+streams of a native connection | engine/native/src/allowance.rs | MAX_STREAMS
 bytes of a group id | engine/groups/src/legal.rs | MAX_NAME_LEN
 bytes of a group id | engine/transactions/src/request.rs | MAX_NAME_LEN
 topics that a member names | engine/groups/src/consumer/limits.rs | MAX_SUBSCRIBED_TOPICS
@@ -49,18 +49,18 @@ filters in one DeleteAcls | replication/src/cluster/access/mod.rs | MAX_WIDE_FIL
 size of the rules that | replication/src/cluster/access/mod.rs | MAX_REMOVED_LEN
 users with passwords | replication/src/cluster/access/mod.rs | MAX_USERS
 users, clients and addresses | replication/src/cluster/access/mod.rs | MAX_QUOTA_ENTITIES
-logins waiting | engine/src/operations/logins.rs | MAX_WAITING_CHECKS
+logins waiting | engine/operations/src/operations/logins.rs | MAX_WAITING_CHECKS
 rules that map certificates | engine/security/src/certificate/mapping.rs | MAX_RULES
 keys of a token issuer | engine/security/src/token/keys.rs | MAX_KEYS
-rows of a page | engine/src/http/api/mod.rs | MAX_LIMIT
-committed offsets in the metrics | engine/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
-groups with their lag | engine/src/operations/progress.rs | MAX_GROUPS
+rows of a page | engine/http/src/http/api/mod.rs | MAX_LIMIT
+committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
+groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
 topics whose sizes | engine/src/neighbours/answer.rs | MAX_TOPICS
-connections in one list | engine/src/observe/connections.rs | MAX_LIMIT
-size of a Fetch response | engine/src/kafka/fetch/mod.rs | MAX_RESPONSE
+connections in one list | engine/operations/src/observe/connections.rs | MAX_LIMIT
+size of a Fetch response | engine/kafka/src/fetch/mod.rs | MAX_RESPONSE
 idempotent producers of a partition | storage/src/producers/budget.rs | MAX_PRODUCERS_OF_LOG
-time that a Fetch waits | engine/src/kafka/fetch/mod.rs | MAX_WAIT
-time that requests of a throttled | engine/src/kafka/connection/backlog.rs | MAX_AGE";
+time that a Fetch waits | engine/kafka/src/fetch/mod.rs | MAX_WAIT
+time that requests of a throttled | engine/kafka/src/connection/backlog.rs | MAX_AGE";
 
 /// Settings whose default is the limit. Their rows name them.
 const SETTINGS: [&str; 4] = [

@@ -30,7 +30,9 @@ macro_rules! planted_faults {
         }
 
         /// Whether `fault` is planted in the current thread.
-        pub(crate) fn is_planted(fault: Planted) -> bool {
+        #[inline]
+        #[must_use]
+        pub fn is_planted(fault: Planted) -> bool {
             #[cfg(debug_assertions)]
             let planted = PLANTED.get() == Some(fault);
             #[cfg(not(debug_assertions))]

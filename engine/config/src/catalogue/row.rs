@@ -109,7 +109,7 @@ impl Unit {
     }
 
     /// Returns the unit's name for use in a sentence.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Same => "the same unit",
             Self::Minutes => "minutes",

@@ -22,7 +22,7 @@ const LEGACY: &str = "sys/fs/cgroup";
 
 /// The source of a memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Limiter {
+pub enum Limiter {
     /// The host's physical memory.
     Machine,
     /// A control group, such as that of a container.
@@ -31,25 +31,25 @@ pub(crate) enum Limiter {
 
 /// The memory available to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AvailableMemory {
+pub struct AvailableMemory {
     /// Bytes that are free or that the kernel can reclaim cheaply.
-    pub(crate) free: u64,
+    pub free: u64,
     /// Total bytes.
-    pub(crate) total: u64,
+    pub total: u64,
     /// The source of the limit.
-    pub(crate) limiter: Limiter,
+    pub limiter: Limiter,
 }
 
 /// A reader of the kernel's resource files.
 #[derive(Debug)]
-pub(crate) struct Kernel {
+pub struct Kernel {
     /// `/`, except in tests.
     root: PathBuf,
 }
 
 impl Kernel {
     /// Returns a reader for the running kernel.
-    pub(crate) fn this() -> Self {
+    pub fn this() -> Self {
         let root = std::env::var_os(ROOT_VARIABLE);
         Self::new(root.as_deref().unwrap_or("/".as_ref()).as_ref())
     }
@@ -61,7 +61,7 @@ impl Kernel {
 
     /// Returns the tightest limits of the host and all cgroups, for a process with `cores` cores in
     /// its affinity mask.
-    pub(crate) fn resources(&self, cores: usize) -> Resources {
+    pub fn resources(&self, cores: usize) -> Resources {
         let unified = self.unified_groups().filter_map(|it| quota_of_unified(&it));
         let legacy = self.legacy_groups("cpu");
         let quotas = unified.chain(legacy.filter_map(|it| quota_of_legacy(&it)));
@@ -79,7 +79,7 @@ impl Kernel {
 
     /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
     /// does not report its memory.
-    pub(crate) fn room(&self) -> Option<AvailableMemory> {
+    pub fn room(&self) -> Option<AvailableMemory> {
         let machine = self.machine()?;
         let unified = self
             .unified_groups()
@@ -97,7 +97,7 @@ impl Kernel {
 
     /// Returns the cumulative memory stall time of the host plus that of the process's cgroup. Zero
     /// if the kernel does not track it.
-    pub(crate) fn waited(&self) -> Duration {
+    pub fn waited(&self) -> Duration {
         let own = self.unified_groups().next();
         let own = own.map(|group| group.join("memory.pressure"));
         let files = [Some(self.root.join("proc/pressure/memory")), own];

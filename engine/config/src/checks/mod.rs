@@ -8,7 +8,7 @@
 mod directory;
 mod facts;
 mod io;
-pub(crate) mod kernel;
+pub mod kernel;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -83,7 +83,7 @@ pub fn judge(facts: &Facts, config: &Config) -> Vec<Finding> {
 
 /// Converts a memory shortfall to a finding. It is an error under a cgroup limit, which is
 /// enforced, and otherwise a warning, because a host may be overcommitted on purpose.
-pub(crate) fn judge_memory(shortfall: &Shortfall) -> Finding {
+pub fn judge_memory(shortfall: &Shortfall) -> Finding {
     let mut fix = format!("{} MiB of memory", shortfall.needed.div_ceil(1 << 20));
     if !shortfall.explicit.is_empty() {
         fix += &format!(", or lower or unset {}", shortfall.explicit.join(", "));
@@ -159,7 +159,7 @@ fn open_files(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
 }
 
 /// Returns the process's soft limit on open files.
-pub(crate) fn open_files_limit() -> u64 {
+pub fn open_files_limit() -> u64 {
     facts::resource_limit(libc::RLIMIT_NOFILE).soft
 }
 

@@ -53,18 +53,18 @@ const FITTED: [&str; 6] = [
 
 /// The resources available to the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Resources {
+pub struct Resources {
     /// Cores in its affinity mask.
-    pub(crate) cores: usize,
+    pub cores: usize,
     /// Its CPU quota in thousandths of a core.
-    pub(crate) millicores: Option<u64>,
+    pub millicores: Option<u64>,
     /// The lowest limit on its memory, if the kernel reports any.
-    pub(crate) memory: Option<MemoryLimit>,
+    pub memory: Option<MemoryLimit>,
 }
 
 /// A limit on memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemoryLimit {
+pub enum MemoryLimit {
     /// The machine's memory. It may be overcommitted, and the kernel bounds socket buffers itself.
     Machine(u64),
     /// The limit of a control group, which is also charged for socket buffers.
@@ -82,10 +82,10 @@ pub struct Budgets {
 
 /// The budgets do not fit into the memory limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Shortfall {
-    pub(crate) limit: MemoryLimit,
+pub struct Shortfall {
+    pub limit: MemoryLimit,
     /// The lowest limit into which they would fit.
-    pub(crate) needed: u64,
+    pub needed: u64,
     shards: ShardCount,
     /// The explicit settings that contribute to the shortfall.
     pub(crate) explicit: Vec<&'static str>,
@@ -97,7 +97,7 @@ impl Effective {
     ///
     /// # Errors
     /// Even the smallest budgets do not fit. The configuration is left with the smallest budgets.
-    pub(crate) fn fit(&mut self, resources: &Resources) -> Result<(), Shortfall> {
+    pub fn fit(&mut self, resources: &Resources) -> Result<(), Shortfall> {
         let quota = resources.millicores.map_or(usize::MAX, |millicores| {
             usize::try_from(millicores / 1000).unwrap_or(usize::MAX)
         });
@@ -269,7 +269,7 @@ fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
 }
 
 impl MemoryLimit {
-    pub(crate) const fn bytes(self) -> u64 {
+    pub const fn bytes(self) -> u64 {
         match self {
             Self::Machine(bytes) | Self::Group(bytes) => bytes,
         }

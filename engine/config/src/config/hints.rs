@@ -22,7 +22,7 @@ const SHORT_WORD: usize = 4;
 
 /// Returns the key that `written` probably means. It may be spelled as a file key, a variable or a
 /// flag.
-pub(crate) fn closest_key(written: &str) -> Option<&'static str> {
+pub fn closest_key(written: &str) -> Option<&'static str> {
     let written = written.to_lowercase().replace(['_', '-'], ".");
     // For a topic setting, suggest the broker key that provides its default.
     if let Some(key) = topic_default_of(&written) {

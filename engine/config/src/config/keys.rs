@@ -145,7 +145,7 @@ pub(super) fn topic_default_of(setting: &str) -> Option<&'static Key> {
 
 impl Config {
     /// Returns the topic defaults that affect decisions in the cluster metadata.
-    pub(crate) fn defaults_of_the_metadata(&self) -> Vec<Override> {
+    pub fn defaults_of_the_metadata(&self) -> Vec<Override> {
         let acts_on = [
             "min.insync.replicas",
             "unclean.leader.election.enable",

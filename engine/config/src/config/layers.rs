@@ -165,7 +165,7 @@ impl Default for Layers {
 
 impl Layers {
     /// Replaces built-in defaults.
-    pub(crate) fn defaults(
+    pub fn defaults(
         mut self,
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
     ) -> Self {
@@ -432,7 +432,7 @@ pub struct Effective {
     pub remarks: Vec<String>,
     /// Whether the configuration file is entirely empty, without even a comment, which usually
     /// means that writing it failed.
-    pub(crate) has_empty_file: bool,
+    pub has_empty_file: bool,
     layer: Layer,
 }
 

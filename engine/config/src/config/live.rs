@@ -19,7 +19,7 @@ impl Config {
 
 /// Returns the names of the keys and Kafka-only settings that differ between two configurations.
 #[must_use]
-pub(crate) fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
+pub fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
     let pairs = one.entries().into_iter().zip(other.entries());
     let keys = pairs.filter(|(one, other)| one.value != other.value);
     let mut names: Vec<&str> = keys.map(|(one, _)| one.name).collect();

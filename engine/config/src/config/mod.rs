@@ -42,15 +42,15 @@ mod value;
 
 pub use addresses::{Advertised, Listener};
 pub use budgets::Budgets;
-pub(crate) use budgets::{MemoryLimit, Resources, Shortfall};
+pub use budgets::{MemoryLimit, Resources, Shortfall};
 pub use cluster::{ClusterConfig, Rack, ReplicaSelector, Voter, Voters};
 pub use error::{ConfigError, Source};
 pub use groups::Assignors;
-pub(crate) use hints::closest_key;
+pub use hints::closest_key;
 pub use hosts::Hosts;
 pub use keys::{Config, Entry, KEYS, Key, UpdateMode};
 pub use layers::{Effective, Layers};
-pub(crate) use live::differences;
+pub use live::differences;
 pub use log_level::{KAFKAS_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
 pub use security::{Security, SuperUsers};

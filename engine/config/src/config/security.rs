@@ -23,7 +23,7 @@ pub enum Security {
 
 impl Security {
     /// Returns whether clients must authenticate.
-    pub(crate) fn asks_for_logins(self, has_users: bool) -> bool {
+    pub fn asks_for_logins(self, has_users: bool) -> bool {
         match self {
             Self::Auto => has_users,
             Self::Open | Self::Optional => false,
@@ -32,13 +32,13 @@ impl Security {
     }
 
     /// Returns whether access rules are enforced.
-    pub(crate) fn has_rules(self, has_users: bool) -> bool {
+    pub fn has_rules(self, has_users: bool) -> bool {
         self == Self::Optional || self.asks_for_logins(has_users)
     }
 
     /// Returns whether access depends on users existing: the first user must be able to admit
     /// others, and the last cannot be deleted.
-    pub(crate) fn depends_on_users(self) -> bool {
+    pub fn depends_on_users(self) -> bool {
         match self {
             Self::Auto | Self::Required => true,
             Self::Open | Self::Optional => false,

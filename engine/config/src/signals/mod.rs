@@ -89,7 +89,7 @@ impl Signals {
                     break signal;
                 }
             };
-            tracing::warn!(signal = name(second), "stopping at once");
+            millrace_log::warn!(signal = name(second), "stopping at once");
             std::process::exit(128 + second);
         };
         thread::Builder::new()

@@ -8,6 +8,12 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::poll_fn;
+use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
+use millrace_operations::cluster_queries::{AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker};
+use millrace_operations::observe::{self, ClusterSummary};
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::figures::{self, Sum};
+use millrace_shard::shard::Shard;
 use millrace_latency::Document;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_replication::Refusal;
@@ -17,12 +23,6 @@ use millrace_runtime::collections::HashMap;
 use super::api::SeenGroups;
 use super::looks::Samples;
 use super::sessions::Sessions;
-use crate::budget::{BudgetError, MemoryBudget, Permit};
-use crate::cluster_queries::{AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker};
-use crate::observe::{self, ClusterSummary};
-use crate::operations::Caller;
-use crate::operations::figures::{self, Sum};
-use crate::shard::Shard;
 
 /// Maximum age of the topic order by size or rate. It is long so that the order stays stable while
 /// a user pages.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use millrace_shard::clock;
+use millrace_shard::faults::{self, Fault, FaultTarget};
+use millrace_shard::shard::Switchboard;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Method, Reply};
 use serde::{Deserialize, Serialize};
 
-use crate::clock;
-use crate::faults::{self, Fault, FaultTarget};
-use crate::shard::Switchboard;
 
 /// The path prefix of these endpoints.
 pub(super) const ROOT: &str = "/dev/";

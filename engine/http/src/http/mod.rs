@@ -26,6 +26,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::metrics::Exposition;
+use millrace_operations::observe::{self, Page, PageError};
+use millrace_shard::shard::mesh::Message;
+use millrace_shard::shard::{Shard, Switchboard};
 use hyper::StatusCode;
 use millrace_net::http::{self, HttpRequest, HttpLimits, Reply};
 use millrace_runtime::sleep;
@@ -33,10 +37,6 @@ use millrace_runtime::sleep;
 use assets::CONSOLE;
 use console::Console;
 
-use crate::metrics::Exposition;
-use crate::observe::{self, Page, PageError};
-use crate::shard::mesh::Message;
-use crate::shard::{Shard, Switchboard};
 
 /// Time after which a shard that does not respond is considered stuck.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ const PAGES: &[(&str, &str)] = &[
 ];
 
 /// Serves HTTP until the shard stops. `dev` enables the endpoints of `millrace dev`.
-pub(crate) fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboard>>) {
+pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboard>>) {
     if let Ok(address) = listener.local_addr() {
         shard.serves_http(address);
     }
@@ -101,7 +101,7 @@ pub(crate) fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Sw
             _ => reply(&console, asked).await,
         };
         if let Err(error) = http::serve(listener, limits, handler).await {
-            tracing::error!(%error, "HTTP is not served");
+            millrace_log::error!(%error, "HTTP is not served");
         }
     });
 }

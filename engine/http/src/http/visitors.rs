@@ -10,6 +10,11 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
+use millrace_shard::audit::Attempt;
+use millrace_config::config::Security;
+use millrace_operations::operations::logins::{self, Logins, NoLogin};
+use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights};
+use millrace_shard::shard::Shard;
 use millrace_net::http::{HttpRequest, Reply};
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
@@ -17,11 +22,6 @@ use millrace_security::rules::{Resource, Rules};
 use millrace_security::{Principal, Secret};
 
 use super::assets::CONSOLE;
-use crate::audit::Attempt;
-use crate::config::Security;
-use crate::operations::logins::{self, Logins, NoLogin};
-use crate::operations::{Caller, CallerIdentity, Protocol, Rights};
-use crate::shard::Shard;
 
 /// Public pages, which expose no topic or client names. The console's static files are public too.
 const FOR_EVERYBODY: [&str; 4] = ["/", "/ui", "/healthz", "/readyz"];
@@ -166,7 +166,7 @@ pub(super) async fn log_in(
             Err(AuthFailure::Refused(why))
         }
         Err(NoLogin::Unjudged(error)) => {
-            tracing::warn!(%error, "a password cannot be checked now");
+            millrace_log::warn!(%error, "a password cannot be checked now");
             Err(AuthFailure::Unjudged)
         }
     }

@@ -13,18 +13,18 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use millrace_latency::SlowDocument;
+use millrace_shard::metrics::Exposition;
+use millrace_operations::observe;
+use millrace_shard::shard::Shard;
 use millrace_runtime::{blocking, sleep};
 
-use crate::metrics::Exposition;
-use crate::observe;
-use crate::shard::Shard;
 use sender::Sender;
 
 /// The query for the slow batches considered in each export.
 const SLOW_BATCHES: &str = "/slow?format=json&limit=100";
 
 /// Starts the export task, if a collector is configured. It runs until the shard stops.
-pub(crate) fn run(shard: &Rc<Shard>) {
+pub fn run(shard: &Rc<Shard>) {
     let config = shard.config();
     let Some(endpoint) = config.otlp_endpoint.0.clone() else {
         return;

@@ -3,11 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millrace_model::BrokerId;
+use millrace_shard::tls_client;
 use serde_json::{Value, json};
 use ureq::Agent;
 
 use super::{Gathered, metrics, spans};
-use crate::tls_client;
 
 /// Timeout of a request, from name resolution to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,11 +71,11 @@ impl Sender {
         });
         // Log only when the state changes, not on every interval.
         match &told {
-            Ok(()) if self.has_failed => tracing::info!(
+            Ok(()) if self.has_failed => millrace_log::info!(
                 endpoint = self.endpoint,
                 "the collector is accepting metrics again"
             ),
-            Err(error) if !self.has_failed => tracing::warn!(
+            Err(error) if !self.has_failed => millrace_log::warn!(
                 endpoint = self.endpoint,
                 %error,
                 "metrics do not reach the collector at otlp.endpoint; retrying"

@@ -8,18 +8,18 @@ use millrace_kafka::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
+use millrace_operations::operations::rules;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Acl;
 use millrace_security::rules::{created_acl, deleted_filter, described_filter};
 
 use super::told;
-use crate::kafka::context::RequestContext;
-use crate::operations::rules;
-use crate::shard::Shard;
-use crate::shard::pace::beside;
+use crate::context::RequestContext;
 
 /// Handles DescribeAcls. The ACLs are grouped by resource.
-pub(in crate::kafka) async fn describe_acls(
+pub(crate) async fn describe_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeAclsRequest,
@@ -61,7 +61,7 @@ fn by_resource(acls: &[Arc<Acl>]) -> Vec<DescribeAclsResource> {
 }
 
 /// Handles CreateAcls. Invalid ACLs are rejected individually; the rest are added in one change.
-pub(in crate::kafka) async fn create_acls(
+pub(crate) async fn create_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: CreateAclsRequest,
@@ -84,7 +84,7 @@ pub(in crate::kafka) async fn create_acls(
 }
 
 /// Handles DeleteAcls. Returns the ACLs that each filter removed.
-pub(in crate::kafka) async fn delete_acls(
+pub(crate) async fn delete_acls(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DeleteAclsRequest,
@@ -127,7 +127,7 @@ fn removed_acl(acl: Acl) -> DeleteAclsMatchingAcl {
 }
 
 /// Builds the response to an unauthorized CreateAcls request.
-pub(in crate::kafka) fn deny_create_acls(
+pub(crate) fn deny_create_acls(
     request: &CreateAclsRequest,
     refusal: &Refusal,
 ) -> CreateAclsResponse {
@@ -142,7 +142,7 @@ pub(in crate::kafka) fn deny_create_acls(
 }
 
 /// Builds the response to an unauthorized DeleteAcls request.
-pub(in crate::kafka) fn deny_delete_acls(
+pub(crate) fn deny_delete_acls(
     request: &DeleteAclsRequest,
     refusal: &Refusal,
 ) -> DeleteAclsResponse {

@@ -6,6 +6,10 @@
 //! ([`Resource`]). Nothing is changed until both checks pass.
 
 use millrace_runtime::collections::HashSet;
+use millrace_config::logging::{self, LoggerError};
+use millrace_operations::operations::Intent;
+use millrace_operations::operations::settings::{Change, Resource};
+use millrace_shard::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -22,14 +26,10 @@ use millrace_security::rules;
 use super::batches::{CHANGES_PER_BATCH, in_batches};
 use super::configs::{ResourceType, check_broker, subject};
 use super::{doubles, told};
-use crate::kafka::context::RequestContext;
-use crate::logging::{self, LoggerError};
-use crate::operations::Intent;
-use crate::operations::settings::{Change, Resource};
-use crate::shard::Shard;
+use crate::context::RequestContext;
 
 /// Handles AlterConfigs.
-pub(in crate::kafka) async fn alter_configs(
+pub(crate) async fn alter_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AlterConfigsRequest,
@@ -65,7 +65,7 @@ pub(in crate::kafka) async fn alter_configs(
 }
 
 /// Handles IncrementalAlterConfigs.
-pub(in crate::kafka) async fn incremental_alter_configs(
+pub(crate) async fn incremental_alter_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,

@@ -4,9 +4,9 @@
 //! one new image for the shards.
 
 use millrace_net::Stint;
+use millrace_shard::join::all;
 
-use crate::join::all;
-use crate::kafka::context::RequestContext;
+use crate::context::RequestContext;
 
 /// Maximum changes per batch: as many as the controller accepts in one round.
 pub(super) const CHANGES_PER_BATCH: usize = 256;

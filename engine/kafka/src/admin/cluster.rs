@@ -9,19 +9,19 @@ use millrace_kafka::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     DescribeTopicPartitionsTopicRequest as TopicRequest,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::is_legal;
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_model::{ErrorCode, is_internal_topic};
 use millrace_replication::cluster::{Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
 
-use crate::kafka::cluster::{
+use crate::cluster::{
     controller_id, known_brokers, leader_error, living_brokers, offline_replicas, signed_epoch,
     signed_id, signed_ids,
 };
-use crate::kafka::context::RequestContext;
-use crate::kafka::operations;
-use crate::operations::Caller;
-use crate::operations::names::is_legal;
-use crate::shard::{Shard, partition_count};
+use crate::context::RequestContext;
+use crate::operations;
 
 /// The endpoint types of DescribeCluster: brokers (1) or controllers (2).
 const ENDPOINT_BROKERS: i8 = 1;
@@ -32,7 +32,7 @@ const ENDPOINT_CONTROLLERS: i8 = 2;
 const MAX_PARTITIONS_AN_ANSWER: usize = 2_000;
 
 /// Handles DescribeCluster.
-pub(in crate::kafka) async fn describe_cluster(
+pub(crate) async fn describe_cluster(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeClusterRequest,
@@ -87,7 +87,7 @@ pub(in crate::kafka) async fn describe_cluster(
 
 /// Handles DescribeTopicPartitions. Returns topics in name order, starting at the cursor, up to the
 /// partition limit.
-pub(in crate::kafka) async fn describe_topic_partitions(
+pub(crate) async fn describe_topic_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,

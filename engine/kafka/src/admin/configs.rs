@@ -11,6 +11,12 @@ use millrace_kafka::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
+use millrace_config::catalogue::{self, Change, Kind, Setting};
+use millrace_config::logging;
+use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
+use millrace_operations::operations::names::is_legal;
+use millrace_operations::operations::settings::Subject;
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_model::{ErrorCode, TopicName, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, Operation};
@@ -18,15 +24,9 @@ use millrace_runtime::collections::HashSet;
 use millrace_security::rules::Resource;
 
 use super::told;
-use crate::catalogue::{self, Change, Kind, Setting};
-use crate::kafka::cluster::node_id;
-use crate::kafka::context::RequestContext;
-use crate::kafka::distinct::distinct;
-use crate::logging;
-use crate::operations::layers::{ConfigSource, Layer, Layers};
-use crate::operations::names::is_legal;
-use crate::operations::settings::Subject;
-use crate::shard::{Shard, overrides, topic_settings_of};
+use crate::cluster::node_id;
+use crate::context::RequestContext;
+use crate::distinct::distinct;
 
 /// A config resource type, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ fn source_of(chain: &[Layer]) -> ConfigSource {
 }
 
 /// Handles DescribeConfigs.
-pub(in crate::kafka) async fn describe_configs(
+pub(crate) async fn describe_configs(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeConfigsRequest,
@@ -391,7 +391,7 @@ pub(super) fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
 }
 
 /// Handles ListConfigResources. Version 0 lists client metrics only.
-pub(in crate::kafka) async fn list_config_resources(
+pub(crate) async fn list_config_resources(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: ListConfigResourcesRequest,

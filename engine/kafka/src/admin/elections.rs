@@ -6,15 +6,15 @@ use millrace_kafka::{
     ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopicPartitions,
     ElectionPartitionResult, ReplicaElectionResult,
 };
+use millrace_operations::operations::cluster;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, ElectionKind, Partition};
 
 use super::told;
-use crate::kafka::context::RequestContext;
-use crate::operations::cluster;
-use crate::operations::names::{self, TopicRef};
-use crate::shard::Shard;
+use crate::context::RequestContext;
 
 /// The election types of the request.
 const PREFERRED: i8 = 0;
@@ -29,7 +29,7 @@ struct PartitionElection {
 
 /// Handles ElectLeaders. If the request names no partitions, the response lists only those that
 /// needed an election.
-pub(in crate::kafka) async fn elect_leaders(
+pub(crate) async fn elect_leaders(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: ElectLeadersRequest,

@@ -12,18 +12,18 @@ use millrace_kafka::{
     ApiVersionsResponse, FeatureUpdateKey, FinalizedFeatureKey, SupportedFeatureKey,
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use millrace_operations::coordinator::transactions::{TRANSACTION_VERSION, transaction_version};
+use millrace_operations::operations::cluster;
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, TRANSACTIONS};
 
 use super::told;
-use crate::coordinator::transactions::{TRANSACTION_VERSION, transaction_version};
-use crate::kafka::context::RequestContext;
-use crate::operations::cluster;
-use crate::shard::Shard;
+use crate::context::RequestContext;
 
 /// The name under which Kafka's tools see the feature level.
-pub(in crate::kafka) const FEATURE: &str = "millrace.version";
+pub(crate) const FEATURE: &str = "millrace.version";
 
 /// The highest level of `transaction.version`.
 const LAST_TRANSACTION_VERSION: u8 = 2;
@@ -32,7 +32,7 @@ const LAST_TRANSACTION_VERSION: u8 = 2;
 const FIRST_WITHOUT_RESULTS: i16 = 2;
 
 /// Adds the supported and finalized features to an ApiVersions response.
-pub(in crate::kafka) fn with_features(
+pub(crate) fn with_features(
     cluster: &Cluster,
     response: ApiVersionsResponse,
 ) -> ApiVersionsResponse {
@@ -77,7 +77,7 @@ fn level(level: u16) -> i16 {
 }
 
 /// Handles UpdateFeatures. No update is applied unless all are valid.
-pub(in crate::kafka) async fn update_features(
+pub(crate) async fn update_features(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: UpdateFeaturesRequest,

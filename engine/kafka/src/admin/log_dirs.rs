@@ -8,17 +8,17 @@ use millrace_kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use millrace_config::file_system::{Space, space};
+use millrace_operations::operations::owners::ask_owners;
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_model::{ErrorCode, LogId, PartitionId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
 
-use crate::file_system::{Space, space};
-use crate::kafka::context::RequestContext;
-use crate::operations::owners::ask_owners;
-use crate::shard::{Shard, partition_count};
+use crate::context::RequestContext;
 
 /// Handles DescribeLogDirs. Unknown topics are omitted, as in Kafka.
-pub(in crate::kafka) async fn describe_log_dirs(
+pub(crate) async fn describe_log_dirs(
     shard: &Rc<Shard>,
     _: &RequestContext,
     request: DescribeLogDirsRequest,

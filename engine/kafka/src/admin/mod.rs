@@ -1,7 +1,7 @@
 //! Admin APIs: topics, partitions and their replicas, settings, features, the cluster, the metadata
 //! quorum and log directories.
 //!
-//! The handlers only translate requests. Authorization and semantics are in [`crate::operations`].
+//! The handlers only translate requests. Authorization and semantics are in [`millrace_operations::operations`].
 
 mod acls;
 mod alter_configs;

@@ -6,22 +6,22 @@ use millrace_kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::{Intent, topics};
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 
 use super::batches::{in_batches, topics_per_batch};
 use super::{assignments, doubles, told};
-use crate::kafka::context::RequestContext;
-use crate::kafka::distinct::distinct;
-use crate::operations::names::{self, TopicRef};
-use crate::operations::{Intent, topics};
-use crate::shard::Shard;
+use crate::context::RequestContext;
+use crate::distinct::distinct;
 
 /// The first version whose clients understand the error for exceeding `controller_mutation_rate`.
 const KNOWS_QUOTA: i16 = 3;
 
 /// Handles CreatePartitions.
-pub(in crate::kafka) async fn create_partitions(
+pub(crate) async fn create_partitions(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: CreatePartitionsRequest,

@@ -7,24 +7,24 @@ use millrace_kafka::{
     DescribeQuorumResponseTopic, QuorumListener, QuorumNode, QuorumReplicaState,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
+use millrace_shard::clock;
+use millrace_operations::operations::cluster;
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Cluster;
 use millrace_replication::quorum::{MemberReport, QuorumReport};
 
 use super::told;
-use crate::clock;
-use crate::kafka::cluster::signed_id;
-use crate::kafka::context::RequestContext;
-use crate::operations::cluster;
-use crate::shard::Shard;
+use crate::cluster::signed_id;
+use crate::context::RequestContext;
 
 /// The name of the metadata log for Kafka clients. Its only partition is 0.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Handles DescribeQuorum. Any broker accepts the request and queries the leader of the metadata
 /// quorum.
-pub(in crate::kafka) async fn describe_quorum(
+pub(crate) async fn describe_quorum(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeQuorumRequest,
@@ -154,7 +154,7 @@ fn signed(index: u64) -> i64 {
 }
 
 /// Handles UnregisterBroker. The broker must be stopped and have no replicas.
-pub(in crate::kafka) async fn unregister_broker(
+pub(crate) async fn unregister_broker(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: UnregisterBrokerRequest,

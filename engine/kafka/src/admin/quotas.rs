@@ -6,16 +6,16 @@ use millrace_kafka::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterQuotaResult,
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaEntry, QuotaValue,
 };
+use millrace_operations::operations::{Intent, quotas};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_security::quota::{QuotaFilter, altered_quotas, told_entity};
 
 use super::told;
-use crate::kafka::context::RequestContext;
-use crate::operations::{Intent, quotas};
-use crate::shard::Shard;
+use crate::context::RequestContext;
 
 /// Handles DescribeClientQuotas.
-pub(in crate::kafka) async fn describe_client_quotas(
+pub(crate) async fn describe_client_quotas(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
@@ -51,7 +51,7 @@ pub(in crate::kafka) async fn describe_client_quotas(
 }
 
 /// Handles AlterClientQuotas. Returns one result per entry.
-pub(in crate::kafka) async fn alter_client_quotas(
+pub(crate) async fn alter_client_quotas(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AlterClientQuotasRequest,
@@ -79,7 +79,7 @@ pub(in crate::kafka) async fn alter_client_quotas(
 }
 
 /// Builds the response to an unauthorized AlterClientQuotas request.
-pub(in crate::kafka) fn deny_alter_client_quotas(
+pub(crate) fn deny_alter_client_quotas(
     request: &AlterClientQuotasRequest,
     refusal: &Refusal,
 ) -> AlterClientQuotasResponse {

@@ -9,17 +9,17 @@ use millrace_kafka::{
     OngoingPartitionReassignment, OngoingTopicReassignment, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
+use millrace_shard::join::all;
+use millrace_operations::operations::cluster;
+use millrace_operations::operations::names::{self, TopicRef, ResolvedTopic};
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, Partition};
 
 use super::{assignments, told};
-use crate::join::all;
-use crate::kafka::cluster::signed_ids;
-use crate::kafka::context::RequestContext;
-use crate::operations::cluster;
-use crate::operations::names::{self, TopicRef, ResolvedTopic};
-use crate::shard::Shard;
+use crate::cluster::signed_ids;
+use crate::context::RequestContext;
 
 /// Maximum commands in flight per request: enough to share writes to the metadata log, without
 /// starving other clients.
@@ -27,7 +27,7 @@ const COMMANDS_AT_A_TIME: usize = 64;
 
 /// Handles AlterPartitionReassignments. Each partition's reassignment is started or cancelled
 /// independently.
-pub(in crate::kafka) async fn alter_partition_reassignments(
+pub(crate) async fn alter_partition_reassignments(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
@@ -114,7 +114,7 @@ fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Refusal>
 
 /// Handles ListPartitionReassignments. Returns the ongoing reassignments of the named partitions,
 /// or of all partitions.
-pub(in crate::kafka) async fn list_partition_reassignments(
+pub(crate) async fn list_partition_reassignments(
     shard: &Rc<Shard>,
     _: &RequestContext,
     request: ListPartitionReassignmentsRequest,

@@ -1,6 +1,11 @@
 //! CreateTopics and DeleteTopics.
 
 use millrace_runtime::collections::HashSet;
+use millrace_operations::operations::Intent;
+use millrace_operations::operations::layers::Layers;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::topics::{self, NewTopic, Placement};
+use millrace_shard::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -17,13 +22,8 @@ use millrace_security::rules::Resource;
 use super::batches::{in_batches, topics_per_batch};
 use super::configs::topic_entries;
 use super::{assignments, doubles, told};
-use crate::kafka::context::RequestContext;
-use crate::kafka::distinct::distinct;
-use crate::operations::Intent;
-use crate::operations::layers::Layers;
-use crate::operations::names::{self, TopicRef};
-use crate::operations::topics::{self, NewTopic, Placement};
-use crate::shard::Shard;
+use crate::context::RequestContext;
+use crate::distinct::distinct;
 
 /// The first versions whose clients understand the error for exceeding `controller_mutation_rate`.
 const CREATE_KNOWS_QUOTA: i16 = 6;
@@ -36,7 +36,7 @@ const FIRST_WITH_SETTINGS: i16 = 5;
 const BROKER_DEFAULT: i32 = -1;
 
 /// Handles CreateTopics.
-pub(in crate::kafka) async fn create_topics(
+pub(crate) async fn create_topics(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: CreateTopicsRequest,
@@ -202,7 +202,7 @@ fn settings_of(topic: &CreatableTopic) -> Result<Vec<(String, String)>, Refusal>
 }
 
 /// Handles DeleteTopics. Topics are given by name or, from version 6, by id.
-pub(in crate::kafka) async fn delete_topics(
+pub(crate) async fn delete_topics(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DeleteTopicsRequest,

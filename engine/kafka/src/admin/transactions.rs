@@ -6,6 +6,9 @@ use millrace_kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
     ListTransactionsRequest, ListTransactionsResponse, ListedTransaction, TransactionTopic,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::transactions;
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -13,15 +16,12 @@ use millrace_transactions::{
     DescribedTransaction as Described, ListFilter, Partitions, Request, Response,
 };
 
-use crate::kafka::context::RequestContext;
-use crate::kafka::distinct::distinct;
-use crate::kafka::guard::{self, Verdict};
-use crate::operations::Caller;
-use crate::operations::transactions;
-use crate::shard::Shard;
+use crate::context::RequestContext;
+use crate::distinct::distinct;
+use crate::guard::{self, Verdict};
 
 /// Handles ListTransactions. Returns the transactions that this broker coordinates.
-pub(in crate::kafka) async fn list_transactions(
+pub(crate) async fn list_transactions(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: ListTransactionsRequest,
@@ -53,14 +53,14 @@ pub(in crate::kafka) async fn list_transactions(
             ..Default::default()
         },
         Err(refusal) => {
-            tracing::debug!(%refusal, "transactions cannot be listed");
+            millrace_log::debug!(%refusal, "transactions cannot be listed");
             refused(ErrorCode::CoordinatorLoadInProgress)
         }
     }
 }
 
 /// Handles DescribeTransactions.
-pub(in crate::kafka) async fn describe_transactions(
+pub(crate) async fn describe_transactions(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeTransactionsRequest,
@@ -121,7 +121,7 @@ fn topics(partitions: &Partitions) -> Vec<TransactionTopic> {
 }
 
 /// Authorizes the transactional ids of a DescribeTransactions request.
-pub(in crate::kafka) fn authorize_describe_transactions(
+pub(crate) fn authorize_describe_transactions(
     caller: &Caller<'_>,
     request: &mut DescribeTransactionsRequest,
 ) -> Verdict {

@@ -8,19 +8,19 @@ use millrace_kafka::{
     AlterUserScramCredentialsResult, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult, ScramCredentialInfo,
 };
+use millrace_operations::operations::users::{self, Login};
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_security::credentials::judge;
 
 use super::{doubles, told};
-use crate::kafka::context::RequestContext;
-use crate::kafka::distinct::distinct;
-use crate::operations::users::{self, Login};
-use crate::shard::Shard;
+use crate::context::RequestContext;
+use crate::distinct::distinct;
 
 /// Handles DescribeUserScramCredentials. Returns only mechanisms and iteration counts, nothing that
 /// would help to recover a password.
-pub(in crate::kafka) async fn describe_users(
+pub(crate) async fn describe_users(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DescribeUserScramCredentialsRequest,
@@ -77,7 +77,7 @@ fn told_login(login: Login) -> ScramCredentialInfo {
 }
 
 /// Handles AlterUserScramCredentials. Returns one result per user.
-pub(in crate::kafka) async fn alter_users(
+pub(crate) async fn alter_users(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
@@ -102,7 +102,7 @@ pub(in crate::kafka) async fn alter_users(
 }
 
 /// Builds the response to an unauthorized AlterUserScramCredentials request.
-pub(in crate::kafka) fn deny_alter_users(
+pub(crate) fn deny_alter_users(
     request: &AlterUserScramCredentialsRequest,
     refusal: &Refusal,
 ) -> AlterUserScramCredentialsResponse {

@@ -7,6 +7,10 @@ use millrace_kafka::{
     ApiKey, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use millrace_operations::operations::names::{KAFKAS_METADATA, is_legal};
+use millrace_operations::operations::topics::{self, NewTopic};
+use millrace_operations::operations::{Caller, Intent};
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, TopicId, is_internal_topic};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
@@ -18,11 +22,7 @@ use super::{
     controller_id, leader_error, listed_brokers, offline_replicas, signed_epoch, signed_id,
     signed_ids,
 };
-use crate::kafka::KafkaShard;
-use crate::operations::names::{KAFKAS_METADATA, is_legal};
-use crate::operations::topics::{self, NewTopic};
-use crate::operations::{Caller, Intent};
-use crate::shard::Shard;
+use crate::KafkaShard;
 
 /// Maximum topics created by one request, because each needs a durable write. Further topics get a
 /// retriable error.
@@ -32,7 +32,7 @@ const MAX_CREATED: usize = 100;
 const FIRST_WITHOUT_NAMES: i16 = 12;
 
 /// Handles Metadata.
-pub(in crate::kafka) async fn metadata(
+pub(crate) async fn metadata(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: MetadataRequest,

@@ -6,6 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use millrace_controller::KAFKA_LISTENER;
+use millrace_operations::operations::Caller;
+use millrace_operations::coordinator::groups::Groups;
+use millrace_operations::operations::transactions;
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Coordinator,
     FindCoordinatorRequest, FindCoordinatorResponse,
@@ -20,10 +24,6 @@ use super::apis::OFFERED;
 use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use super::telemetry;
-use crate::operations::Caller;
-use crate::coordinator::groups::Groups;
-use crate::operations::transactions;
-use crate::shard::Shard;
 pub(super) use metadata::metadata;
 
 /// Maximum length of a client's software name or version.
@@ -89,7 +89,7 @@ fn is_software(name: &str) -> bool {
 
 /// Returns this broker's advertised address: the configured one, or else the one that the client
 /// connected to.
-pub(crate) fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
+pub fn advertised(shard: &Shard, context: &RequestContext) -> (String, i32) {
     match &shard.config().advertised_listeners.0 {
         Some((host, port)) => (host.clone(), i32::from(*port)),
         // Prefer the TLS server name: certificates rarely contain IP addresses.
@@ -110,7 +110,7 @@ fn reached(local: SocketAddr) -> (String, i32) {
 }
 
 /// Returns this broker's id in wire format.
-pub(crate) fn node_id(shard: &Shard) -> i32 {
+pub fn node_id(shard: &Shard) -> i32 {
     i32::try_from(shard.broker().0).unwrap_or(i32::MAX)
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn offline_replicas(cluster: &Cluster, partition: &Partition) -> Vec<
 }
 
 /// Parses a client's leader epoch. A negative value means none.
-pub(crate) fn epoch(signed: i32) -> Option<LeaderEpoch> {
+pub fn epoch(signed: i32) -> Option<LeaderEpoch> {
     u32::try_from(signed).ok().map(LeaderEpoch)
 }
 
@@ -174,11 +174,11 @@ pub(crate) fn address_of(
 }
 
 /// A broker with its address for Kafka clients.
-pub(crate) struct KnownBroker {
-    pub(crate) id: i32,
-    pub(crate) host: String,
-    pub(crate) port: i32,
-    pub(crate) rack: Option<String>,
+pub struct KnownBroker {
+    pub id: i32,
+    pub host: String,
+    pub port: i32,
+    pub rack: Option<String>,
     pub(crate) is_fenced: bool,
     pub(crate) has_just_gone: bool,
 }
@@ -190,7 +190,7 @@ pub(crate) fn living_brokers(shard: &Shard, context: &RequestContext) -> Vec<Kno
     brokers
 }
 
-/// Like `living_brokers`, but includes recently fenced brokers: see [`crate::shard::presence`].
+/// Like `living_brokers`, but includes recently fenced brokers: see [`millrace_shard::shard::presence`].
 pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
     let mut brokers = known_brokers(shard, context);
     brokers

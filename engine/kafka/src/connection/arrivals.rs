@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use crate::notice::Notice;
+use millrace_shard::notice::Notice;
 
 /// Counts the requests that arrive on a connection.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Arrivals {
 
 /// Watches for requests that arrive after a given request.
 #[derive(Clone, Debug)]
-pub(crate) struct LaterRequests {
+pub struct LaterRequests {
     arrivals: Rc<Arrivals>,
     seen: u64,
     seen_others: u64,
@@ -56,7 +56,7 @@ pub(crate) struct LaterRequests {
 
 impl LaterRequests {
     /// Resolves once no more requests can arrive.
-    pub(crate) async fn ended(self) {
+    pub async fn ended(self) {
         self.until(|arrivals| arrivals.has_ended.get()).await;
     }
 

@@ -7,24 +7,24 @@
 //! ([`KafkaShard::overdraft`]), which lets it finish its frame. The requests of a shard thus hold
 //! at most the memory budget plus one frame.
 //!
-//! [`KafkaShard::overdraft`]: crate::kafka::KafkaShard
+//! [`KafkaShard::overdraft`]: crate::KafkaShard
 
 use std::io;
 use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use millrace_shard::budget::{BudgetError, Permit};
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::or;
 use millrace_kafka::ApiKey;
 use millrace_net::tls::TlsError;
 use millrace_net::{Room, Stint, TcpConnection};
 
-use crate::kafka::KafkaShard;
-use crate::budget::{BudgetError, Permit};
-use crate::kafka::groups::speaks_for_itself;
-use crate::metrics::Counter;
-use crate::shard::Shard;
-use crate::stall::{HeldMemory, Watch};
+use crate::KafkaShard;
+use crate::groups::speaks_for_itself;
 
 /// Bytes per read while the frame length is unknown: enough for several requests without records.
 /// At most this much of a longer frame is copied again, into the frame's own buffer.
@@ -81,7 +81,7 @@ pub(super) struct Frame {
 }
 
 /// Memory of a frame, held until its request is answered.
-pub(crate) struct Memory {
+pub struct Memory {
     _pieces: Permit,
     _overdraft: Option<Permit>,
 }

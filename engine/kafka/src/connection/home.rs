@@ -10,6 +10,8 @@
 //! is preserved.
 
 use bytes::BytesMut;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_shard::shard::Shard;
 use millrace_kafka::Request;
 use millrace_model::{ShardId, TopicId};
 use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
@@ -18,16 +20,14 @@ use super::super::fetch;
 use super::super::listener::ConnectionPermit;
 use super::account::ConnectionStats;
 use super::login::Login;
-use crate::kafka::KafkaShard;
-use crate::operations::names::{self, TopicRef};
-use crate::shard::Shard;
+use crate::KafkaShard;
 
 /// Maximum moves per connection, so that a client that alternates between shards eventually stays
 /// on one.
 const MOST_MOVES: u8 = 4;
 
 /// The state that moves with a connection.
-pub(crate) struct Handoff {
+pub struct Handoff {
     /// Its slot in the broker's connection limit. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
     /// Bytes read but not yet processed.
@@ -46,7 +46,7 @@ pub(crate) struct Handoff {
 
 impl Handoff {
     /// Creates the state of a newly accepted connection.
-    pub(crate) fn new(permit: ConnectionPermit) -> Self {
+    pub fn new(permit: ConnectionPermit) -> Self {
         Self {
             permit: Some(permit),
             unserved: BytesMut::new(),
@@ -77,9 +77,9 @@ impl Handoff {
 }
 
 /// A connection in transit to another shard.
-pub(crate) struct MovingConnection {
-    pub(crate) socket: TcpSocket,
-    pub(crate) tls: Option<TlsLayer>,
+pub struct MovingConnection {
+    pub socket: TcpSocket,
+    pub tls: Option<TlsLayer>,
     pub(crate) handoff: Handoff,
 }
 

@@ -1,6 +1,6 @@
 //! Authenticates the client of a connection and restricts it until then.
 //!
-//! If authentication is required ([`crate::shard::access`]), an unauthenticated client has limited
+//! If authentication is required ([`millrace_shard::shard::access`]), an unauthenticated client has limited
 //! time, and may send only short frames of the three APIs needed to log in. The timeout starts with
 //! the first byte. A silent connection may stay open, because brokers use such connections to check
 //! that other brokers are alive.
@@ -12,6 +12,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use millrace_shard::audit::Attempt;
+use millrace_shard::clock;
+use millrace_config::config::Config;
+use millrace_shard::metrics::Counter;
+use millrace_operations::operations::Protocol;
+use millrace_operations::operations::logins::Logins;
+use millrace_shard::shard::Shard;
 use futures_lite::future::or;
 use millrace_kafka::{
     ApiKey, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -30,16 +37,9 @@ use millrace_security::{Now, Principal};
 
 use super::frames::{Frame, Frames, ReadEnd, Sender};
 use super::{Connection, StopReason};
-use crate::audit::Attempt;
-use crate::clock;
-use crate::config::Config;
-use crate::kafka::context::RequestContext;
-use crate::kafka::dispatch::{self, Decoded};
-use crate::kafka::{issuer, logins};
-use crate::metrics::Counter;
-use crate::operations::Protocol;
-use crate::operations::logins::Logins;
-use crate::shard::Shard;
+use crate::context::RequestContext;
+use crate::dispatch::{self, Decoded};
+use crate::{issuer, logins};
 
 /// Time allowed from a client's first byte to the end of its login.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -170,7 +170,7 @@ impl Connection {
 
     /// Returns whether the client logged in with a password and the user's credentials have since
     /// been removed.
-    pub(in crate::kafka) fn is_revoked(&self, users: &Cluster) -> bool {
+    pub(crate) fn is_revoked(&self, users: &Cluster) -> bool {
         let handoff = self.handoff.borrow();
         let session = handoff.login.session.as_ref();
         session.is_some_and(|session| session.is_revoked(users))
@@ -206,7 +206,7 @@ impl Connection {
     ) -> ControlFlow<StopReason> {
         if let Admission::Close(why) = admission {
             let peer = self.socket.peer();
-            tracing::debug!(%peer, ?why, "closed a Kafka connection before authentication");
+            millrace_log::debug!(%peer, ?why, "closed a Kafka connection before authentication");
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
             return ControlFlow::Break(StopReason::Close);
         }
@@ -226,7 +226,7 @@ impl Connection {
                     (authenticate_response(answer).into(), closes)
                 }
                 Err(error) => {
-                    tracing::error!(%error, "cannot process an authentication request");
+                    millrace_log::error!(%error, "cannot process an authentication request");
                     return ControlFlow::Break(StopReason::Close);
                 }
             },
@@ -355,7 +355,7 @@ fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse
 
 /// Returns the response to an unexpected SaslHandshake: no login is required, or it is already
 /// complete.
-pub(in crate::kafka) async fn handshake_out_of_turn(
+pub(crate) async fn handshake_out_of_turn(
     _: &Rc<Shard>,
     _: &RequestContext,
     _: SaslHandshakeRequest,
@@ -367,7 +367,7 @@ pub(in crate::kafka) async fn handshake_out_of_turn(
 }
 
 /// Returns the response to an unexpected SaslAuthenticate.
-pub(in crate::kafka) async fn authentication_out_of_turn(
+pub(crate) async fn authentication_out_of_turn(
     _: &Rc<Shard>,
     _: &RequestContext,
     _: SaslAuthenticateRequest,

@@ -8,7 +8,7 @@
 //! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are in flight. At most one Fetch has an unwritten
 //! response, because the response holds log pages; on a second Fetch the reader waits, as Kafka
 //! does after every request. A client that stops reading responses or sending a request is
-//! disconnected only when the shard needs its memory: see [`crate::stall`].
+//! disconnected only when the shard needs its memory: see [`millrace_shard::stall`].
 //!
 //! A connection moves to the shard that owns the partitions its client uses: see `home`.
 //!
@@ -31,6 +31,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use millrace_shard::budget::Permit;
+use millrace_shard::lane::{Lane, LaneSlot};
+use millrace_shard::metrics::Counter;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::ValidationSampler;
+use millrace_shard::shard::Shard;
 use futures_lite::future::{or, poll_once};
 use millrace_kafka::{ApiKey, Request, Response};
 use millrace_model::ShardId;
@@ -44,19 +50,13 @@ use super::charge::{Charge, Timed};
 use super::context::RequestContext;
 use super::dispatch::{self, Decoded, Reply};
 use super::{fetch, groups, guard, large, listener};
-use crate::kafka::KafkaShard;
-use crate::budget::Permit;
-use crate::lane::{Lane, LaneSlot};
-use crate::metrics::Counter;
-use crate::notice::{Notice, Signal};
-use crate::partition::ValidationSampler;
-use crate::shard::Shard;
-pub(crate) use account::connected;
+use crate::KafkaShard;
+pub use account::connected;
 use arrivals::Arrivals;
-pub(crate) use arrivals::LaterRequests;
-pub(crate) use frames::Memory;
+pub use arrivals::LaterRequests;
+pub use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
-pub(crate) use home::{Handoff, MovingConnection};
+pub use home::{Handoff, MovingConnection};
 pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
 use throttle::Throttle;
 
@@ -250,7 +250,7 @@ impl Connection {
             Ok(socket) => socket,
             Err(error) => {
                 let peer = self.socket.peer();
-                tracing::debug!(%peer, %error, "a Kafka connection cannot move and is closed");
+                millrace_log::debug!(%peer, %error, "a Kafka connection cannot move and is closed");
                 return;
             }
         };
@@ -306,7 +306,7 @@ impl Connection {
 
     fn explain(&self, end: &ReadEnd) {
         let peer = self.socket.peer();
-        tracing::debug!(%peer, error = %end, "a Kafka connection is closed");
+        millrace_log::debug!(%peer, error = %end, "a Kafka connection is closed");
         if !matches!(end, ReadEnd::Broken(_)) {
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
         }
@@ -341,7 +341,7 @@ impl Connection {
             }
             Decoded::Refused(error) => {
                 let peer = self.socket.peer();
-                tracing::debug!(%peer, %error, "a Kafka connection is closed");
+                millrace_log::debug!(%peer, %error, "a Kafka connection is closed");
                 self.shard.metrics().count(Counter::KafkaConnectionsRefused);
                 return ControlFlow::Break(StopReason::Close);
             }

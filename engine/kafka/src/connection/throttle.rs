@@ -14,15 +14,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, poll_once};
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::quotas::ClientQuotas;
 use millrace_kafka::{ApiKey, Request};
 use millrace_runtime::sleep;
 
 use super::Connection;
 use super::backlog::Backlog;
 use super::frames::{Frames, ReadEnd};
-use crate::kafka::charge::Charge;
-use crate::metrics::Counter;
-use crate::shard::quotas::ClientQuotas;
+use crate::charge::Charge;
 
 /// A connection is muted for at most the minimum session timeout divided by this.
 const PARTS_OF_SESSION: u32 = 3;

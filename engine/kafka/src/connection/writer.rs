@@ -4,11 +4,11 @@ use std::io;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_shard::metrics::Counter;
+use millrace_shard::stall::{HeldMemory, PROGRESS};
 use millrace_net::Rope;
 
 use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
-use crate::metrics::Counter;
-use crate::stall::{HeldMemory, PROGRESS};
 
 /// Writes until the lane is closed and empty, or the connection is broken.
 pub(super) async fn run(connection: &Rc<Connection>) {
@@ -28,7 +28,7 @@ pub(super) async fn run(connection: &Rc<Connection>) {
         metrics.add(Counter::KafkaBytesOut, len as u64);
         if let Err(error) = write(connection, &mut rope).await {
             let peer = connection.socket.peer();
-            tracing::debug!(%peer, %error, "a Kafka connection is closed");
+            millrace_log::debug!(%peer, %error, "a Kafka connection is closed");
             return;
         }
         connection.is_writing.set(false);

@@ -13,6 +13,16 @@ mod records;
 mod session;
 
 use millrace_runtime::collections::HashSet;
+use millrace_shard::budget::Permit;
+use millrace_config::config::ReplicaSelector;
+use millrace_shard::faults;
+use millrace_shard::join::{First, Together};
+use millrace_shard::metrics::Counter;
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, Operation};
+use millrace_operations::operations::readers::{Isolation, ReadSource};
+use millrace_shard::partition::reader_id;
+use millrace_shard::shard::Shard;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -32,21 +42,11 @@ use super::cluster::signed_id;
 use super::connection::LaterRequests;
 use super::context::RequestContext;
 use super::leaders::Leaders;
-use crate::kafka::KafkaShard;
-use crate::budget::Permit;
-use crate::config::ReplicaSelector;
-use crate::faults;
-use crate::join::{First, Together};
-use crate::metrics::Counter;
-use crate::operations::Caller;
-use crate::operations::names::{self, Operation};
-use crate::operations::readers::{Isolation, ReadSource};
-use crate::partition::reader_id;
-use crate::shard::Shard;
+use crate::KafkaShard;
 pub(super) use read::signed;
 use read::{PartitionRead, PartitionResult, ReadOptions, read_changed, read_changed_for};
 use session::{FetchPlan, Item, TopicKey};
-pub(crate) use session::{Sessions, is_in_session, names_all};
+pub use session::{Sessions, is_in_session, names_all};
 
 /// Maximum bytes of records per response, whatever the client requests, unless the first batch is
 /// larger. This bounds the log pages that a connection can hold.
@@ -406,7 +406,7 @@ impl<'a> FetchState<'a> {
 }
 
 /// Parses Kafka's `isolation_level`.
-pub(in crate::kafka) fn isolation(level: i8) -> Isolation {
+pub(crate) fn isolation(level: i8) -> Isolation {
     match level {
         READ_COMMITTED => Isolation::Committed,
         _ => Isolation::Uncommitted,

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_lite::future::{or, poll_fn};
+use millrace_shard::join::Relay;
+use millrace_operations::operations::fetch::{Fetch, Fetched, Portion, fetch, record_delivery, unread_len};
+use millrace_operations::operations::readers::{Isolation, ReadSource};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_kafka::RecordSet;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
 use millrace_runtime::across;
 use millrace_storage::AbortedTransaction;
 
 use super::records;
-use crate::join::Relay;
-use crate::kafka::cluster::{epoch, signed_epoch};
-use crate::operations::fetch::{Fetch, Fetched, Portion, fetch, record_delivery, unread_len};
-use crate::operations::readers::{Isolation, ReadSource};
-use crate::partition::Partition;
-use crate::shard::Shard;
+use crate::cluster::{epoch, signed_epoch};
 
 /// The read request for one partition.
 #[derive(Clone, Copy, Debug)]
@@ -246,6 +246,6 @@ async fn any(changes: &mut [Change<'_>]) {
     .await;
 }
 
-pub(in crate::kafka) fn signed(offset: Offset) -> i64 {
+pub(crate) fn signed(offset: Offset) -> i64 {
     i64::try_from(offset.0).unwrap_or(i64::MAX)
 }

@@ -6,6 +6,7 @@ use millrace_groups::{
     ConsumerAssignment, ConsumerHeartbeat, DescribedGroup, DescribedMember, Failure, GroupType,
     OwnedPartitions, Request, Response,
 };
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ConsumerGroupDescribeAssignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupDescribeTopicPartitions, ConsumerGroupDescribedGroup,
@@ -18,7 +19,6 @@ use millrace_model::{ErrorCode, TopicId};
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;
 use super::{ask_group, failure, operations};
-use crate::shard::Shard;
 
 /// The `member_type` values for the classic and the consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;

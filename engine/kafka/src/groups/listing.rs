@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{self as groups, GroupState, GroupType, Request, Response};
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ListGroupsRequest,
@@ -14,7 +15,6 @@ use millrace_model::ErrorCode;
 use super::super::context::RequestContext;
 use super::super::distinct::distinct;
 use super::{ask_group, failure, operations};
-use crate::shard::Shard;
 
 /// Handles DescribeGroups. Groups that are not classic are reported as not found.
 pub(in super::super) async fn describe_groups(

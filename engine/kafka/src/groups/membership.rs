@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_operations::operations::groups;
+use millrace_shard::shard::Shard;
 use millrace_groups::{
     Heartbeat, JoinGroup, JoinedGroup, LeaveGroup, LeavingMember, Request, Response, SyncGroup,
 };
@@ -15,8 +17,6 @@ use millrace_model::ErrorCode;
 
 use super::super::context::RequestContext;
 use super::{ask_group, failure};
-use crate::operations::groups;
-use crate::shard::Shard;
 
 /// Handles JoinGroup. Responds when the generation is complete.
 pub(in super::super) async fn join_group(

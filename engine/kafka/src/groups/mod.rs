@@ -1,5 +1,5 @@
 //! The Kafka consumer group APIs. The handlers only translate: each request is passed to the
-//! group's coordinator ([`crate::coordinator`]), and differences between API versions are handled
+//! group's coordinator ([`millrace_operations::coordinator`]), and differences between API versions are handled
 //! here.
 //!
 //! | file | APIs |
@@ -19,13 +19,13 @@ mod transactional;
 use std::rc::Rc;
 
 use millrace_groups::{self as groups, Failure, Response};
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_kafka::{ApiKey, Request};
 use millrace_model::ErrorCode;
 use millrace_security::rules::Resource;
 
 use super::context::RequestContext;
 use super::operations;
-use crate::shard::{Shard, partition_count};
 
 pub(super) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(super) use listing::{delete_groups, describe_groups, list_groups};
@@ -58,7 +58,7 @@ async fn ask_group(
     context: &RequestContext,
     request: groups::Request,
 ) -> Response {
-    crate::operations::groups::ask(shard, &context.caller(), request).await
+    millrace_operations::operations::groups::ask(shard, &context.caller(), request).await
 }
 
 fn operations(context: &RequestContext, group: &str, asked_for: bool) -> i32 {
@@ -70,7 +70,7 @@ fn failure(response: Response) -> Failure {
     match response {
         Response::Failed(failure) => failure,
         other => {
-            tracing::error!(?other, "a coordinator returned an unexpected response type");
+            millrace_log::error!(?other, "a coordinator returned an unexpected response type");
             Failure {
                 code: ErrorCode::UnknownServerError,
                 message: None,

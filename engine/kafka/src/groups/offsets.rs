@@ -6,6 +6,9 @@ use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets, Request, Response,
     SaidOffset,
 };
+use millrace_operations::operations::Caller;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_kafka::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic, OffsetDeleteRequest,
@@ -22,9 +25,6 @@ use super::super::cluster::epoch;
 use super::super::context::RequestContext;
 use super::super::guard::{self, Verdict};
 use super::{ask_group, exists, failure};
-use crate::operations::Caller;
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 /// Wire value for an unknown offset or epoch.
 const NONE: i32 = -1;
@@ -371,7 +371,7 @@ pub(in super::super) async fn offset_delete(
 }
 
 /// Authorizes the group and topics of an OffsetCommit request.
-pub(in crate::kafka) fn authorize_offset_commit(
+pub(crate) fn authorize_offset_commit(
     caller: &Caller<'_>,
     request: &mut OffsetCommitRequest,
 ) -> Verdict {
@@ -396,7 +396,7 @@ pub(in crate::kafka) fn authorize_offset_commit(
 }
 
 /// Authorizes the group and topics of an OffsetDelete request.
-pub(in crate::kafka) fn authorize_offset_delete(
+pub(crate) fn authorize_offset_delete(
     caller: &Caller<'_>,
     request: &mut OffsetDeleteRequest,
 ) -> Verdict {

@@ -3,6 +3,10 @@
 use std::rc::Rc;
 
 use millrace_groups::{CommitOffset, CommittedOffset, Response, SaidOffset, TransactionalCommit};
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::groups;
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -16,10 +20,6 @@ use super::super::context::RequestContext;
 use super::super::guard::{self, Verdict};
 use super::failure;
 use super::offsets::offset_to_commit;
-use crate::coordinator::transactions::InTransaction;
-use crate::operations::Caller;
-use crate::operations::groups;
-use crate::shard::Shard;
 
 /// The first version in which the first offset commit implicitly adds the group to the transaction.
 const FIRST_THAT_JOINS: i16 = 5;
@@ -103,7 +103,7 @@ pub(in super::super) async fn txn_offset_commit(
 }
 
 /// Authorizes the transactional id, group and topics of a TxnOffsetCommit request.
-pub(in crate::kafka) fn authorize_txn_offset_commit(
+pub(crate) fn authorize_txn_offset_commit(
     caller: &Caller<'_>,
     request: &mut TxnOffsetCommitRequest,
 ) -> Verdict {

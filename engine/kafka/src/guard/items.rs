@@ -1,21 +1,21 @@
 //! Checks for requests that name topics, groups or transactional ids.
 
 use millrace_model::ErrorCode;
+use millrace_operations::operations::Caller;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
-use crate::operations::Caller;
 
 /// The error code for the partitions of an unauthorized topic.
-pub(in crate::kafka) const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+pub(crate) const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Removes and returns the items that are not allowed.
-pub(in crate::kafka) fn take<T>(all: &mut Vec<T>, is_allowed: impl Fn(&T) -> bool) -> Vec<T> {
+pub(crate) fn take<T>(all: &mut Vec<T>, is_allowed: impl Fn(&T) -> bool) -> Vec<T> {
     all.extract_if(.., |one| !is_allowed(one)).collect()
 }
 
 /// Removes and returns the topics on which the operation is not allowed.
-pub(in crate::kafka) fn take_topics<T>(
+pub(crate) fn take_topics<T>(
     caller: &Caller<'_>,
     operation: Operation,
     topics: &mut Vec<T>,
@@ -27,18 +27,18 @@ pub(in crate::kafka) fn take_topics<T>(
 }
 
 /// Converts each item of a request to its error response.
-pub(in crate::kafka) fn each<T, U>(all: Vec<T>, response: impl Fn(T) -> U) -> Vec<U> {
+pub(crate) fn each<T, U>(all: Vec<T>, response: impl Fn(T) -> U) -> Vec<U> {
     all.into_iter().map(response).collect()
 }
 
 /// Checks the `Write` permission on a transactional id. Returns the error code of a denial.
-pub(in crate::kafka) fn may_write_transaction(caller: &Caller<'_>, id: &str) -> Result<(), i16> {
+pub(crate) fn may_write_transaction(caller: &Caller<'_>, id: &str) -> Result<(), i16> {
     let allowed = caller.may(Operation::Write, Resource::transactional_id(id));
     allowed.map_err(|refusal| refusal.code as i16)
 }
 
 /// Checks the `Read` permission on a group. Returns the error code of a denial.
-pub(in crate::kafka) fn may_read_group(caller: &Caller<'_>, group: &str) -> Result<(), i16> {
+pub(crate) fn may_read_group(caller: &Caller<'_>, group: &str) -> Result<(), i16> {
     let allowed = caller.may(Operation::Read, Resource::group(group));
     allowed.map_err(|refusal| refusal.code as i16)
 }

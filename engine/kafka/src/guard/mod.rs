@@ -19,12 +19,12 @@ mod whole;
 use std::rc::Rc;
 
 use millrace_kafka::{Request, Response};
+use millrace_shard::shard::Shard;
 
 use super::apis;
 use super::connection::Memory;
 use super::context::RequestContext;
 use super::dispatch::{self, Reply};
-use crate::shard::Shard;
 
 pub(super) use items::{
     TOPIC_DENIED, each, may_read_group, may_write_transaction, take, take_topics,

@@ -1,16 +1,16 @@
 //! Authorizes requests that need a cluster permission, as listed in the requirements table.
 
 use millrace_kafka::{ApiKey, Response};
+use millrace_operations::operations::Caller;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::requirements::{Need, On, Requirement, Right, When, needs_of};
 use millrace_security::rules::Resource;
 
 use super::{Verdict, allow, refuse};
-use crate::operations::Caller;
 
 /// Rejects a request if its client lacks the API's cluster permission. `deny` builds the response.
-pub(in crate::kafka) fn authorize_cluster(
+pub(crate) fn authorize_cluster(
     caller: &Caller<'_>,
     api: ApiKey,
     deny: impl FnOnce(&Refusal) -> Response,
@@ -26,7 +26,7 @@ pub(in crate::kafka) fn authorize_cluster(
 }
 
 /// Returns the cluster permission that an API always requires, if that is its only requirement.
-pub(in crate::kafka) fn cluster_permission(api: ApiKey) -> Option<Operation> {
+pub(crate) fn cluster_permission(api: ApiKey) -> Option<Operation> {
     let Requirement::Needs(needs) = needs_of(api) else {
         return None;
     };

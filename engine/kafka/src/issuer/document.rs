@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::time::Duration;
 
-use crate::tls_client;
+use millrace_shard::tls_client;
 
 /// Maximum document size. Key sets are a few kilobytes.
 const MAX_LEN: u64 = 1 << 20;

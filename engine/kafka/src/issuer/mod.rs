@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::notice::Notice;
+use millrace_operations::operations::logins::Logins;
+use millrace_shard::shard::Shard;
 use millrace_model::ShardId;
 use millrace_runtime::{blocking, sleep};
 use millrace_security::token::{KeyRefresh, KeySet, TokenVerifier};
 
-use crate::kafka::KafkaShard;
-use crate::notice::Notice;
-use crate::operations::logins::Logins;
-use crate::shard::Shard;
+use crate::KafkaShard;
 use settings::IssuerSettings;
 
 /// Notifications for the key refresh task on shard 0.
 #[derive(Default)]
-pub(crate) struct Issuer {
+pub struct Issuer {
     configured: Notice,
     key_is_missing: Notice,
 }
@@ -96,14 +96,14 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings) {
         match keys {
             Ok(keys) => {
                 refresh.succeeded(now());
-                tracing::debug!(url, "loaded the token issuer's keys");
+                millrace_log::debug!(url, "loaded the token issuer's keys");
                 let verifier = TokenVerifier::new(settings.rules.clone(), keys);
                 let verifier = verifier.expect("the settings name an issuer and an audience");
                 hand_over(shard, Some(Arc::new(verifier))).await;
             }
             Err(error) => {
                 refresh.failed(now());
-                tracing::warn!(url, error, "the token issuer's keys cannot be read");
+                millrace_log::warn!(url, error, "the token issuer's keys cannot be read");
             }
         }
     }

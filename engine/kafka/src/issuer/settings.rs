@@ -3,8 +3,8 @@
 use std::str::FromStr;
 
 use millrace_security::token::{RefreshIntervals, TokenRules};
+use millrace_config::config::Config;
 
-use crate::config::Config;
 
 /// A fully configured issuer. The key URL, issuer name and audience are all required; otherwise
 /// tokens meant for other services would be accepted.
@@ -31,7 +31,7 @@ impl IssuerSettings {
             .map(str::to_owned)
             .collect();
         let Some(issuer) = issuer.filter(|_| !audiences.is_empty()) else {
-            tracing::warn!(
+            millrace_log::warn!(
                 "OAUTHBEARER is disabled: sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience must both be \
                  set"
             );
@@ -79,7 +79,7 @@ fn number<T: FromStr>(config: &Config, name: &str, default: T) -> T {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use crate::config::Layers;
+    use millrace_config::config::Layers;
 
     #[test]
     fn an_issuer_is_named_as_a_whole_or_not_at_all() {

@@ -4,17 +4,17 @@ use millrace_kafka::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
+use millrace_operations::operations::Caller;
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::Operation;
 
-use crate::kafka::guard::{self, Verdict};
-use crate::operations::Caller;
-use crate::operations::names::{self, TopicRef};
-use crate::shard::Shard;
+use crate::guard::{self, Verdict};
 
 /// Authorizes a Produce request, including its transactional id if it has one. With `acks=0`, a
 /// rejection closes the connection.
-pub(in crate::kafka) fn authorize(
+pub(crate) fn authorize(
     shard: &Shard,
     caller: &Caller<'_>,
     request: &mut ProduceRequest,

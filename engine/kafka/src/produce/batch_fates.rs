@@ -4,25 +4,25 @@ use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
 use millrace_model::ErrorCode;
+use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::BatchRefusal;
+use millrace_shard::trace::Trace;
 use millrace_model::batch::RecordFault;
 use millrace_replication::Refusal;
 
-use crate::lane::{Outcome, LaneSlot, Settle};
-use crate::notice::Signal;
-use crate::partition::BatchRefusal;
-use crate::trace::Trace;
 
 /// The result of appending one batch.
 #[derive(Clone, Debug)]
-pub(crate) struct AppendResult {
-    pub(crate) code: ErrorCode,
+pub struct AppendResult {
+    pub code: ErrorCode,
     /// Offset of the first record, if it was stored.
     pub(crate) base_offset: u64,
     /// The broker's clock at the append.
     pub(crate) append_timestamp: i64,
     pub(crate) log_start: u64,
     /// The error message, if the batch was rejected.
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     /// The records that caused the rejection. Empty if it concerns the whole batch or no particular
     /// record.
     pub(crate) records: Vec<RecordFault>,
@@ -69,7 +69,7 @@ impl From<Outcome> for AppendResult {
 }
 
 /// The results of a request's batches, one slot per batch.
-pub(crate) struct AppendResults {
+pub struct AppendResults {
     fates: RefCell<Vec<Option<AppendResult>>>,
     missing: Cell<usize>,
     complete: Signal<()>,
@@ -89,7 +89,7 @@ pub(super) struct SlowestBatch {
 }
 
 impl AppendResults {
-    pub(crate) fn new(count: usize) -> Self {
+    pub fn new(count: usize) -> Self {
         let complete = Signal::default();
         if count == 0 {
             complete.raise(());
@@ -108,7 +108,7 @@ impl AppendResults {
     }
 
     /// Records the result of the batch at `place`.
-    pub(crate) fn set(&self, place: LaneSlot, fate: AppendResult) {
+    pub fn set(&self, place: LaneSlot, fate: AppendResult) {
         if let Some((trace, due)) = fate.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {

@@ -20,6 +20,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_shard::clock;
+use millrace_operations::coordinator::transactions::InTransaction;
+use millrace_shard::faults;
+use millrace_shard::join::Together;
+use millrace_shard::lane::LaneSlot;
+use millrace_shard::metrics::{Counter, SlowBatch, Stage};
+use millrace_operations::operations::names::{self, TopicRef};
+use millrace_operations::operations::records;
+use millrace_shard::partition::{ValidationLevel, nanos};
+use millrace_shard::shard::Shard;
 use futures_lite::future::{or, poll_once};
 use millrace_kafka::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse,
@@ -40,19 +50,9 @@ use super::appends::{Append, Arrival, append};
 use super::connection::Memory;
 use super::context::RequestContext;
 use super::leaders::Leaders;
-use crate::clock;
-use crate::coordinator::transactions::InTransaction;
-use crate::faults;
-use crate::join::Together;
-use crate::lane::LaneSlot;
-use crate::metrics::{Counter, SlowBatch, Stage};
-use crate::operations::names::{self, TopicRef};
-use crate::operations::records;
-use crate::partition::{ValidationLevel, nanos};
-use crate::shard::Shard;
 pub(super) use authorization::authorize;
 use batch_fates::SlowestBatch;
-pub(crate) use batch_fates::{AppendResult, AppendResults};
+pub use batch_fates::{AppendResult, AppendResults};
 
 /// The first version that supports zstd (KIP-110).
 const FIRST_WITH_ZSTD: i16 = 7;
@@ -153,7 +153,7 @@ pub(super) async fn produce(
                 true => ProduceReply::Silence,
                 false => {
                     let (peer, client) = (context.peer, context.client_id.as_deref());
-                    tracing::debug!(%peer, client, "rejected batches sent with acks=0");
+                    millrace_log::debug!(%peer, client, "rejected batches sent with acks=0");
                     ProduceReply::Close
                 }
             }

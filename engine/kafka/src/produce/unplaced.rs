@@ -1,14 +1,14 @@
 //! Tracks batches of idempotent producers that were rejected because this broker did not know the
 //! topic or partition yet, although another broker had reported it to the client. The producer's
-//! next batch carries this record to the log's shard. See [`crate::refused_sequences`].
+//! next batch carries this record to the log's shard. See [`millrace_shard::refused_sequences`].
 
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
+use millrace_operations::operations::names::is_legal;
+use millrace_shard::partition::stamp_of;
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, ProducerStamp};
 
-use crate::kafka::KafkaShard;
-use crate::operations::names::is_legal;
-use crate::partition::stamp_of;
-use crate::shard::Shard;
+use crate::KafkaShard;
 
 /// Records a rejected batch. Invalid topic names are ignored, because they can be 32 KiB long.
 pub(super) fn note_refused(

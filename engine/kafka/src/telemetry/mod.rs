@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use millrace_shard::shard::Shard;
 use millrace_kafka::{
     ApiKey, ClientInstanceId, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest, PushTelemetryResponse,
@@ -27,8 +28,7 @@ use millrace_replication::cluster::{Cluster, NamedKind};
 use millrace_runtime::{blocking, elapsed, now, random_bits};
 
 use super::context::RequestContext;
-use crate::kafka::KafkaShard;
-use crate::shard::Shard;
+use crate::KafkaShard;
 use subscriptions::{RequestedMetrics, Subject};
 
 /// Maximum size of a pushed message as sent: Kafka's default.
@@ -54,7 +54,7 @@ pub(super) fn is_wanted(cluster: &Cluster) -> bool {
 
 /// The latest metrics pushed by the clients of a shard.
 #[derive(Default)]
-pub(crate) struct Telemetry(RefCell<BTreeMap<ClientInstanceId, PushedMetrics>>);
+pub struct Telemetry(RefCell<BTreeMap<ClientInstanceId, PushedMetrics>>);
 
 struct PushedMetrics {
     at: Instant,
@@ -126,7 +126,7 @@ pub(super) async fn subscriptions(
         true => match random_bits() {
             Ok(bits) => ClientInstanceId(bits),
             Err(error) => {
-                tracing::error!(%error, "the system gives no random number");
+                millrace_log::error!(%error, "the system gives no random number");
                 return GetTelemetrySubscriptionsResponse {
                     error_code: ErrorCode::UnknownServerError as i16,
                     ..Default::default()

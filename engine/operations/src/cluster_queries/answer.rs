@@ -5,6 +5,8 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::{ErrorCode, LogId, Offset};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_wire::MAX_MESSAGE_LEN;
@@ -20,8 +22,6 @@ use crate::operations::readers::Isolation;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, browse, figures, produce, progress, records, timeline,
 };
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 /// Maximum bytes of a record value per response.
 pub(super) const PART: usize = 1 << 20;
@@ -36,7 +36,7 @@ const MAX_PLACES: usize = 20_000;
 const LISTENER: &str = "HTTP";
 
 /// Handles a query from another broker. Returns `None` if `path` is not such a query.
-pub(crate) async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
+pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
     let asked = path.strip_prefix(PATH)?;
     let asked: QueryEnvelope<ClusterQuery> = match parse(asked.to_owned()).await {
         Ok(asked) => asked,

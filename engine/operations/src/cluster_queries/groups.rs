@@ -16,7 +16,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// This broker's coordinators are not loaded yet.
-    pub(crate) async fn groups(
+    pub async fn groups(
         self: &Rc<Self>,
         caller: &Caller<'_>,
     ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Refusal> {
@@ -37,7 +37,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The group does not exist, or its coordinator does not respond.
-    pub(crate) async fn group(
+    pub async fn group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,
@@ -59,7 +59,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The group has members, the caller is not authorized, or the coordinator does not respond.
-    pub(crate) async fn set_offsets(
+    pub async fn set_offsets(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,
@@ -78,7 +78,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The same as [`ClusterQueries::set_offsets`].
-    pub(crate) async fn delete_group(
+    pub async fn delete_group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,

@@ -25,6 +25,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use millrace_shard::join;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
@@ -34,13 +37,10 @@ use millrace_runtime::sleep;
 use millrace_wire::{Request, Response};
 use serde::de::DeserializeOwned;
 
-use crate::join;
 use crate::operations::{Caller, CallerIdentity};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
-pub(crate) use answer::answer;
-pub(crate) use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
+pub use answer::answer;
+pub use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
 use question::{PATH, QueryEnvelope, QueryResult, refusal};
 
 /// Timeout for queries that are served from memory.
@@ -62,7 +62,7 @@ const CONSOLE: &str = "127.0.0.1:9645";
 const AT_A_TIME: usize = 32;
 
 /// Sends queries to other brokers and tracks which are unavailable.
-pub(crate) struct ClusterQueries {
+pub struct ClusterQueries {
     shard: Rc<Shard>,
     away: RefCell<HashMap<BrokerId, Outage>>,
 }
@@ -76,18 +76,18 @@ struct Outage {
 
 /// A broker whose part of a result is missing.
 #[derive(Clone, Debug)]
-pub(crate) struct FailedBroker {
-    pub(crate) broker: BrokerId,
-    pub(crate) why: String,
+pub struct FailedBroker {
+    pub broker: BrokerId,
+    pub why: String,
     /// Whether it did not respond at all.
-    pub(crate) is_away: bool,
+    pub is_away: bool,
 }
 
 /// The responses of the brokers that responded, and the brokers that failed.
-pub(crate) type Responses<A> = (Vec<(BrokerId, A)>, Vec<FailedBroker>);
+pub type Responses<A> = (Vec<(BrokerId, A)>, Vec<FailedBroker>);
 
 impl ClusterQueries {
-    pub(crate) fn new(shard: &Rc<Shard>) -> Rc<Self> {
+    pub fn new(shard: &Rc<Shard>) -> Rc<Self> {
         Rc::new(Self {
             shard: Rc::clone(shard),
             away: RefCell::default(),
@@ -95,19 +95,19 @@ impl ClusterQueries {
     }
 
     /// Returns all brokers except this one.
-    pub(crate) fn others(&self) -> Vec<BrokerId> {
+    pub fn others(&self) -> Vec<BrokerId> {
         let cluster = self.shard.metadata().cluster();
         let others = cluster.brokers().map(|broker| broker.id);
         others.filter(|id| *id != self.shard.broker()).collect()
     }
 
     /// Returns this broker's status, as it would be reported to other brokers.
-    pub(crate) async fn own(&self) -> Result<AboutBroker, Refusal> {
+    pub async fn own(&self) -> Result<AboutBroker, Refusal> {
         answer::about(&self.shard).await
     }
 
     /// Sends the same query to several brokers.
-    pub(crate) async fn ask_all<A: DeserializeOwned + Send + 'static>(
+    pub async fn ask_all<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         brokers: Vec<BrokerId>,
@@ -145,7 +145,7 @@ impl ClusterQueries {
     /// # Errors
     /// The broker's own error; `BROKER_NOT_AVAILABLE` or `REQUEST_TIMED_OUT` if it does not
     /// respond; `UNSUPPORTED_VERSION` if its release does not support the query.
-    pub(crate) async fn ask<A: DeserializeOwned + Send + 'static>(
+    pub async fn ask<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         broker: BrokerId,
@@ -183,7 +183,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The same as [`ClusterQueries::ask`].
-    pub(crate) async fn observed(
+    pub async fn observed(
         self: &Rc<Self>,
         broker: BrokerId,
         path: &str,

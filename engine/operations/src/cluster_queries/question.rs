@@ -33,7 +33,7 @@ pub(super) enum QueryResult<A> {
 
 /// A query to another broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum ClusterQuery {
+pub enum ClusterQuery {
     /// The broker's traffic and faults. Returns [`AboutBroker`].
     Broker,
     /// Per-topic totals over the open partitions that the broker leads. Returns a list of
@@ -89,7 +89,7 @@ impl ClusterQuery {
 
 /// A partition id in wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Partition(
+pub struct Partition(
     #[serde(with = "as_text")] TopicId,
     #[serde(with = "as_text")] PartitionId,
 );
@@ -109,35 +109,35 @@ impl From<Partition> for LogId {
 /// A broker's status.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct AboutBroker {
-    pub(crate) version: String,
+pub struct AboutBroker {
+    pub version: String,
     /// The configured address of its console.
-    pub(crate) http: Option<String>,
-    pub(crate) in_bytes: u64,
-    pub(crate) in_records: u64,
-    pub(crate) out_bytes: u64,
-    pub(crate) out_records: u64,
-    pub(crate) acknowledged: Counts,
-    pub(crate) troubles: Vec<TroubleEntry>,
+    pub http: Option<String>,
+    pub in_bytes: u64,
+    pub in_records: u64,
+    pub out_bytes: u64,
+    pub out_records: u64,
+    pub acknowledged: Counts,
+    pub troubles: Vec<TroubleEntry>,
 }
 
 /// A topic's totals on one broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct AboutTopic(
-    #[serde(with = "as_text")] pub(crate) TopicId,
-    pub(crate) Sum,
+pub struct AboutTopic(
+    #[serde(with = "as_text")] pub TopicId,
+    pub Sum,
 );
 
 /// The result of an offset lookup, or an error code and message.
-pub(crate) type OffsetResult = Result<Option<u64>, (i16, String)>;
+pub type OffsetResult = Result<Option<u64>, (i16, String)>;
 
 /// A part of a value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub struct Part {
     /// The length of the whole value, or `None` if the value is null.
-    pub(crate) whole: Option<usize>,
+    pub whole: Option<usize>,
     /// The part's bytes, in base64.
-    pub(crate) bytes: String,
+    pub bytes: String,
 }
 
 /// Converts an error from wire format.

@@ -24,7 +24,7 @@ type Questions = (Vec<usize>, Vec<(LogId, Position)>);
 
 impl ClusterQueries {
     /// Like [`browse::read`], for a partition on any broker.
-    pub(crate) async fn read(
+    pub async fn read(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
@@ -40,7 +40,7 @@ impl ClusterQueries {
     }
 
     /// Like [`browse::ends`], for a partition on any broker.
-    pub(crate) async fn ends(
+    pub async fn ends(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
@@ -56,7 +56,7 @@ impl ClusterQueries {
 
     /// Returns part of a record's value and its total length, or `None` if the value is null.
     /// Another broker returns at most one message's worth, so the caller must request the rest.
-    pub(crate) async fn value(
+    pub async fn value(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
@@ -79,7 +79,7 @@ impl ClusterQueries {
     }
 
     /// Like `value`, for a range that may exceed one message.
-    pub(crate) async fn value_in(
+    pub async fn value_in(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
@@ -101,7 +101,7 @@ impl ClusterQueries {
     }
 
     /// Returns the figures of the partitions that are open on a broker with an in-sync replica.
-    pub(crate) async fn figures(
+    pub async fn figures(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         logs: Vec<LogId>,
@@ -127,7 +127,7 @@ impl ClusterQueries {
     }
 
     /// Looks up offsets on the partitions' leaders. A result is `None` if no record matches.
-    pub(crate) async fn find(
+    pub async fn find(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         questions: Vec<(LogId, Position)>,
@@ -202,7 +202,7 @@ impl ClusterQueries {
     }
 
     /// Appends a record to a partition through its leader.
-    pub(crate) async fn produce(
+    pub async fn produce(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
@@ -219,7 +219,7 @@ impl ClusterQueries {
 
     /// Returns each partition's offsets at the given times. Partitions that cannot be read on any
     /// broker are omitted.
-    pub(crate) async fn timeline(
+    pub async fn timeline(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         logs: Vec<LogId>,

@@ -15,6 +15,9 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use millrace_model::coordinator::Ticket;
+use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_runtime::collections::HashMap;
 use millrace_storage::Guard;
@@ -25,12 +28,9 @@ use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};
 use super::log::{CoordinatorLog, Purpose, WriteResult};
 use super::machine::{Effect, Machine, ShellEvent};
-use crate::lane::{Outcome, LaneSlot, Settle};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// A state machine together with its log, timer and pending requests.
-pub(crate) struct Coordinator<M: Machine> {
+pub struct Coordinator<M: Machine> {
     log: LogId,
     /// The leader epoch in which it was loaded. In any other epoch, another broker may have written
     /// to the log.
@@ -285,7 +285,7 @@ impl<M: Machine> Coordinator<M> {
             if !self.checkpoints.begin(state, bytes, start) {
                 return;
             }
-            tracing::debug!(log = %self.log, bytes, %start, what = M::WHAT, "starting a coordinator checkpoint");
+            millrace_log::debug!(log = %self.log, bytes, %start, what = M::WHAT, "starting a coordinator checkpoint");
             self.coordinator_log.begin_checkpoint();
         }
         let now = shard.coordinators::<M>().now();
@@ -311,7 +311,7 @@ impl<M: Machine> Coordinator<M> {
             partition.write();
             if let Err(error) = moved {
                 // The next checkpoint tries again.
-                tracing::warn!(partition = partition.name(), %error, "cannot advance the start offset of a coordinator log");
+                millrace_log::warn!(partition = partition.name(), %error, "cannot advance the start offset of a coordinator log");
             }
         });
     }
@@ -321,7 +321,7 @@ impl<M: Machine> Coordinator<M> {
     fn end(self: &Rc<Self>, shard: &Rc<Shard>, why: ErrorCode) {
         let partition = self.coordinator_log.partition().name();
         let what = M::WHAT;
-        tracing::warn!(partition, error = %why, "{what} could not be written and are being reloaded");
+        millrace_log::warn!(partition, error = %why, "{what} could not be written and are being reloaded");
         self.retire();
         shard.metrics().count(M::COUNTERS.write_failures);
         shard.coordinators::<M>().reload(shard, self, why);

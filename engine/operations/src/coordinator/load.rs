@@ -7,6 +7,10 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offset,
     TransactionMarker,
 };
+use millrace_shard::clock;
+use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
+use millrace_shard::shard::Shard;
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::partition::Acks;
@@ -16,10 +20,6 @@ use super::checkpoint::{Checkpoints, least_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
 use super::machine::{Machine, Replayed};
-use crate::clock;
-use crate::lane::{Outcome, LaneSlot, Settle};
-use crate::partition::{Partition, ProducedBatch, BatchInput};
-use crate::shard::Shard;
 
 /// Bytes read from the log at a time.
 const READ_LEN: usize = 256 << 10;
@@ -68,7 +68,7 @@ pub(super) async fn load<M: Machine>(
     metrics.add(M::COUNTERS.records_replayed, told.records);
     let (records, bytes) = (told.records, told.bytes);
     let (what, took) = (M::WHAT, millrace_runtime::elapsed(began));
-    tracing::info!(
+    millrace_log::info!(
         partition = partition.name(),
         records,
         bytes,
@@ -117,7 +117,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
     };
     if let Err(refusal) = partition.append(produced) {
         // With too few in-sync replicas, the coordinator still serves requests that need no write.
-        tracing::debug!(log = %partition.id(), %refusal, "cannot write the coordinator's initial record");
+        millrace_log::debug!(log = %partition.id(), %refusal, "cannot write the coordinator's initial record");
     }
 }
 

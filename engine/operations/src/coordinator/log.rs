@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_shard::lane::{LaneSlot, Settle};
+use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
 use millrace_model::coordinator::{LogBatch, Record, WriteId};
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, Offset, ProducerStamp, Timestamp};
 use millrace_replication::partition::Acks;
@@ -18,8 +20,6 @@ use millrace_storage::Guard;
 
 use super::machine::ShellEvent;
 
-use crate::lane::{LaneSlot, Settle};
-use crate::partition::{Partition, ProducedBatch, BatchInput};
 
 /// The origin of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,9 @@
 use std::rc::Rc;
 
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket, WriteId};
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::PartitionLog;
+use millrace_shard::shard::Shard;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, ProducerEpoch, ProducerId, Timestamp, TransactionMarker,
 };
@@ -11,12 +14,9 @@ use millrace_storage::Guard;
 
 use super::topic::CoordinatorTopic;
 use super::{Coordinator, Coordinators};
-use crate::metrics::Counter;
-use crate::partition::PartitionLog;
-use crate::shard::Shard;
 
 /// A coordinator state machine without I/O, whose state is defined by its log.
-pub(crate) trait Machine: Sized + 'static {
+pub trait Machine: Sized + 'static {
     /// The machine's input.
     type Input: 'static;
     /// The machine's output.
@@ -103,7 +103,7 @@ pub(crate) trait Machine: Sized + 'static {
 
 /// An event that the shell reports to every kind of machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ShellEvent {
+pub enum ShellEvent {
     /// The response to this request is no longer awaited.
     Withdrawn(Ticket),
     /// This write and all earlier ones are durable.
@@ -115,7 +115,7 @@ pub(crate) enum ShellEvent {
 }
 
 /// An effect that a machine requests.
-pub(crate) enum Effect<M: Machine> {
+pub enum Effect<M: Machine> {
     /// Append a batch and report the result.
     Append { write: WriteId, batch: LogBatch },
     /// Respond to a request.
@@ -131,7 +131,7 @@ pub(crate) enum Effect<M: Machine> {
 
 /// An entry of a coordinator's log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Replayed<'a> {
+pub enum Replayed<'a> {
     /// A record.
     Record {
         key: &'a [u8],
@@ -145,7 +145,7 @@ pub(crate) enum Replayed<'a> {
 }
 
 /// The metrics of one type of machine ([`Machine::COUNTERS`]).
-pub(crate) struct Counters {
+pub struct Counters {
     pub(super) loads: Counter,
     pub(super) records_replayed: Counter,
     pub(super) checkpoints: Counter,

@@ -28,12 +28,12 @@ mod checkpoint;
 )]
 mod coordinator;
 mod deadline_timer;
-pub(crate) mod groups;
+pub mod groups;
 mod load;
 mod log;
 mod machine;
 mod topic;
-pub(crate) mod transactions;
+pub mod transactions;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,16 +41,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use millrace_shard::clock;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::partition::partition_name;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Service;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
 
-use crate::clock;
-use crate::notice::{Notice, Signal};
-use crate::partition::partition_name;
-use crate::shard::Shard;
-use crate::shard::services::Service;
 use coordinator::Coordinator;
 use load::LoadReason;
 use machine::Machine;
@@ -78,7 +78,7 @@ const RELOADS_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 const WAKE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The coordinators of one kind on a shard.
-pub(crate) struct Coordinators<M: Machine> {
+pub struct Coordinators<M: Machine> {
     slots: RefCell<BTreeMap<LogId, Slot<M>>>,
     /// The time of each coordinator's last failed write, and the reload delay used.
     failures: RefCell<BTreeMap<LogId, (Instant, Duration)>>,
@@ -242,7 +242,7 @@ impl<M: Machine> Coordinators<M> {
                 Err(refusal) => {
                     let name = partition_name(&task.metadata().name(log.topic), log);
                     let what = M::WHAT;
-                    tracing::error!(partition = %name, %refusal, "{what} cannot be loaded");
+                    millrace_log::error!(partition = %name, %refusal, "{what} cannot be loaded");
                     let since = millrace_runtime::now();
                     Slot::Failed(FailedLoad {
                         refusal,
@@ -314,7 +314,7 @@ impl<M: Machine> Coordinators<M> {
 }
 
 /// Returns a shard's services for the group and transaction coordinators.
-pub(crate) fn services() -> [Box<dyn Service>; 2] {
+pub fn services() -> [Box<dyn Service>; 2] {
     [
         Box::new(Coordinators::<groups::GroupMachine>::default()),
         Box::new(Coordinators::<transactions::TransactionMachine>::default()),
@@ -322,7 +322,7 @@ pub(crate) fn services() -> [Box<dyn Service>; 2] {
 }
 
 /// Starts loading this shard's coordinators whose log has a directory.
-pub(crate) fn start(shard: &Rc<Shard>) {
+pub fn start(shard: &Rc<Shard>) {
     shard.spawn_background(wake::<groups::GroupMachine>(Rc::clone(shard)));
     shard.spawn_background(wake::<transactions::TransactionMachine>(Rc::clone(shard)));
 }
@@ -352,7 +352,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     match shard.log_directories().await {
         Ok(logs) => logs.into_iter().filter(is_ours).collect(),
         Err(error) => {
-            tracing::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
+            millrace_log::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
             Vec::new()
         }
     }

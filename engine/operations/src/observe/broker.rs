@@ -3,20 +3,20 @@
 use std::rc::Rc;
 
 use millrace_controller::ControllerStatus;
+use millrace_shard::clock;
+use millrace_config::file_system;
+use millrace_shard::metrics::{
+    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Exposition, FileSystemReport,
+    MemberLag, MetadataReport, ProcessReport, Report,
+};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_wire::PartitionCounts;
 
 use super::{count_partition, health, held_back};
-use crate::clock;
 use crate::coordinator::groups;
-use crate::file_system;
-use crate::metrics::{
-    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Exposition, FileSystemReport,
-    MemberLag, MetadataReport, ProcessReport, Report,
-};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 /// Approximate number of samples per shard.
 const LINES_A_SHARD: usize = 500;
@@ -25,7 +25,7 @@ const LINES_A_SHARD: usize = 500;
 ///
 /// # Errors
 /// A shard has stopped.
-pub(crate) async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
+pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
     let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
     let shards = shard.on_all(of_one).await.into_iter();
     let shards = shards.collect::<Result<Vec<_>, _>>()?;

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ClientsDocument, Document, VERSION};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
 use super::{Page, PageError, Query, hist, json, text};
-use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit"];
 
@@ -34,7 +34,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 }
 
 /// Collects the recent client reports from all shards.
-pub(crate) async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
+pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| {
         let services = shard.services().iter();

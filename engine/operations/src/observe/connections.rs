@@ -4,6 +4,9 @@
 //! computed on request from two samples taken one second apart.
 
 use millrace_runtime::collections::HashMap;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::services::Connected;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,9 +16,6 @@ use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 
 use super::{Page, PageError, Query, json, shards, text};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
-use crate::shard::services::Connected;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 

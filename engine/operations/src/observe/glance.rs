@@ -4,33 +4,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::{BrokerId, PartitionId};
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::Cluster;
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::count_partition;
-use crate::shard::Shard;
 
 /// A topic with unhealthy partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnhealthyTopic {
-    pub(crate) name: Arc<str>,
+pub struct UnhealthyTopic {
+    pub name: Arc<str>,
     /// The most severe problem.
-    pub(crate) trouble: Trouble,
+    pub trouble: Trouble,
     /// Number of partitions with that problem.
-    pub(crate) count: u32,
+    pub count: u32,
     /// Total number of partitions.
-    pub(crate) partitions: u32,
+    pub partitions: u32,
 }
 
 /// The unhealthy topics, per-broker replica counts and reassignments of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClusterSummary {
-    pub(crate) ill: Vec<UnhealthyTopic>,
+pub struct ClusterSummary {
+    pub ill: Vec<UnhealthyTopic>,
     /// The number of leaders and of replicas on each broker.
-    pub(crate) brokers: BTreeMap<BrokerId, (u32, u32)>,
+    pub brokers: BTreeMap<BrokerId, (u32, u32)>,
     /// Number of partitions being reassigned. `moves` lists the first of them.
-    pub(crate) moving: usize,
-    pub(crate) moves: Vec<Move>,
+    pub moving: usize,
+    pub moves: Vec<Move>,
 }
 
 /// Maximum number of reassignments listed.
@@ -38,15 +38,15 @@ const NAMED: usize = 50;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Move {
-    pub(crate) topic: Arc<str>,
-    pub(crate) partition: PartitionId,
-    pub(crate) adding: Vec<BrokerId>,
-    pub(crate) removing: Vec<BrokerId>,
+pub struct Move {
+    pub topic: Arc<str>,
+    pub partition: PartitionId,
+    pub adding: Vec<BrokerId>,
+    pub removing: Vec<BrokerId>,
 }
 
 /// Builds the summary from all partitions, yielding periodically.
-pub(crate) async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
+pub async fn glance(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
     let (mut glance, mut pace) = (ClusterSummary::default(), shard.pace());
     for topic in cluster.topics() {
         let least = cluster.min_in_sync(topic);

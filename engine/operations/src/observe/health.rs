@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::shard::Shard;
 use millrace_latency::{TroubleEntry, TroublesDocument, VERSION};
 use millrace_net::Stint;
 use millrace_replication::Refusal;
@@ -17,7 +18,6 @@ use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 
 use super::{Page, PageError, Query, json, text};
-use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
 
@@ -41,7 +41,7 @@ const DEFAULT_LIMIT: usize = 1000;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the reason the broker is not ready, if any.
-pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
+pub fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.draining().raised().is_some() {
         return Some("the broker is shutting down");
     }
@@ -68,7 +68,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
 }
 
 /// Returns the content of `/readyz`: the readiness, followed by the unhealthy partitions.
-pub(crate) async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument {
+pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDocument {
     let limit = match is_verbose {
         true => DEFAULT_LIMIT,
         false => NAMED,
@@ -84,7 +84,7 @@ pub(crate) async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> TroublesDo
 /// Returns a message if this broker has replicas that must catch up before the next broker may be
 /// restarted. Replicas being added by a reassignment are ignored, because the partition does not
 /// depend on them yet.
-pub(crate) async fn not_in_sync(shard: &Shard) -> Option<String> {
+pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     // The clone is cheap because it shares its contents with the original.
     let cluster = shard.metadata().cluster().clone();
     let this = shard.broker();
@@ -139,7 +139,7 @@ fn document(shard: &Shard, mut troubles: Vec<TroubleEntry>, limit: usize) -> Tro
 }
 
 /// Collects the partitions of all shards that are damaged, offline or out of space.
-pub(crate) async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
+pub async fn troubles(shard: &Rc<Shard>) -> Result<Vec<TroubleEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| troubles_here(&shard);
     for of_one in shard.on_all(here).await {

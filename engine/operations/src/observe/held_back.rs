@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
+use millrace_shard::metrics::{HeldBackPartition, TransactionsReport};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 
 use super::{Page, PageError, Query, json, text};
-use crate::metrics::{HeldBackPartition, TransactionsReport};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 

@@ -34,30 +34,30 @@ mod traffic;
 use std::rc::Rc;
 
 use millrace_model::ShardId;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
-use crate::shard::Shard;
 use query::Query;
 
-pub(crate) use broker::metrics;
-pub(crate) use clients::gather as told_by_clients;
-pub(crate) use glance::{ClusterSummary, Move, UnhealthyTopic, glance};
-pub(crate) use health::{not_in_sync, readiness, troubles};
-pub(crate) use partitions::count_partition;
-pub(crate) use traffic::traffic;
+pub use broker::metrics;
+pub use clients::gather as told_by_clients;
+pub use glance::{ClusterSummary, Move, UnhealthyTopic, glance};
+pub use health::{not_in_sync, readiness, troubles};
+pub use partitions::count_partition;
+pub use traffic::traffic;
 
 /// A rendered page.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub struct Page {
     /// The media type.
-    pub(crate) content_type: &'static str,
+    pub content_type: &'static str,
     /// The content.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 /// The reason a page cannot be produced.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PageError {
+pub enum PageError {
     /// The path is unknown.
     #[error(
         "unknown path `{0}`; use /hist, /slow, /connections, /clients, /troubles or /held-back"
@@ -82,7 +82,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
 /// Renders a page. `asked` is a path with an optional query.
-pub(crate) async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
+pub async fn answer(shard: &Rc<Shard>, asked: &str) -> Result<Page, PageError> {
     let (path, query) = asked.split_once('?').unwrap_or((asked, ""));
     match path {
         "/hist" => hist::answer(shard, &Query::parse(query, hist::KEYS)?).await,
@@ -108,7 +108,7 @@ async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
 
 /// Returns the topic if the request asks only for that topic's problem messages. Clients use this
 /// to learn why their records are rejected.
-pub(crate) fn topic_in_trouble(asked: &str) -> Option<&str> {
+pub fn topic_in_trouble(asked: &str) -> Option<&str> {
     let query = Query::parse(asked.strip_prefix("/troubles?")?, health::KEYS).ok()?;
     query
         .value("topic")

@@ -5,7 +5,7 @@ use millrace_wire::{PartitionCounts, Trouble};
 
 /// Adds a partition to the counts and returns its most severe problem. `least` is
 /// `min.insync.replicas`.
-pub(crate) fn count_partition(
+pub fn count_partition(
     partition: &Partition,
     least: usize,
     counts: &mut PartitionCounts,

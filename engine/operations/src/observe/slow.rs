@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use millrace_latency::{SlowDocument, SlowEntry, Stage, VERSION};
+use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, Query, json, shards, text};
-use crate::shard::Shard;
 
 pub(super) const KEYS: &[&str] = &["format", "shard", "limit"];
 

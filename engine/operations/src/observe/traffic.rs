@@ -3,27 +3,27 @@
 use std::rc::Rc;
 
 use millrace_latency::Counts;
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
-use crate::metrics::Counter;
-use crate::shard::Shard;
 
 /// The traffic since startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
-    pub(crate) in_bytes: u64,
-    pub(crate) in_records: u64,
-    pub(crate) out_bytes: u64,
-    pub(crate) out_records: u64,
+pub struct Traffic {
+    pub in_bytes: u64,
+    pub in_records: u64,
+    pub out_bytes: u64,
+    pub out_records: u64,
     /// Latencies from the first byte of a batch to its acknowledgement.
-    pub(crate) acknowledged: Counts,
+    pub acknowledged: Counts,
 }
 
 /// Sums the traffic of all shards.
 ///
 /// # Errors
 /// A shard has stopped.
-pub(crate) async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Refusal> {
+pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Refusal> {
     let mut all = Traffic::default();
     let here = async |shard: Rc<Shard>| {
         let metrics = shard.metrics();

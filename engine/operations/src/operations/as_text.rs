@@ -25,7 +25,7 @@ where
 }
 
 /// The same for optional values.
-pub(crate) mod option {
+pub mod option {
     use super::{Cow, Deserialize, Deserializer, Display, FromStr, Serialize, Serializer};
     use serde::de::Error as _;
 

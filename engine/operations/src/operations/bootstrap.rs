@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::CredentialChange;
 use millrace_runtime::{blocking, sleep};
 use millrace_security::Secret;
@@ -24,7 +25,6 @@ use millrace_security::credentials::{DEFAULT_ITERATIONS, RESET_FILE, for_every_m
 
 use super::users::{self, Role};
 use super::{Caller, logins};
-use crate::shard::Shard;
 
 /// Delay between attempts while the metadata cannot be changed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ enum UserAction {
 }
 
 /// Creates the users named in the files, once the broker has joined its cluster.
-pub(crate) async fn make_users(shard: Rc<Shard>) {
+pub async fn make_users(shard: Rc<Shard>) {
     let config = shard.config();
     let reset = config.data_dir.join(RESET_FILE);
     let reset = reset.exists().then_some((reset, UserAction::Reset));
@@ -53,7 +53,7 @@ pub(crate) async fn make_users(shard: Rc<Shard>) {
         }
         if let Err(why) = make_user(&shard, &file, wanted).await {
             // Never log the file's contents, even if they are malformed: they are secret.
-            tracing::error!(file = %file.display(), why, "cannot create the bootstrap user");
+            millrace_log::error!(file = %file.display(), why, "cannot create the bootstrap user");
         }
     }
 }
@@ -72,7 +72,7 @@ async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(),
         }
         sleep(PAUSE).await;
     }
-    tracing::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
+    millrace_log::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
     match wanted {
         UserAction::First => Ok(()),
         // Remove the file, or the next start would undo a later password change.

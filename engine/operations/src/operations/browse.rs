@@ -12,6 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_shard::pages::Run;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_console::answers::LookedAt;
 use millrace_console::query::Query;
 use millrace_console::record::Record;
@@ -27,9 +30,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::owners::ask_owner;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, names};
-use crate::pages::Run;
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// Bytes read from the log at a time. A larger frame is read alone.
 const READ_LEN: usize = 256 << 10;
@@ -52,7 +52,7 @@ const ISOLATION: Isolation = Isolation::Committed;
 
 /// The start position of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum From {
+pub enum From {
     /// At the first record.
     Start,
     /// After the last record.
@@ -66,27 +66,27 @@ pub(crate) enum From {
 
 /// The direction of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Direction {
+pub enum Direction {
     Forward,
     Back,
 }
 
 /// A request for records of one partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RecordRange {
-    pub(crate) way: Direction,
-    pub(crate) from: From,
+pub struct RecordRange {
+    pub way: Direction,
+    pub from: From,
     /// The oldest timestamp that a backward read returns.
     #[serde(with = "as_text::option")]
-    pub(crate) since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
     #[serde(serialize_with = "write_query", deserialize_with = "read_query")]
-    pub(crate) query: Arc<Query>,
+    pub query: Arc<Query>,
     /// Maximum number of records.
-    pub(crate) records: usize,
+    pub records: usize,
     /// Maximum bytes to scan. The last batch may exceed it.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// Maximum bytes shown of each value.
-    pub(crate) shown: usize,
+    pub shown: usize,
 }
 
 fn write_query<S: Serializer>(query: &Arc<Query>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -102,35 +102,35 @@ fn read_query<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Query>, 
 
 /// A page of matching records, in read order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct RecordPage {
-    pub(crate) records: VecDeque<Record>,
+pub struct RecordPage {
+    pub records: VecDeque<Record>,
     /// The offset where the read started. `floor` is the lowest offset that a backward read can
     /// reach.
     #[serde(with = "as_text")]
-    pub(crate) begun: Offset,
+    pub begun: Offset,
     #[serde(with = "as_text")]
-    pub(crate) floor: Offset,
+    pub floor: Offset,
     /// The offset at which to continue.
     #[serde(with = "as_text")]
-    pub(crate) next: Offset,
+    pub next: Offset,
     /// Whether there are currently no further records.
-    pub(crate) is_end: bool,
-    pub(crate) looked_at: LookedAt,
+    pub is_end: bool,
+    pub looked_at: LookedAt,
     /// The timestamp that the read has reached.
     #[serde(with = "as_text::option")]
-    pub(crate) reached: Option<Timestamp>,
+    pub reached: Option<Timestamp>,
 }
 
 /// The readable range of a partition.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Ends {
+pub struct Ends {
     #[serde(with = "as_text")]
-    pub(crate) log_start: Offset,
+    pub log_start: Offset,
     #[serde(with = "as_text")]
-    pub(crate) high_watermark: Offset,
+    pub high_watermark: Offset,
     /// The largest timestamp of its records.
     #[serde(with = "as_text")]
-    pub(crate) latest: Timestamp,
+    pub latest: Timestamp,
 }
 
 /// Reads a page of records from a partition that has an in-sync replica on this broker.
@@ -138,7 +138,7 @@ pub(crate) struct Ends {
 /// # Errors
 /// The caller is not authorized, this broker has no in-sync replica, the offset is out of range, or
 /// the log cannot be read.
-pub(crate) async fn read(
+pub async fn read(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
@@ -157,7 +157,7 @@ pub(crate) async fn read(
 ///
 /// # Errors
 /// The same as [`read`].
-pub(crate) async fn ends(
+pub async fn ends(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
@@ -178,7 +178,7 @@ pub(crate) async fn ends(
 ///
 /// # Errors
 /// The same as [`read`], or there is no record at this offset.
-pub(crate) async fn value(
+pub async fn value(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,

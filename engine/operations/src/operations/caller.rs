@@ -4,32 +4,32 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use millrace_controller::QUIC_LISTENER;
+use millrace_shard::audit::{Audit, ChangeKind, Origin, short};
 use millrace_model::BrokerId;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 
 use super::rights::Rights;
-use crate::audit::{Audit, ChangeKind, Origin, short};
 
 /// The caller of an operation and how it is connected.
 #[derive(Clone, Copy)]
-pub(crate) struct Caller<'a> {
-    pub(crate) who: CallerIdentity<'a>,
+pub struct Caller<'a> {
+    pub who: CallerIdentity<'a>,
     /// The client id, if the client sent one.
-    pub(crate) client_id: Option<&'a str>,
-    pub(crate) address: IpAddr,
-    pub(crate) protocol: Protocol,
+    pub client_id: Option<&'a str>,
+    pub address: IpAddr,
+    pub protocol: Protocol,
     /// The listener that the client connected to.
-    pub(crate) listener: &'static str,
+    pub listener: &'static str,
     /// The ACLs that apply, or `None` if everything is allowed.
-    pub(crate) rights: Option<Rights<'a>>,
+    pub rights: Option<Rights<'a>>,
     /// The audit log.
-    pub(crate) audit: &'a Audit,
+    pub audit: &'a Audit,
 }
 
 /// An authenticated identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallerIdentity<'a> {
+pub enum CallerIdentity<'a> {
     /// An unauthenticated client.
     Anonymous,
     /// A user who has logged in.
@@ -40,7 +40,7 @@ pub(crate) enum CallerIdentity<'a> {
 
 /// The protocol that a caller uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
     Kafka,
     Native,
     Http,
@@ -48,7 +48,7 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     /// Returns the name used in the audit file.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Kafka => "kafka",
             Self::Native => "native",
@@ -65,7 +65,7 @@ const MAX_NAME_CHARS: usize = 100;
 
 impl<'a> Caller<'a> {
     /// Returns the caller for operations that the broker itself initiates.
-    pub(crate) fn of_broker(broker: BrokerId, audit: &'a Audit) -> Self {
+    pub fn of_broker(broker: BrokerId, audit: &'a Audit) -> Self {
         Self {
             who: CallerIdentity::Broker(broker),
             client_id: None,
@@ -80,7 +80,7 @@ impl<'a> Caller<'a> {
 
 impl Caller<'_> {
     /// Returns the broker id if the caller has authenticated as a broker of this cluster.
-    pub(crate) fn broker(&self) -> Option<BrokerId> {
+    pub fn broker(&self) -> Option<BrokerId> {
         match self.who {
             CallerIdentity::Broker(broker) => Some(broker),
             CallerIdentity::Anonymous | CallerIdentity::User(_) => None,

@@ -1,6 +1,7 @@
 //! Cluster operations: partition replicas and leaders, broker membership, and metadata voters.
 
 use millrace_controller::ControllerStatus;
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -12,7 +13,6 @@ use millrace_security::rules::Resource;
 
 use super::Caller;
 use crate::coordinator::transactions::TRANSACTION_VERSION;
-use crate::shard::Shard;
 
 /// Maximum partitions per command, because its result holds a few hundred bytes of state for each.
 const ELECTIONS_A_COMMAND: usize = 1_000;
@@ -22,7 +22,7 @@ const ELECTIONS_A_COMMAND: usize = 1_000;
 ///
 /// # Errors
 /// The partition or a broker does not exist, or there is no reassignment to cancel.
-pub(crate) async fn reassign(
+pub async fn reassign(
     shard: &Shard,
     caller: &Caller<'_>,
     log: LogId,
@@ -53,7 +53,7 @@ pub(crate) async fn reassign(
 /// # Errors
 /// Per partition: it already has that leader (`ELECTION_NOT_NEEDED`), or no replica is available to
 /// lead.
-pub(crate) async fn elect(
+pub async fn elect(
     shard: &Shard,
     caller: &Caller<'_>,
     kind: ElectionKind,
@@ -112,7 +112,7 @@ fn judged(code: ErrorCode) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The broker does not exist, or the other brokers cannot take its replicas.
-pub(crate) async fn cordon(
+pub async fn cordon(
     shard: &Shard,
     caller: &Caller<'_>,
     broker: BrokerId,
@@ -136,7 +136,7 @@ pub(crate) async fn cordon(
 ///
 /// # Errors
 /// The broker does not exist, is running, or has replicas.
-pub(crate) async fn unregister(
+pub async fn unregister(
     shard: &Shard,
     caller: &Caller<'_>,
     broker: BrokerId,
@@ -152,7 +152,7 @@ pub(crate) async fn unregister(
 ///
 /// # Errors
 /// The broker does not exist, or the change would endanger the quorum.
-pub(crate) async fn change_voters(
+pub async fn change_voters(
     shard: &Shard,
     caller: &Caller<'_>,
     change: VoterChange,
@@ -172,7 +172,7 @@ pub(crate) async fn change_voters(
 ///
 /// # Errors
 /// A broker does not support the level, or the cluster has already reached it.
-pub(crate) async fn set_feature_level(
+pub async fn set_feature_level(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u16,
@@ -189,7 +189,7 @@ pub(crate) async fn set_feature_level(
 ///
 /// # Errors
 /// The caller may not alter the cluster, or a broker does not support transactions.
-pub(crate) async fn set_transaction_version(
+pub async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u8,
@@ -221,7 +221,7 @@ pub(crate) async fn set_transaction_version(
 ///
 /// # Errors
 /// The broker is stopping.
-pub(crate) async fn status(
+pub async fn status(
     shard: &Shard,
     caller: &Caller<'_>,
 ) -> Result<ControllerStatus, Refusal> {
@@ -234,7 +234,7 @@ pub(crate) async fn status(
 ///
 /// # Errors
 /// The broker is stopping, or there are too many concurrent requests.
-pub(crate) async fn compare_metadata(
+pub async fn compare_metadata(
     shard: &Shard,
     caller: &Caller<'_>,
 ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Refusal> {
@@ -246,7 +246,7 @@ pub(crate) async fn compare_metadata(
 ///
 /// # Errors
 /// The quorum currently has no leader.
-pub(crate) async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Refusal> {
+pub async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().quorum_report().await
 }

@@ -4,39 +4,39 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset, ShardId, TopicId};
+use millrace_shard::partition::{Partition, ProducedTotals};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
 use serde::{Deserialize, Serialize};
 
 use super::as_text;
-use crate::partition::{Partition, ProducedTotals};
-use crate::shard::Shard;
 
 /// The offsets and size of an open log.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Figures {
+pub struct Figures {
     #[serde(with = "as_text")]
-    pub(crate) shard: ShardId,
+    pub shard: ShardId,
     #[serde(with = "as_text")]
-    pub(crate) log_start: Offset,
+    pub log_start: Offset,
     #[serde(with = "as_text")]
-    pub(crate) high_watermark: Offset,
+    pub high_watermark: Offset,
     #[serde(with = "as_text")]
-    pub(crate) log_end: Offset,
-    pub(crate) segments: usize,
+    pub log_end: Offset,
+    pub segments: usize,
     /// Size on disk.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 /// Totals over the open partitions of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sum {
-    pub(crate) bytes: u64,
-    pub(crate) taken: ProducedTotals,
+pub struct Sum {
+    pub bytes: u64,
+    pub taken: ProducedTotals,
 }
 
 impl Sum {
-    pub(crate) fn add(&mut self, bytes: u64, taken: ProducedTotals) {
+    pub fn add(&mut self, bytes: u64, taken: ProducedTotals) {
         self.bytes += bytes;
         self.taken.bytes += taken.bytes;
         self.taken.records += taken.records;
@@ -89,7 +89,7 @@ pub(crate) async fn of_open(
 ///
 /// # Errors
 /// A shard has ended.
-pub(crate) async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Refusal> {
+pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Refusal> {
     let mut all: HashMap<TopicId, Sum> = HashMap::default();
     let here = async |shard: Rc<Shard>| {
         let mut found: HashMap<TopicId, Sum> = HashMap::default();

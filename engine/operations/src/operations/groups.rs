@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_groups::{Client, ListedGroup, Request, Response, TransactionalCommit};
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
@@ -10,11 +11,10 @@ use super::Caller;
 use super::group_rights::{Withheld, judge, refused};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
-use crate::shard::Shard;
 
 /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
 /// future withdraws the request.
-pub(crate) async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
+pub async fn ask(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
     let withheld = match judge(caller, &mut request) {
         Ok(withheld) => withheld,
         Err(refusal) => return refused(refusal),
@@ -68,7 +68,7 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
 }
 
 /// Like [`ask`], for a heartbeat that may be held. The hold ends when `enough` resolves.
-pub(crate) async fn ask_until(
+pub async fn ask_until(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     mut request: Request,
@@ -82,7 +82,7 @@ pub(crate) async fn ask_until(
 }
 
 /// Commits offsets in a producer's transaction.
-pub(crate) async fn commit_in_transaction(
+pub async fn commit_in_transaction(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     transaction: InTransaction,

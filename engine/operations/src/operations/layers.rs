@@ -7,15 +7,15 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_replication::Override;
+use millrace_config::catalogue::{self, Kind, Unit};
+use millrace_config::config::{Entry, KEYS};
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::NamedOwner;
 
-use crate::catalogue::{self, Kind, Unit};
-use crate::config::{Entry, KEYS};
-use crate::shard::Shard;
 
 /// The source of a value, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ConfigSource {
+pub enum ConfigSource {
     Topic = 1,
     DynamicBroker = 2,
     DynamicDefaultBroker = 3,
@@ -28,14 +28,14 @@ pub(crate) enum ConfigSource {
 
 /// A setting's value from one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Layer {
-    pub(crate) name: String,
-    pub(crate) value: String,
-    pub(crate) source: ConfigSource,
+pub struct Layer {
+    pub name: String,
+    pub value: String,
+    pub source: ConfigSource,
 }
 
 impl Layer {
-    pub(crate) fn new(name: &str, value: &str, source: ConfigSource) -> Self {
+    pub fn new(name: &str, value: &str, source: ConfigSource) -> Self {
         Self {
             name: name.to_owned(),
             value: value.to_owned(),
@@ -45,7 +45,7 @@ impl Layer {
 }
 
 /// A snapshot of this broker's settings from all sources.
-pub(crate) struct Layers {
+pub struct Layers {
     own: Vec<Override>,
     of_all: Vec<Override>,
     configured: Vec<Entry>,
@@ -55,7 +55,7 @@ pub(crate) struct Layers {
 }
 
 impl Layers {
-    pub(crate) fn of(shard: &Shard) -> Self {
+    pub fn of(shard: &Shard) -> Self {
         let cluster = shard.metadata().cluster();
         let own = NamedOwner::broker(shard.broker());
         Self {
@@ -69,7 +69,7 @@ impl Layers {
 
     /// Returns the names of all broker settings: the configuration keys and Kafka's remaining
     /// settings.
-    pub(crate) fn names(&self) -> BTreeSet<String> {
+    pub fn names(&self) -> BTreeSet<String> {
         let own = self.configured.iter().map(|entry| entry.name);
         let kafkas = catalogue::brokers().filter(|setting| !setting.row.is_internal);
         let all = own.chain(kafkas.map(|setting| setting.row.name));
@@ -78,7 +78,7 @@ impl Layers {
 
     /// Returns the values of a setting, the effective one first. Empty if it is unset and has no
     /// default.
-    pub(crate) fn chain(&self, name: &str) -> Vec<Layer> {
+    pub fn chain(&self, name: &str) -> Vec<Layer> {
         let dynamic = [
             (&self.own, ConfigSource::DynamicBroker),
             (&self.of_all, ConfigSource::DynamicDefaultBroker),
@@ -94,7 +94,7 @@ impl Layers {
 
     /// Returns the chain of the broker setting that provides a topic setting's default. Empty if
     /// there is no such broker setting.
-    pub(crate) fn default_of_topics(&self, setting: &str) -> &[Layer] {
+    pub fn default_of_topics(&self, setting: &str) -> &[Layer] {
         let of_topics = self.of_topics.get_or_init(|| {
             let with_default = catalogue::topics().filter_map(|setting| {
                 let default = setting.row.defaults_from.first()?;
@@ -146,14 +146,14 @@ impl Layers {
     }
 
     /// Returns the help text of a key that Kafka does not have.
-    pub(crate) fn help_of(&self, name: &str) -> Option<&'static str> {
+    pub fn help_of(&self, name: &str) -> Option<&'static str> {
         let mut entries = self.configured.iter();
         let entry = entries.find(|entry| entry.name == name);
         entry.map(|entry| entry.help.trim())
     }
 
     /// Infers the type of such a key from its value.
-    pub(crate) fn kind_of(&self, name: &str) -> Kind {
+    pub fn kind_of(&self, name: &str) -> Kind {
         let mut entries = self.configured.iter();
         let value = entries.find(|entry| entry.name == name);
         let value = value.map_or("", |entry| entry.value.as_str());

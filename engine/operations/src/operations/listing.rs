@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_model::TopicId;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::{Pace, beside};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
 
 use super::Caller;
-use crate::shard::Shard;
-use crate::shard::pace::{Pace, beside};
 
 /// The number of suggestions returned if nothing matches.
 const NEAR: usize = 3;
@@ -23,29 +23,29 @@ const MOST_CHANGES: usize = 3;
 const MAX_WORD: usize = 64;
 
 /// The parameters of a topic search.
-pub(crate) struct TopicFilter<'a> {
+pub struct TopicFilter<'a> {
     /// A substring of the name, case-insensitive.
-    pub(crate) word: &'a str,
+    pub word: &'a str,
     /// The last topic of the previous page.
-    pub(crate) after: Option<&'a str>,
-    pub(crate) limit: usize,
+    pub after: Option<&'a str>,
+    pub limit: usize,
     /// Sorts by descending weight instead of by name.
-    pub(crate) weights: Option<&'a HashMap<TopicId, u64>>,
+    pub weights: Option<&'a HashMap<TopicId, u64>>,
 }
 
 /// A page of topics.
-pub(crate) struct Page {
+pub struct Page {
     /// The total number of matches.
-    pub(crate) total: usize,
-    pub(crate) topics: Vec<ClusterTopic>,
+    pub total: usize,
+    pub topics: Vec<ClusterTopic>,
     /// Whether more follow.
-    pub(crate) goes_on: bool,
+    pub goes_on: bool,
     /// Similar names, if nothing matches.
-    pub(crate) near: Vec<Arc<str>>,
+    pub near: Vec<Arc<str>>,
 }
 
 /// Lists matching topics that the caller may describe.
-pub(crate) async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
+pub async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
     // Cloning is cheap: the copy shares its data with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
     let word = wanted.word.to_ascii_lowercase();

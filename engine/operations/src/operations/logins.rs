@@ -10,9 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::ErrorCode;
+use millrace_shard::budget::{BudgetError, MemoryBudget};
+use millrace_config::config::Config;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::Service;
 use millrace_replication::cluster::{Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism};
 use millrace_runtime::{blocking, random_bits};
-pub(crate) use millrace_security::credentials::SALT_LEN;
+pub use millrace_security::credentials::SALT_LEN;
 use millrace_security::sasl::{
     BoundLogin, CheckedPassword, Decoy, GoodPasswords, LoginFailure, Mechanism, NONCE_LEN,
     PasswordCheck, Progress, SaslSettings, Session, Verifiers,
@@ -21,14 +25,10 @@ use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
 use millrace_wire::LOGIN_KEY_LEN;
 
-use crate::budget::{BudgetError, MemoryBudget};
-use crate::config::Config;
-use crate::shard::Shard;
-use crate::shard::services::Service;
 
 /// Delay after a failed login, because clients with an outdated password retry immediately and
 /// forever (KIP-306).
-pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+pub const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 const _: () = assert!(
     SALT_LEN == NONCE_LEN,
@@ -55,7 +55,7 @@ const MECHANISMS: [Mechanism; 3] = [
 ];
 
 /// A shard's authentication state: password cache, check limit and token verifier.
-pub(crate) struct Logins {
+pub struct Logins {
     passwords: OnceCell<RefCell<GoodPasswords>>,
     checks: MemoryBudget,
     /// `None` while tokens are not accepted.
@@ -79,7 +79,7 @@ impl Logins {
     ///
     /// # Errors
     /// The system cannot provide random bytes.
-    pub(crate) fn judge<T>(
+    pub fn judge<T>(
         &self,
         shard: &Shard,
         judge: impl FnOnce(&mut Verifiers<'_>) -> T,
@@ -99,24 +99,24 @@ impl Logins {
     ///
     /// # Errors
     /// Too many checks are waiting.
-    pub(crate) async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
+    pub async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
         let _turn = self.checks.acquire(1).await?;
         Ok(blocking(move || check.run()).await)
     }
 
     /// Sets the token verifier. `None` disables token logins.
-    pub(crate) fn take_tokens_of(&self, issuer: Option<Arc<TokenVerifier>>) {
+    pub fn take_tokens_of(&self, issuer: Option<Arc<TokenVerifier>>) {
         self.tokens.replace(issuer);
     }
 
     /// Returns whether token logins are enabled.
-    pub(crate) fn take_tokens(&self) -> bool {
+    pub fn take_tokens(&self) -> bool {
         self.tokens.borrow().is_some()
     }
 
     /// Returns the mechanisms offered on a connection. If it can be eavesdropped, only those that
     /// send no secret are offered.
-    pub(crate) fn offered(&self, config: &Config, is_private: bool) -> Vec<Mechanism> {
+    pub fn offered(&self, config: &Config, is_private: bool) -> Vec<Mechanism> {
         self.settings(config).offered(is_private).collect()
     }
 
@@ -133,7 +133,7 @@ impl Logins {
     ///
     /// # Errors
     /// The system cannot provide random bytes.
-    pub(crate) fn begin_bound(
+    pub fn begin_bound(
         &self,
         shard: &Shard,
         message: &[u8],
@@ -148,7 +148,7 @@ impl Logins {
     ///
     /// # Errors
     /// The credentials are wrong, or cannot be checked now.
-    pub(crate) async fn log_in(
+    pub async fn log_in(
         &self,
         shard: &Shard,
         user: &str,
@@ -193,7 +193,7 @@ impl Logins {
 
 /// The reason for a failed login.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoLogin {
+pub enum NoLogin {
     /// The credentials were rejected. The reason is for the log, not for the client.
     #[error(transparent)]
     Refused(#[from] LoginFailure),
@@ -206,7 +206,7 @@ pub(crate) enum NoLogin {
 ///
 /// # Errors
 /// The system cannot provide random bytes.
-pub(crate) fn nonce() -> io::Result<[u8; NONCE_LEN]> {
+pub fn nonce() -> io::Result<[u8; NONCE_LEN]> {
     let drawn = [random_bits()?, random_bits()?].concat();
     let mut nonce = [0; NONCE_LEN];
     nonce.copy_from_slice(&drawn[..NONCE_LEN]);
@@ -214,7 +214,7 @@ pub(crate) fn nonce() -> io::Result<[u8; NONCE_LEN]> {
 }
 
 /// Returns the lifetime of a login, or `None` if it lasts as long as the connection.
-pub(crate) fn lifetime(config: &Config) -> Option<Duration> {
+pub fn lifetime(config: &Config) -> Option<Duration> {
     let stated = config.settings_of_kafka.get(MAX_REAUTH);
     let lifetime_ms: u64 = stated.and_then(|text| text.parse().ok()).unwrap_or(0);
     (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.max(LEAST_LIFETIME_MS)))

@@ -35,46 +35,46 @@
 //! **Invariant:** every operation first authorizes the caller ([`Caller::may`]), and records its
 //! changes in the audit log ([`Caller::has`]).
 
-pub(crate) mod as_text;
-pub(crate) mod bootstrap;
-pub(crate) mod browse;
+pub mod as_text;
+pub mod bootstrap;
+pub mod browse;
 mod caller;
-pub(crate) mod cluster;
-pub(crate) mod fetch;
-pub(crate) mod figures;
+pub mod cluster;
+pub mod fetch;
+pub mod figures;
 mod group_rights;
-pub(crate) mod groups;
-pub(crate) mod layers;
-pub(crate) mod listing;
-pub(crate) mod logins;
-pub(crate) mod names;
-pub(crate) mod owners;
-pub(crate) mod produce;
-pub(crate) mod producers;
-pub(crate) mod progress;
-pub(crate) mod quotas;
-pub(crate) mod readers;
-pub(crate) mod records;
+pub mod groups;
+pub mod layers;
+pub mod listing;
+pub mod logins;
+pub mod names;
+pub mod owners;
+pub mod produce;
+pub mod producers;
+pub mod progress;
+pub mod quotas;
+pub mod readers;
+pub mod records;
 mod rights;
-pub(crate) mod rules;
-pub(crate) mod settings;
-pub(crate) mod timeline;
-pub(crate) mod topic_settings;
-pub(crate) mod topics;
-pub(crate) mod transactions;
-pub(crate) mod users;
+pub mod rules;
+pub mod settings;
+pub mod timeline;
+pub mod topic_settings;
+pub mod topics;
+pub mod transactions;
+pub mod users;
 
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::ClusterRequest;
 
-use crate::shard::Shard;
 
-pub(crate) use caller::{Caller, CallerIdentity, Protocol};
-pub(crate) use rights::Rights;
+pub use caller::{Caller, CallerIdentity, Protocol};
+pub use rights::Rights;
 
 /// Whether a change is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Intent {
+pub enum Intent {
     /// Apply the change. On return it is durable and visible on every shard of this broker.
     Make,
     /// Apply it to a copy of this shard's metadata image, so that the same code validates it as a
@@ -84,7 +84,7 @@ pub(crate) enum Intent {
 
 impl Intent {
     /// Converts a request's `validate_only` flag.
-    pub(crate) fn of(validate_only: bool) -> Self {
+    pub fn of(validate_only: bool) -> Self {
         match validate_only {
             true => Self::Rehearse,
             false => Self::Make,

@@ -1,19 +1,19 @@
 //! Resolves the topics and partitions of a request: topics by name or id, partitions by index.
 
 use millrace_model::{ErrorCode, LogId, PartitionId, TopicId, TopicName};
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_replication::Refusal;
-pub(crate) use millrace_replication::cluster::Operation;
+pub use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
 use super::Caller;
-use crate::shard::{Shard, partition_count};
 
 /// The name of Kafka's metadata log. A topic with this name would be mistaken for it.
-pub(crate) const KAFKAS_METADATA: &str = "__cluster_metadata";
+pub const KAFKAS_METADATA: &str = "__cluster_metadata";
 
 /// A reference to a topic in a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum TopicRef<'a> {
+pub enum TopicRef<'a> {
     /// By name.
     Name(&'a str),
     /// By id (KIP-516).
@@ -22,17 +22,17 @@ pub(crate) enum TopicRef<'a> {
 
 /// A topic that exists.
 #[derive(Clone, Debug)]
-pub(crate) struct ResolvedTopic {
-    pub(crate) id: TopicId,
-    pub(crate) name: String,
-    pub(crate) partitions: u32,
+pub struct ResolvedTopic {
+    pub id: TopicId,
+    pub name: String,
+    pub partitions: u32,
 }
 
 /// Looks up a topic.
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
-pub(crate) fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
+pub fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
     let cluster = shard.metadata().cluster();
     let (topic, refusal) = match asked {
         TopicRef::Name(name) => (
@@ -55,7 +55,7 @@ pub(crate) fn find(shard: &Shard, asked: TopicRef<'_>) -> Result<ResolvedTopic, 
 ///
 /// # Errors
 /// The caller is not authorized, whether or not the topic exists; or the topic does not exist.
-pub(crate) fn find_for(
+pub fn find_for(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -75,7 +75,7 @@ pub(crate) fn find_for(
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn may_use(
+pub fn may_use(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -96,7 +96,7 @@ impl ResolvedTopic {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION` if the index is out of range.
-    pub(crate) fn partition(&self, index: i32) -> Result<LogId, Refusal> {
+    pub fn partition(&self, index: i32) -> Result<LogId, Refusal> {
         let partition = u32::try_from(index).ok();
         let partition = partition.filter(|index| *index < self.partitions);
         let Some(partition) = partition else {
@@ -111,6 +111,6 @@ impl ResolvedTopic {
 }
 
 /// Returns whether this is a valid topic name.
-pub(crate) fn is_legal(name: &str) -> bool {
+pub fn is_legal(name: &str) -> bool {
     TopicName::parse(name).is_ok()
 }

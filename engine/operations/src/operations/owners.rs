@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_model::{LogId, ShardId};
+use millrace_shard::join::Together;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
-use crate::join::Together;
-use crate::shard::Shard;
 
 /// The queries for one shard, with their indexes in the full list.
 type Questions<Q> = (Vec<usize>, Vec<(LogId, Q)>);
@@ -28,7 +28,7 @@ where
 
 /// Sends each owner all its queries in one message, and returns the results in query order. An
 /// owner runs its queries sequentially.
-pub(crate) async fn ask_owners<Q, A, F>(
+pub async fn ask_owners<Q, A, F>(
     shard: &Rc<Shard>,
     questions: Vec<(LogId, Q)>,
     answer: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,

@@ -4,6 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_shard::clock;
+use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::{ProducedBatch, ValidationLevel, BatchInput};
+use millrace_shard::shard::Shard;
 use futures_lite::future::or;
 use millrace_model::batch::Header;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Offset};
@@ -14,21 +19,16 @@ use serde::{Deserialize, Serialize};
 
 use super::owners::ask_owner;
 use super::{Caller, records};
-use crate::clock;
-use crate::lane::{Outcome, LaneSlot, Settle};
-use crate::notice::Signal;
-use crate::partition::{ProducedBatch, ValidationLevel, BatchInput};
-use crate::shard::Shard;
 
 /// Timeout for replication. A replica that takes longer is unlikely to finish soon.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A record to append.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NewRecord {
-    pub(crate) key: Option<Vec<u8>>,
-    pub(crate) value: Option<Vec<u8>>,
-    pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
+pub struct NewRecord {
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
 /// Appends a record and waits until all in-sync replicas have it.
@@ -36,7 +36,7 @@ pub(crate) struct NewRecord {
 /// # Errors
 /// The caller is not authorized, another broker leads the partition, or the topic rejects the
 /// record.
-pub(crate) async fn produce(
+pub async fn produce(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,

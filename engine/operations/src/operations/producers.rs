@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use millrace_model::Timestamp;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_net::Stint;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -11,15 +13,13 @@ use millrace_storage::ActiveProducer;
 use super::Caller;
 use super::owners::ask_owners_unless;
 use super::records::{Questions, allowed};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// An idempotent producer of a partition.
-pub(crate) struct DescribedProducer {
-    pub(crate) producer: ActiveProducer,
+pub struct DescribedProducer {
+    pub producer: ActiveProducer,
     /// The largest timestamp of its last batch, or the append time if that batch is deleted or
     /// unreadable.
-    pub(crate) last_timestamp: Timestamp,
+    pub last_timestamp: Timestamp,
 }
 
 /// Lists the idempotent producers of partitions. Any in-sync replica responds, because tools that
@@ -27,7 +27,7 @@ pub(crate) struct DescribedProducer {
 ///
 /// # Errors
 /// Per partition: the caller may not read it, or this broker has no in-sync replica of it.
-pub(crate) async fn describe(
+pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     questions: Questions<()>,

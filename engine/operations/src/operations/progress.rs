@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_lite::future::poll_once;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_console::answers::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
@@ -21,9 +24,6 @@ use serde::{Deserialize, Serialize};
 use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, as_text, groups};
-use crate::partition::Partition;
-use crate::shard::pace::beside;
-use crate::shard::{Shard, partition_count};
 
 /// Maximum groups per listing whose offsets are looked up. Further groups are listed without
 /// details.
@@ -35,42 +35,42 @@ const MAX_DEVICE_READS: usize = 128;
 
 /// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartitionProgress {
-    pub(crate) topic: String,
-    pub(crate) partition: u32,
+pub struct PartitionProgress {
+    pub topic: String,
+    pub partition: u32,
     /// The committed offset (the next to be read), if any.
     #[serde(with = "as_text::option")]
-    pub(crate) committed: Option<Offset>,
+    pub committed: Option<Offset>,
     /// The last stable offset, or `None` if the responding broker does not know it.
     #[serde(with = "as_text::option")]
-    pub(crate) end: Option<Offset>,
+    pub end: Option<Offset>,
     /// The timestamp of the next unread record, if there is one.
     #[serde(with = "as_text::option")]
-    pub(crate) next_at: Option<Timestamp>,
+    pub next_at: Option<Timestamp>,
 }
 
 /// A group and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupSummary {
-    pub(crate) group: String,
+pub struct GroupSummary {
+    pub group: String,
     /// Kafka's names for the group's state and type.
-    pub(crate) state: String,
-    pub(crate) kind: String,
+    pub state: String,
+    pub kind: String,
     /// The protocol type, for example `consumer`.
-    pub(crate) protocol: String,
-    pub(crate) assignor: String,
-    pub(crate) epoch: i32,
+    pub protocol: String,
+    pub assignor: String,
+    pub epoch: i32,
     /// The number of members. A listing leaves `members` empty.
-    pub(crate) size: usize,
-    pub(crate) members: Vec<Member>,
-    pub(crate) places: Vec<PartitionProgress>,
+    pub size: usize,
+    pub members: Vec<Member>,
+    pub places: Vec<PartitionProgress>,
 }
 
 /// Lists the groups that this broker coordinates and the caller may describe.
 ///
 /// # Errors
 /// The coordinators are not loaded yet.
-pub(crate) async fn all(
+pub async fn all(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
 ) -> Result<Vec<GroupSummary>, Refusal> {
@@ -97,7 +97,7 @@ pub(crate) async fn all(
 ///
 /// # Errors
 /// The group does not exist, or another broker is its coordinator.
-pub(crate) async fn one(
+pub async fn one(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
@@ -112,7 +112,7 @@ pub(crate) async fn one(
 ///
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
-pub(crate) async fn set_offsets(
+pub async fn set_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: String,
@@ -146,7 +146,7 @@ pub(crate) async fn set_offsets(
 ///
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
-pub(crate) async fn delete(
+pub async fn delete(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: String,

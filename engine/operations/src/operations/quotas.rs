@@ -1,6 +1,7 @@
 //! Lists and changes the quotas of users, client ids and addresses.
 
 use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, ClusterRequest, Operation, QuotaChange, QuotaEntity, QuotaValue,
 };
@@ -9,13 +10,12 @@ use millrace_security::rules::Resource;
 
 use super::users::allow_access_control;
 use super::{Caller, Intent, change};
-use crate::shard::Shard;
 
 /// Returns the quotas that match a filter.
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn find(
+pub fn find(
     shard: &Shard,
     caller: &Caller<'_>,
     filter: &QuotaFilter,
@@ -35,7 +35,7 @@ pub(crate) fn find(
 /// # Errors
 /// The caller is not authorized, there are too many quotas, or a broker is too old to support
 /// quotas.
-pub(crate) async fn alter(
+pub async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,
     entity: QuotaEntity,

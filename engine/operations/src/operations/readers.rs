@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// The replicas that a consumer may read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadSource {
+pub enum ReadSource {
     /// Only the leader, which has all committed records.
     Leader,
     /// Any in-sync replica, up to its own high watermark.
@@ -19,7 +19,7 @@ pub(crate) enum ReadSource {
 
 /// A consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Isolation {
+pub enum Isolation {
     /// All replicated records, whatever the outcome of their transactions.
     Uncommitted,
     /// Only records below the last stable offset.
@@ -28,14 +28,14 @@ pub(crate) enum Isolation {
 
 /// The read options of a consumer that has records pushed to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ConsumeOptions {
-    pub(crate) source: ReadSource,
-    pub(crate) isolation: Isolation,
+pub struct ConsumeOptions {
+    pub source: ReadSource,
+    pub isolation: Isolation,
 }
 
 impl Isolation {
     /// Returns the offset up to which a consumer may currently read.
-    pub(crate) fn end(self, partition: &Partition) -> Offset {
+    pub fn end(self, partition: &Partition) -> Offset {
         match self {
             Self::Uncommitted => partition.readable_end(),
             Self::Committed => partition.stable_end(),
@@ -48,7 +48,7 @@ impl ReadSource {
     ///
     /// # Errors
     /// The partition does not exist, or must be read from another broker.
-    pub(crate) fn check(self, shard: &Shard, log: LogId) -> Result<(), Refusal> {
+    pub fn check(self, shard: &Shard, log: LogId) -> Result<(), Refusal> {
         match self {
             Self::Leader => shard.metadata().led(log).map(drop),
             Self::InSync => shard.metadata().in_sync(log),
@@ -60,7 +60,7 @@ impl ReadSource {
     ///
     /// # Errors
     /// The same as [`Self::check`], or the log cannot be opened.
-    pub(crate) async fn replica(
+    pub async fn replica(
         self,
         shard: &Rc<Shard>,
         log: LogId,

@@ -8,6 +8,9 @@ use std::rc::Rc;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, Offset, ProducerId, ShardId, Timestamp, TopicSettings,
 };
+use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::shard::{Shard, longest_batch};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::rules::Resource;
@@ -17,19 +20,16 @@ use serde::{Deserialize, Serialize};
 use super::owners::{ask_owner, ask_owners_unless};
 use super::readers::Isolation;
 use super::{Caller, as_text, names};
-use crate::partition::{Partition, end_unknown};
-use crate::planted::{Planted, is_planted};
-use crate::shard::{Shard, longest_batch};
 
 /// Bytes read at a time while searching for the largest timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
 
 /// Per-partition queries. An entry that is already an error becomes that partition's result.
-pub(crate) type Questions<Q> = Vec<Result<(LogId, Q), Refusal>>;
+pub type Questions<Q> = Vec<Result<(LogId, Q), Refusal>>;
 
 /// The position to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Position {
+pub enum Position {
     /// The log start offset.
     Earliest,
     /// The offset after the last committed record.
@@ -44,12 +44,12 @@ pub(crate) enum Position {
 
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FoundOffset {
-    pub(crate) offset: Offset,
+pub struct FoundOffset {
+    pub offset: Offset,
     /// The record's timestamp if it was found by timestamp; otherwise [`Timestamp::NONE`].
-    pub(crate) timestamp: Timestamp,
+    pub timestamp: Timestamp,
     /// The record's leader epoch, or the current one at the end of the log.
-    pub(crate) leader_epoch: LeaderEpoch,
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// Looks up offsets. Each query may carry the caller's current leader epoch. A result is `None` if
@@ -58,7 +58,7 @@ pub(crate) struct FoundOffset {
 /// # Errors
 /// Per partition: this broker is not the leader, the leader epoch does not match, or a new leader
 /// does not know the high watermark yet.
-pub(crate) async fn find_offsets(
+pub async fn find_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     isolation: Isolation,
@@ -83,7 +83,7 @@ pub(crate) async fn find_offsets(
 ///
 /// # Errors
 /// The same as [`find_offsets`].
-pub(crate) async fn find_ends_of_epochs(
+pub async fn find_ends_of_epochs(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     questions: Questions<(LeaderEpoch, Option<LeaderEpoch>)>,
@@ -111,7 +111,7 @@ pub(crate) async fn find_ends_of_epochs(
 /// # Errors
 /// Per partition: the topic is internal or only compacted, this broker is not the leader, or the
 /// offset is above the high watermark.
-pub(crate) async fn delete_before(
+pub async fn delete_before(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     questions: Questions<Option<Offset>>,
@@ -150,17 +150,17 @@ pub(super) fn allowed<Q>(
 }
 
 /// The settings and limits that apply to a partition's producers.
-pub(crate) struct ProduceSettings {
-    pub(crate) settings: Rc<TopicSettings>,
+pub struct ProduceSettings {
+    pub settings: Rc<TopicSettings>,
     /// Maximum batch size in bytes.
-    pub(crate) longest_batch: usize,
+    pub longest_batch: usize,
 }
 
 /// Checks that the caller may produce to a partition. Works on any shard.
 ///
 /// # Errors
 /// The caller is not authorized, the partition does not exist, or the topic is internal.
-pub(crate) fn admit_producer(
+pub fn admit_producer(
     shard: &Shard,
     caller: &Caller<'_>,
     log: LogId,
@@ -177,7 +177,7 @@ pub(crate) fn admit_producer(
 ///
 /// # Errors
 /// `MESSAGE_TOO_LARGE` if the batch exceeds the limit.
-pub(crate) fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
+pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
     if len <= longest {
         return Ok(());
     }
@@ -189,7 +189,7 @@ pub(crate) fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal>
 ///
 /// # Errors
 /// The caller may not write to any topic, or the cluster cannot allocate ids now.
-pub(crate) async fn new_producer(
+pub async fn new_producer(
     shard: &Shard,
     caller: &Caller<'_>,
 ) -> Result<ProducerId, Refusal> {
@@ -202,23 +202,23 @@ pub(crate) async fn new_producer(
 
 /// The state of a partition's log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PartitionStatus {
+pub struct PartitionStatus {
     /// The shard that owns it.
-    pub(crate) shard: ShardId,
-    pub(crate) log_start: Offset,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_end: Offset,
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) segments: usize,
+    pub shard: ShardId,
+    pub log_start: Offset,
+    pub high_watermark: Offset,
+    pub log_end: Offset,
+    pub leader_epoch: LeaderEpoch,
+    pub segments: usize,
     /// Size on disk.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 /// Returns the state of a partition's log.
 ///
 /// # Errors
 /// This broker is not the leader.
-pub(crate) async fn describe(
+pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
@@ -282,7 +282,7 @@ fn epoch_at(partition: &Partition, offset: Offset) -> LeaderEpoch {
 }
 
 /// Resolves a position to an offset and timestamp, in a partition that this shard owns and leads.
-pub(crate) async fn locate(
+pub async fn locate(
     partition: &Partition,
     position: Position,
     isolation: Isolation,

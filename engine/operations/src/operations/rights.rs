@@ -7,25 +7,25 @@ use std::cell::RefCell;
 use std::sync::OnceLock;
 
 use millrace_model::{ErrorCode, TopicId};
+use millrace_shard::audit::Denied;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
 use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_of};
 
 use super::{Caller, CallerIdentity};
-use crate::audit::Denied;
 
 /// The ACLs that apply to a caller.
 #[derive(Clone, Copy)]
-pub(crate) struct Rights<'a> {
-    pub(crate) rules: &'a Rules,
+pub struct Rights<'a> {
+    pub rules: &'a Rules,
     /// The connection's cache of topic permissions, if it has one.
-    pub(crate) remembered: Option<&'a RefCell<Remembered>>,
+    pub remembered: Option<&'a RefCell<Remembered>>,
 }
 
 impl<'a> Rights<'a> {
     /// Creates rights without a cache.
-    pub(crate) fn of(rules: &'a Rules) -> Self {
+    pub fn of(rules: &'a Rules) -> Self {
         Self {
             rules,
             remembered: None,
@@ -35,7 +35,7 @@ impl<'a> Rights<'a> {
 
 impl Caller<'_> {
     /// Authorizes an operation on a resource. A denial is audited.
-    pub(crate) fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Refusal> {
+    pub fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Refusal> {
         match self.can(operation, with) {
             true => Ok(()),
             false => Err(self.refused(operation, with)),
@@ -78,13 +78,13 @@ impl Caller<'_> {
     }
 
     /// Like `may`, but returns a `bool`. For one of several explicitly named resources.
-    pub(crate) fn has_right(&self, operation: Operation, with: Resource<'_>) -> bool {
+    pub fn has_right(&self, operation: Operation, with: Resource<'_>) -> bool {
         self.may(operation, with).is_ok()
     }
 
     /// Returns whether the ACLs allow the operation, without auditing a denial. Used to filter
     /// listings silently.
-    pub(crate) fn can(&self, operation: Operation, with: Resource<'_>) -> bool {
+    pub fn can(&self, operation: Operation, with: Resource<'_>) -> bool {
         let rights = self.rights.as_ref();
         rights.is_none_or(|rights| rights.rules.allows(self.subject(), operation, with))
     }
@@ -97,7 +97,7 @@ impl Caller<'_> {
 
     /// Returns the allowed operations on a resource, one bit per operation code. Returns 0 if the
     /// caller may not describe it.
-    pub(crate) fn operations(&self, with: Resource<'_>) -> i32 {
+    pub fn operations(&self, with: Resource<'_>) -> i32 {
         match &self.rights {
             None => {
                 let all = operations_of(with.kind).iter();
@@ -128,7 +128,7 @@ impl Caller<'_> {
     }
 
     /// Builds the authorization error for the caller.
-    pub(crate) fn refusal(&self, operation: Operation, with: Resource<'_>) -> Refusal {
+    pub fn refusal(&self, operation: Operation, with: Resource<'_>) -> Refusal {
         let code = match with.kind {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
@@ -166,7 +166,7 @@ mod tests {
     use millrace_security::rules::Policy;
 
     use super::*;
-    use crate::audit::Audit;
+    use millrace_shard::audit::Audit;
     use crate::operations::Protocol;
 
     #[test]

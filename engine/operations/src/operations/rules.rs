@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use millrace_model::ErrorCode;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, AclFilter, Answer, ClusterRequest, Operation,
@@ -11,7 +12,6 @@ use millrace_security::rules::{Explanation, Resource, Subject};
 
 use super::Caller;
 use super::users::allow_access_control;
-use crate::shard::Shard;
 
 /// The log message for a new ACL.
 pub(super) const ADDED: &str = "ACL added";
@@ -20,7 +20,7 @@ pub(super) const ADDED: &str = "ACL added";
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn find(
+pub fn find(
     shard: &Shard,
     caller: &Caller<'_>,
     filter: &AclFilter,
@@ -36,7 +36,7 @@ pub(crate) fn find(
 ///
 /// # Errors
 /// There are too many ACLs, or a broker is too old to support them.
-pub(crate) async fn exchange(
+pub async fn exchange(
     shard: &Shard,
     caller: &Caller<'_>,
     remove: Vec<AclFilter>,
@@ -76,7 +76,7 @@ pub(crate) async fn exchange(
 ///
 /// # Errors
 /// The caller may not describe ACLs.
-pub(crate) fn explain(
+pub fn explain(
     shard: &Shard,
     caller: &Caller<'_>,
     who: Subject<'_>,

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use millrace_model::ErrorCode;
+use millrace_config::catalogue::{self, Kind, Setting};
+use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
 use millrace_replication::cluster::{
     ClusterRequest, Command, NAMED_SETTINGS, NamedKind, NamedOwner, Operation,
 };
@@ -19,28 +21,26 @@ use millrace_security::rules;
 
 use super::layers::Layers;
 use super::{Caller, Intent, change};
-use crate::catalogue::{self, Kind, Setting};
-use crate::shard::{Shard, check_changes, topic_settings_of};
 
 /// A setting to set, or to reset to its default.
-pub(crate) type Change = (String, Option<String>);
+pub type Change = (String, Option<String>);
 
 /// A resource whose settings can be read and changed at runtime.
-pub(crate) struct Resource<'a> {
+pub struct Resource<'a> {
     shard: &'a Shard,
     subject: Subject,
 }
 
 /// The owner of a set of settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub enum Subject {
     Topic(String),
     Named(NamedOwner),
 }
 
 impl Subject {
     /// Returns the ACL resource. Client metrics subscriptions map to the cluster.
-    pub(crate) fn resource(&self) -> rules::Resource<'_> {
+    pub fn resource(&self) -> rules::Resource<'_> {
         match self {
             Self::Topic(name) => rules::Resource::topic(name),
             Self::Named(owner) => match owner.kind {
@@ -52,12 +52,12 @@ impl Subject {
 }
 
 impl<'a> Resource<'a> {
-    pub(crate) fn of(shard: &'a Shard, subject: Subject) -> Self {
+    pub fn of(shard: &'a Shard, subject: Subject) -> Self {
         Self { shard, subject }
     }
 
     /// Returns the settings that were set explicitly.
-    pub(crate) fn own(&self) -> BTreeMap<String, String> {
+    pub fn own(&self) -> BTreeMap<String, String> {
         let cluster = self.shard.metadata().cluster();
         let settings: &[Override] = match &self.subject {
             Subject::Topic(name) => {
@@ -71,7 +71,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Returns the effective settings, including defaults.
-    pub(crate) fn in_force(&self) -> BTreeMap<String, String> {
+    pub fn in_force(&self) -> BTreeMap<String, String> {
         match &self.subject {
             Subject::Topic(name) => {
                 let cluster = self.shard.metadata().cluster();
@@ -101,13 +101,13 @@ impl<'a> Resource<'a> {
     }
 
     /// Returns whether a setting is a list that supports append and subtract.
-    pub(crate) fn is_list(&self, name: &str) -> bool {
+    pub fn is_list(&self, name: &str) -> bool {
         self.known(name)
             .is_some_and(|setting| setting.row.kind == Kind::List)
     }
 
     /// Returns whether this kind of resource has such a setting.
-    pub(crate) fn knows(&self, name: &str) -> bool {
+    pub fn knows(&self, name: &str) -> bool {
         self.known(name).is_some()
     }
 
@@ -128,7 +128,7 @@ impl<'a> Resource<'a> {
     ///
     /// # Errors
     /// The caller is not authorized, or a change is invalid.
-    pub(crate) async fn change(
+    pub async fn change(
         &self,
         caller: &Caller<'_>,
         changes: Vec<Change>,

@@ -4,17 +4,17 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset, Timestamp};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_replication::cluster::Operation;
 
 use super::owners::ask_owners;
 use super::readers::{Isolation, ReadSource};
 use super::{Caller, names};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// Returns the first offset at or after each timestamp, for every partition that this broker can
 /// read for the caller.
-pub(crate) async fn of(
+pub async fn of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     logs: Vec<LogId>,

@@ -1,27 +1,27 @@
 //! Describes the settings of a topic, with their documentation and defaults.
 
 use millrace_replication::cluster::{ClusterTopic, Operation};
+use millrace_config::catalogue::{self, Kind};
+use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_security::rules::Resource;
 
 use super::Caller;
-use crate::catalogue::{self, Kind};
-use crate::shard::{Shard, overrides, topic_settings_of};
 
 /// The effective value of a topic setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TopicSetting {
-    pub(crate) name: &'static str,
-    pub(crate) value: String,
+pub struct TopicSetting {
+    pub name: &'static str,
+    pub value: String,
     /// Whether the topic has no override.
-    pub(crate) is_default: bool,
+    pub is_default: bool,
     /// The value for topics without an override.
-    pub(crate) default: String,
-    pub(crate) kind: &'static str,
-    pub(crate) documentation: String,
+    pub default: String,
+    pub kind: &'static str,
+    pub documentation: String,
 }
 
 /// Returns the settings of a topic, or an empty list if the caller may not describe them.
-pub(crate) fn describe(
+pub fn describe(
     shard: &Shard,
     caller: &Caller<'_>,
     topic: &ClusterTopic,

@@ -1,6 +1,8 @@
 //! Creates, describes, grows and deletes topics.
 
 use millrace_controller::random_topic_id;
+use millrace_shard::shard::dynamic::check_deletion;
+use millrace_shard::shard::{Shard, default_replication};
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation};
@@ -8,21 +10,19 @@ use millrace_security::rules::Resource;
 
 use super::names::{self, KAFKAS_METADATA, TopicRef};
 use super::{Caller, Intent, change};
-use crate::shard::dynamic::check_deletion;
-use crate::shard::{Shard, default_replication};
 
 /// A topic to create.
 #[derive(Clone, Debug)]
-pub(crate) struct NewTopic {
-    pub(crate) name: String,
-    pub(crate) placement: Placement,
+pub struct NewTopic {
+    pub name: String,
+    pub placement: Placement,
     /// Overrides of the default settings.
-    pub(crate) settings: Vec<(String, String)>,
+    pub settings: Vec<(String, String)>,
 }
 
 impl NewTopic {
     /// Returns a topic with the broker's defaults.
-    pub(crate) fn named(name: String) -> Self {
+    pub fn named(name: String) -> Self {
         Self {
             name,
             placement: Placement::Counted {
@@ -36,7 +36,7 @@ impl NewTopic {
 
 /// The replica placement of a new topic.
 #[derive(Clone, Debug)]
-pub(crate) enum Placement {
+pub enum Placement {
     /// An explicit assignment: the replicas of each partition, preferred leader first.
     Chosen(Vec<Vec<BrokerId>>),
     /// A partition count and replication factor. `None` selects the broker's default.
@@ -48,20 +48,20 @@ pub(crate) enum Placement {
 
 /// A topic that was created or successfully validated.
 #[derive(Debug)]
-pub(crate) struct CreatedTopic {
-    pub(crate) id: TopicId,
-    pub(crate) partitions: u32,
+pub struct CreatedTopic {
+    pub id: TopicId,
+    pub partitions: u32,
     /// Replicas of the first partition.
-    pub(crate) replication: usize,
+    pub replication: usize,
     /// The effective settings.
-    pub(crate) settings: TopicSettings,
+    pub settings: TopicSettings,
 }
 
 /// Checks that the caller may create a topic with this name.
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
+pub fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
     caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal>
 /// # Errors
 /// The caller is not authorized, the name is invalid or taken, a setting is invalid, there are not
 /// enough brokers, or the metadata cannot be changed now.
-pub(crate) async fn create(
+pub async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
     topic: NewTopic,
@@ -134,7 +134,7 @@ pub(crate) async fn create(
 /// Returns the error for the topic's name if there is one, otherwise `refusal`: name errors take
 /// precedence. If nothing else is wrong, the name is left to the quorum leader to check, because
 /// this shard's image may be stale.
-pub(crate) fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
+pub fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
     let cluster = shard.metadata().cluster();
     let named = refuse_metadata(name).and_then(|()| cluster.check_new_name(name));
     named.err().unwrap_or(refusal)
@@ -152,7 +152,7 @@ fn refuse_metadata(name: &str) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The topic does not exist, or the caller may not describe it.
-pub(crate) fn describe(
+pub fn describe(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -172,7 +172,7 @@ pub(crate) fn describe(
 /// # Errors
 /// The caller is not authorized, the topic does not exist or already has that many partitions, or
 /// there are not enough brokers.
-pub(crate) async fn grow(
+pub async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -203,7 +203,7 @@ pub(crate) async fn grow(
 /// # Errors
 /// The caller is not authorized, the topic does not exist or is internal, or topic deletion is
 /// disabled.
-pub(crate) async fn delete(
+pub async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
     topic: TopicRef<'_>,

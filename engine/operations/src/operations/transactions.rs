@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::beside;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -11,14 +13,12 @@ use millrace_wire::{MarkerToWrite, TransactionRequest, TransactionResponse};
 
 use super::Caller;
 use crate::coordinator::transactions::{self as coordinator, Transactions};
-use crate::shard::Shard;
-use crate::shard::pace::beside;
 
 /// Returns the broker that coordinates a transactional id.
 ///
 /// # Errors
 /// No coordinator is available, or a broker of the cluster does not support transactions yet.
-pub(crate) async fn coordinator_of(
+pub async fn coordinator_of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     id: &str,
@@ -28,7 +28,7 @@ pub(crate) async fn coordinator_of(
 }
 
 /// Sends a request to its coordinator, which must be on this broker.
-pub(crate) async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
+pub async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
     let operation = match request {
         Request::Describe { .. } => Operation::Describe,
         _ => Operation::Write,
@@ -44,7 +44,7 @@ pub(crate) async fn ask_here(shard: &Rc<Shard>, caller: &Caller<'_>, request: Re
 ///
 /// # Errors
 /// The coordinator rejects the request or is unreachable.
-pub(crate) async fn ask(
+pub async fn ask(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: TransactionRequest,
@@ -67,7 +67,7 @@ pub(crate) async fn ask(
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
-pub(crate) async fn list(
+pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     filter: &ListFilter,
@@ -82,7 +82,7 @@ pub(crate) async fn list(
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
-pub(crate) async fn page(
+pub async fn page(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     after: &str,
@@ -117,7 +117,7 @@ fn may_know(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
 
 /// Writes transaction markers to partitions that this broker leads. Returns an error code for each
 /// partition of each marker.
-pub(crate) async fn write_markers(
+pub async fn write_markers(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     markers: Vec<MarkerToWrite>,

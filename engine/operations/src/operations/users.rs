@@ -5,6 +5,8 @@
 //! `security = open` no client is locked out, and the first user is not special.
 
 use millrace_model::ErrorCode;
+use millrace_config::config::Config;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, Cluster, ClusterRequest, Command, CredentialChange, Operation,
@@ -14,22 +16,20 @@ use millrace_security::Principal;
 use millrace_security::rules::Resource;
 
 use super::{Caller, Intent, change};
-use crate::config::Config;
-use crate::shard::Shard;
 
 /// The public parameters of a user's credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Login {
-    pub(crate) mechanism: ScramMechanism,
+pub struct Login {
+    pub mechanism: ScramMechanism,
     /// The SCRAM iteration count.
-    pub(crate) iterations: u32,
+    pub iterations: u32,
 }
 
 /// Returns a user's credential parameters, or an empty list if the user does not exist.
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn logins(
+pub fn logins(
     shard: &Shard,
     caller: &Caller<'_>,
     user: &str,
@@ -48,21 +48,21 @@ pub(crate) fn logins(
 ///
 /// # Errors
 /// The caller is not authorized.
-pub(crate) fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Refusal> {
+pub fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     Ok(cluster.users().map(|(name, _)| name.to_owned()).collect())
 }
 
 /// Returns whether `super.users` lists this user.
-pub(crate) fn is_super_user(shard: &Shard, name: &str) -> bool {
+pub fn is_super_user(shard: &Shard, name: &str) -> bool {
     let super_users = &shard.config().super_users.0;
     super_users.contains(&Principal::user(name))
 }
 
 /// The role of a new user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
     /// The user has only the permissions that ACLs grant.
     Ordinary,
     /// The user has all permissions.
@@ -73,7 +73,7 @@ pub(crate) enum Role {
 ///
 /// # Errors
 /// The user already exists, or [`alter`] fails.
-pub(crate) async fn create(
+pub async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -117,7 +117,7 @@ pub(crate) async fn restore(
 ///
 /// # Errors
 /// The user does not exist, or [`alter`] fails.
-pub(crate) async fn change_password(
+pub async fn change_password(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -131,7 +131,7 @@ pub(crate) async fn change_password(
 ///
 /// # Errors
 /// The user does not exist or is the last one.
-pub(crate) async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
+pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
     let known = existing(shard, caller, name)?;
     let gone = known.into_iter().map(|mechanism| CredentialChange {
         mechanism,
@@ -164,7 +164,7 @@ fn existing(
 /// # Errors
 /// A credential to remove does not exist, the user may not be the first one, the last user would be
 /// removed, or a broker is too old to support users.
-pub(crate) async fn alter(
+pub async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -206,7 +206,7 @@ pub(crate) async fn alter(
     };
     caller.audit_change(message, operation, "user", name.escape_debug());
     if is_first {
-        tracing::info!(
+        millrace_log::info!(
             user = name,
             "the first user was created; clients must authenticate from now on"
         );

@@ -13,7 +13,7 @@ const MAX_CHARS: usize = 256;
 /// The type of an audit event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A login succeeded or failed.
     Login,
     /// An operation was denied.
@@ -26,40 +26,40 @@ pub(crate) enum Kind {
 
 /// The principal and connection that caused an event.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Origin<'a> {
+pub struct Origin<'a> {
     /// For example `User:alice`. `None` if the client gave no name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) principal: Option<Cow<'a, str>>,
+    pub principal: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<IpAddr>,
+    pub address: Option<IpAddr>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) protocol: Option<&'static str>,
+    pub protocol: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client_id: Option<Cow<'a, str>>,
+    pub client_id: Option<Cow<'a, str>>,
 }
 
 /// The fields of an audit line, except for the time and the broker ID.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Event<'a> {
-    pub(crate) event: Kind,
+pub struct Event<'a> {
+    pub event: Kind,
     #[serde(flatten)]
-    pub(crate) by: Origin<'a>,
+    pub by: Origin<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) mechanism: Option<&'static str>,
+    pub mechanism: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) operation: Option<&'static str>,
+    pub operation: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) resource: Option<&'static str>,
+    pub resource: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) name: Option<Cow<'a, str>>,
+    pub name: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) decision: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rule: Option<String>,
+    pub rule: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) times: Option<u64>,
+    pub times: Option<u64>,
 }
 
 /// Returns the value of the `decision` field.
@@ -105,7 +105,7 @@ impl<'a> Event<'a> {
 }
 
 /// Truncates a client-controlled string, which can be as long as a request.
-pub(crate) fn short(text: &str) -> Cow<'_, str> {
+pub fn short(text: &str) -> Cow<'_, str> {
     let end = text.char_indices().nth(MAX_CHARS);
     Cow::Borrowed(end.map_or(text, |(end, _)| &text[..end]))
 }

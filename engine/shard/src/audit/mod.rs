@@ -22,9 +22,9 @@ use crate::clock;
 use crate::metrics::ShardMetrics;
 use event::{Event, Kind, decision};
 
-pub(crate) use event::{Origin, short};
-pub(crate) use recent::Change;
-pub(crate) use trail::Trail;
+pub use event::{Origin, short};
+pub use recent::Change;
+pub use trail::Trail;
 
 /// Minimum interval between two log lines for the same rejection.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const MAX_KNOWN: usize = 1_000;
 
 /// A shard's recorder of audit events.
 #[derive(Debug)]
-pub(crate) struct Audit {
+pub struct Audit {
     metrics: ShardMetrics,
     trail: Arc<Trail>,
     known: RefCell<RepeatedDenials>,
@@ -42,33 +42,33 @@ pub(crate) struct Audit {
 
 /// A login attempt.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Attempt<'a> {
+pub struct Attempt<'a> {
     /// The user name, if the client gave one.
-    pub(crate) user: Option<&'a str>,
-    pub(crate) address: IpAddr,
-    pub(crate) protocol: &'static str,
-    pub(crate) mechanism: &'static str,
+    pub user: Option<&'a str>,
+    pub address: IpAddr,
+    pub protocol: &'static str,
+    pub mechanism: &'static str,
 }
 
 /// An operation that was denied.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Denied<'a> {
-    pub(crate) operation: &'static str,
-    pub(crate) resource: &'static str,
-    pub(crate) name: &'a str,
+pub struct Denied<'a> {
+    pub operation: &'static str,
+    pub resource: &'static str,
+    pub name: &'a str,
 }
 
 /// The description of a change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ChangeKind {
+pub struct ChangeKind {
     /// The log message.
-    pub(crate) message: &'static str,
-    pub(crate) operation: &'static str,
-    pub(crate) resource: &'static str,
+    pub message: &'static str,
+    pub operation: &'static str,
+    pub resource: &'static str,
 }
 
 impl Audit {
-    pub(crate) fn new(metrics: ShardMetrics, trail: Arc<Trail>) -> Self {
+    pub fn new(metrics: ShardMetrics, trail: Arc<Trail>) -> Self {
         Self {
             metrics,
             trail,
@@ -78,17 +78,17 @@ impl Audit {
 
     /// Returns the number of events missing from the audit file, or `None` if no file is
     /// configured.
-    pub(crate) fn lost(&self) -> Option<u64> {
+    pub fn lost(&self) -> Option<u64> {
         self.trail.lost()
     }
 
     /// Returns the recent changes made through this broker, newest first.
-    pub(crate) fn lately(&self) -> Vec<Change> {
+    pub fn lately(&self) -> Vec<Change> {
         self.trail.recent.all()
     }
 
     /// Records a successful login.
-    pub(crate) fn logged_in(&self, attempt: Attempt<'_>) {
+    pub fn logged_in(&self, attempt: Attempt<'_>) {
         let Attempt {
             user,
             address,
@@ -96,18 +96,18 @@ impl Audit {
             ..
         } = attempt;
         let (user, address) = (user.unwrap_or_default(), address.to_canonical());
-        tracing::debug!(?user, %address, mechanism, "user authenticated");
+        millrace_log::debug!(?user, %address, mechanism, "user authenticated");
         self.login(attempt, None);
     }
 
     /// Records a failed login.
-    pub(crate) fn login_refused(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
+    pub fn login_refused(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
         let (user, address) = (
             short(attempt.user.unwrap_or_default()),
             attempt.address.to_canonical(),
         );
         if let Some(times) = self.note(format!("{address} {user}")) {
-            tracing::info!(?user, %address, %reason, times, "a login is refused");
+            millrace_log::info!(?user, %address, %reason, times, "a login is refused");
         }
         self.login(attempt, Some(reason));
     }
@@ -135,7 +135,7 @@ impl Audit {
 
     /// Records a denied operation. `reason` is for the log, and `rule` describes the
     /// deciding access rule.
-    pub(crate) fn refused(
+    pub fn refused(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
@@ -147,7 +147,7 @@ impl Audit {
         let why = short(reason);
         let from = origin.address;
         if let Some(times) = self.note(format!("{from:?} {why}")) {
-            tracing::info!(%why, %by, times, "an operation is refused");
+            millrace_log::info!(%why, %by, times, "an operation is refused");
         }
         if self.trail.is_kept() {
             self.trail.record(&Event {
@@ -162,14 +162,14 @@ impl Audit {
     }
 
     /// Records a change.
-    pub(crate) fn changed(
+    pub fn changed(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
         kind: ChangeKind,
         what: &dyn fmt::Display,
     ) {
-        tracing::info!(%what, %by, "{}", kind.message);
+        millrace_log::info!(%what, %by, "{}", kind.message);
         self.trail.changed(origin, kind, what);
     }
 
@@ -181,7 +181,7 @@ impl Audit {
 
 impl Trail {
     /// Records a change without logging it. Can be called outside a shard.
-    pub(crate) fn changed(&self, origin: Origin<'_>, kind: ChangeKind, what: &dyn fmt::Display) {
+    pub fn changed(&self, origin: Origin<'_>, kind: ChangeKind, what: &dyn fmt::Display) {
         self.recent
             .note(clock::timestamp(), &origin, kind, &what.to_string());
         if self.is_kept() {

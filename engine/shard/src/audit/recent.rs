@@ -14,16 +14,16 @@ const KEPT: usize = 50;
 
 /// A change and the principal that made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Change {
-    pub(crate) at_ms: i64,
+pub struct Change {
+    pub at_ms: i64,
     /// For example `User:alice`. `None` if the change was not made by a client.
-    pub(crate) principal: Option<String>,
-    pub(crate) address: Option<String>,
+    pub principal: Option<String>,
+    pub address: Option<String>,
     /// A description of the change, without the resource name.
-    pub(crate) told: String,
-    pub(crate) operation: String,
-    pub(crate) resource: String,
-    pub(crate) name: String,
+    pub told: String,
+    pub operation: String,
+    pub resource: String,
+    pub name: String,
 }
 
 /// The most recent changes, shared by all shards of a broker.

@@ -45,7 +45,7 @@ const MODE: u32 = 0o640;
 
 /// The handle to the audit file, shared by all shards of a broker.
 #[derive(Debug, Default)]
-pub(crate) struct Trail {
+pub struct Trail {
     broker: BrokerId,
     writer: Mutex<Option<Writer>>,
     shared: Arc<Shared>,
@@ -79,7 +79,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Trail {
-    pub(crate) fn new(broker: BrokerId) -> Self {
+    pub fn new(broker: BrokerId) -> Self {
         Self {
             broker,
             ..Self::default()
@@ -91,7 +91,7 @@ impl Trail {
     ///
     /// # Errors
     /// The writer thread cannot be spawned.
-    pub(crate) fn follow(&self, path: Option<&Path>) -> io::Result<()> {
+    pub fn follow(&self, path: Option<&Path>) -> io::Result<()> {
         let mut writer = lock(&self.writer);
         let Some(path) = path else {
             // The thread writes the queued lines and exits.
@@ -123,13 +123,13 @@ impl Trail {
     }
 
     /// Returns the number of lines lost since startup, or `None` if no file is configured.
-    pub(crate) fn lost(&self) -> Option<u64> {
+    pub fn lost(&self) -> Option<u64> {
         let lost = self.shared.lost.load(Ordering::Relaxed);
         self.is_kept().then_some(lost)
     }
 
     /// Queues an event. Never waits for the file.
-    pub(crate) fn record(&self, event: &Event<'_>) {
+    pub fn record(&self, event: &Event<'_>) {
         let orders = lock(&self.writer).as_ref().map(|it| it.orders.clone());
         let Some(orders) = orders else {
             return;
@@ -143,7 +143,7 @@ impl Trail {
     }
 
     /// Stops the writer thread and waits briefly for queued lines to be written.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let writer = lock(&self.writer).take();
         if let Some(Writer { orders, ended }) = writer {
             drop(orders);
@@ -238,13 +238,13 @@ impl AuditWriter {
             Ok(()) => {
                 self.told = lost;
                 if std::mem::take(&mut self.has_failed) {
-                    tracing::info!(%file, "writing to the audit file has resumed");
+                    millrace_log::info!(%file, "writing to the audit file has resumed");
                 }
             }
             Err(error) => {
                 self.shared.lost.fetch_add(lines, Ordering::Relaxed);
                 if !std::mem::replace(&mut self.has_failed, true) {
-                    tracing::error!(%file, %error, "the audit file cannot be written; events are being lost");
+                    millrace_log::error!(%file, %error, "the audit file cannot be written; events are being lost");
                 }
                 // Reopen the file on the next attempt.
                 self.file = None;

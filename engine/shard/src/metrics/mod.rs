@@ -39,10 +39,10 @@ pub use groups::{GroupProgress, GroupsInState, GroupsReport};
 pub use millrace_latency::{Latency, Stage};
 pub use process::{ProcessReport, Usage};
 pub use prometheus::Report;
-pub(crate) use slow::SlowBatch;
+pub use slow::SlowBatch;
 use slow::SlowBatches;
 use stages::StageRecorder;
-pub(crate) use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, TooManyWatched, WATCH_TIME};
+pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, TooManyWatched, WATCH_TIME};
 pub use table::{Counter, Gauge, Unit};
 pub use thread::thread_time;
 pub use transactions::{HeldBackPartition, TransactionsReport};
@@ -165,29 +165,29 @@ impl ShardMetrics {
     /// Records a batch acknowledged after `total` nanoseconds, and retains it if it is among the
     /// slowest of the current minute.
     #[inline]
-    pub(crate) fn offer_slow(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
+    pub fn offer_slow(&self, now: Instant, total: u64, batch: impl FnOnce() -> SlowBatch) {
         self.inner.acknowledged.borrow_mut().record(total, 1);
         self.inner.slow.offer(now, total, batch);
     }
 
     /// Returns the latencies from first byte to acknowledgement since startup.
-    pub(crate) fn acknowledged(&self) -> Counts {
+    pub fn acknowledged(&self) -> Counts {
         Counts::from(&*self.inner.acknowledged.borrow())
     }
 
     /// Returns the slowest batches of the last minutes, slowest first.
-    pub(crate) fn slow(&self, now: Instant) -> Vec<SlowBatch> {
+    pub fn slow(&self, now: Instant) -> Vec<SlowBatch> {
         self.inner.slow.kept(now)
     }
 
     /// Returns the latencies of a stage since startup.
-    pub(crate) fn counts(&self, stage: Stage) -> Counts {
+    pub fn counts(&self, stage: Stage) -> Counts {
         self.inner.stages.counts(stage)
     }
 
     /// Returns the snapshot at the start of a window and the window's actual length, or `None` if
     /// the window reaches back to startup.
-    pub(crate) fn window_base(
+    pub fn window_base(
         &self,
         window: Duration,
         now: Instant,
@@ -196,7 +196,7 @@ impl ShardMetrics {
     }
 
     /// Records a topic separately for [`WATCH_TIME`]. Returns how long it has been recorded so far.
-    pub(crate) fn watch_topic(
+    pub fn watch_topic(
         &self,
         topic: TopicId,
         now: Instant,
@@ -205,7 +205,7 @@ impl ShardMetrics {
     }
 
     /// Returns the latencies of a stage for a watched topic.
-    pub(crate) fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
+    pub fn topic_counts(&self, topic: TopicId, stage: Stage) -> Counts {
         self.inner.stages.topic_counts(topic, stage)
     }
 

@@ -40,11 +40,11 @@ pub struct Usage {
 
 impl ProcessReport {
     /// Collects the report for this process. Yields periodically while counting open files.
-    pub(crate) async fn gather() -> Self {
+    pub async fn gather() -> Self {
         Self {
             processor_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),
             open_files: open_files().await,
-            open_files_limit: crate::checks::open_files_limit(),
+            open_files_limit: millrace_config::checks::open_files_limit(),
             usage: usage(),
         }
     }

@@ -24,24 +24,24 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// A slow batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SlowBatch {
+pub struct SlowBatch {
     /// The time its acknowledgement was sent.
-    pub(crate) at: Timestamp,
+    pub at: Timestamp,
     /// The log it was appended to.
-    pub(crate) log: LogId,
+    pub log: LogId,
     /// The producer's address.
-    pub(crate) peer: IpAddr,
+    pub peer: IpAddr,
     /// `native` or `kafka`.
-    pub(crate) protocol: &'static str,
+    pub protocol: &'static str,
     /// The stages before the acknowledgement.
-    pub(crate) trace: Trace,
+    pub trace: Trace,
     /// The duration of the acknowledgement stage.
-    pub(crate) ack_nanos: u64,
+    pub ack_nanos: u64,
 }
 
 impl SlowBatch {
     /// Returns the time spent in a stage.
-    pub(crate) fn nanos(&self, stage: Stage) -> u64 {
+    pub fn nanos(&self, stage: Stage) -> u64 {
         match stage {
             Stage::Ack => self.ack_nanos,
             other => self.trace.nanos(other),
@@ -49,7 +49,7 @@ impl SlowBatch {
     }
 
     /// Returns the time from the first byte to the acknowledgement.
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.trace.total().saturating_add(self.ack_nanos)
     }
 }

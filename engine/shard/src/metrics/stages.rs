@@ -19,13 +19,13 @@ use crate::notice::Notice;
 
 /// Maximum number of watched topics. Each costs about 200 KiB per shard and one comparison per
 /// batch.
-pub(crate) const MAX_WATCHED_TOPICS: usize = 8;
+pub const MAX_WATCHED_TOPICS: usize = 8;
 
 /// Time for which a topic stays watched after the last query.
-pub(crate) const WATCH_TIME: Duration = Duration::from_secs(10 * 60);
+pub const WATCH_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// Interval between snapshots.
-pub(crate) const MINUTE: Duration = Duration::from_secs(60);
+pub const MINUTE: Duration = Duration::from_secs(60);
 
 /// Number of snapshots retained: enough for the longest window, even if it starts just after a
 /// snapshot.
@@ -33,7 +33,7 @@ const MAX_MINUTES: usize = 11;
 
 /// A snapshot of a shard's cumulative latencies.
 #[derive(Debug)]
-pub(crate) struct Minute {
+pub struct Minute {
     at: Instant,
     stages: [Counts; Stage::COUNT],
 }
@@ -48,7 +48,7 @@ struct WatchedTopic {
 
 /// The error for exceeding the maximum number of watched topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TooManyWatched;
+pub struct TooManyWatched;
 
 /// A shard's per-stage histograms, their snapshots and the watched topics.
 #[derive(Debug)]
@@ -168,7 +168,7 @@ impl StageRecorder {
 
 impl Minute {
     /// Returns a stage's cumulative latencies at the time of the snapshot.
-    pub(crate) fn stage(&self, stage: Stage) -> &Counts {
+    pub fn stage(&self, stage: Stage) -> &Counts {
         &self.stages[stage as usize]
     }
 }

@@ -41,7 +41,7 @@ impl<P> Drop for HomePage<P> {
 
 /// Wraps `page` in reference-counted bytes. They must be dropped on this thread; on any other, the
 /// drop panics and leaks the page.
-pub(crate) fn share<P: AsRef<[u8]> + 'static>(page: P) -> Bytes {
+pub fn share<P: AsRef<[u8]> + 'static>(page: P) -> Bytes {
     Bytes::from_owner(HomePage {
         page: Some(page),
         home: place(),

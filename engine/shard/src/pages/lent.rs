@@ -17,12 +17,12 @@ use millrace_runtime::across;
 const LEND_FROM: usize = 64 << 10;
 
 /// Lends the pages of its shard.
-pub(crate) struct Lender {
+pub struct Lender {
     home: flume::Sender<Homeward>,
 }
 
 /// The receiver of returned loans.
-pub(crate) struct Returned(flume::Receiver<Homeward>);
+pub struct Returned(flume::Receiver<Homeward>);
 
 /// Chunks being returned to their shard. If that shard has ended they are leaked, because no other
 /// thread may drop them.
@@ -62,13 +62,13 @@ impl AsRef<[u8]> for LentChunk {
 
 impl Lender {
     /// Creates a lender and its receiver, which must be served on the same shard.
-    pub(crate) fn new() -> (Self, Returned) {
+    pub fn new() -> (Self, Returned) {
         let (home, returned) = flume::unbounded();
         (Self { home }, Returned(returned))
     }
 
     /// Returns the same bytes in a form that any shard may hold and drop. Small amounts are copied.
-    pub(crate) fn lend(&self, chunks: Vec<Bytes>) -> Vec<Bytes> {
+    pub fn lend(&self, chunks: Vec<Bytes>) -> Vec<Bytes> {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         if len < LEND_FROM {
             return match len {
@@ -88,7 +88,7 @@ impl Lender {
 
 impl Returned {
     /// Drops returned chunks until the lender and all loans are gone.
-    pub(crate) async fn serve(self) {
+    pub async fn serve(self) {
         while let Ok(mut chunks) = across(self.0.recv_async()).await {
             chunks.0.clear();
         }

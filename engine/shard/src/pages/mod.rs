@@ -5,8 +5,8 @@
 //! | `home_bytes` | wraps a page in [`Bytes`](bytes::Bytes) that must be dropped on the page's own thread |
 //! | `lent` | lends such bytes to other shards, which return them |
 
-pub(crate) mod home_bytes;
-pub(crate) mod lent;
+pub mod home_bytes;
+pub mod lent;
 
 use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_storage::FrameRun;
@@ -14,16 +14,16 @@ use millrace_storage::disk::ShardDisk;
 
 use crate::metrics::{Counter, ShardMetrics};
 
-pub(crate) type Run = FrameRun<ShardDisk>;
+pub type Run = FrameRun<ShardDisk>;
 
 /// Returns the record count of a batch with a valid header. It may be zero after compaction.
-pub(crate) fn records_in(batch: &[u8]) -> u32 {
+pub fn records_in(batch: &[u8]) -> u32 {
     let count = batch[..BATCH_HEADER_LEN].last_chunk();
     u32::from_be_bytes(*count.expect("the count is the end of the header"))
 }
 
 /// Counts the data sent to a consumer in the metrics.
-pub(crate) fn count_out(metrics: &ShardMetrics, run: &Run, as_follower: bool) {
+pub fn count_out(metrics: &ShardMetrics, run: &Run, as_follower: bool) {
     let bytes = run.as_bytes();
     let (mut batches, mut records) = (0, 0);
     for batch in run.batches() {
@@ -39,7 +39,7 @@ pub(crate) fn count_out(metrics: &ShardMetrics, run: &Run, as_follower: bool) {
 }
 
 /// A run's frames as one slice, for [`share`](home_bytes::share).
-pub(crate) struct Frames(pub(crate) Run);
+pub struct Frames(pub Run);
 
 impl AsRef<[u8]> for Frames {
     fn as_ref(&self) -> &[u8] {

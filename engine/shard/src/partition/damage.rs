@@ -23,11 +23,11 @@ use millrace_storage::ReadError;
 use super::{Partition, PartitionLog, Remedy};
 
 /// Skips the damaged parts of a log and logs the lost offsets.
-pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
+pub async fn skip_damage(name: &str, log: &PartitionLog) {
     match log.skip_damage(&[]).await {
         Ok(lost) => {
             for lost in lost {
-                tracing::error!(
+                millrace_log::error!(
                     partition = name,
                     from = lost.from.0,
                     to = lost.to.0 - 1,
@@ -38,7 +38,7 @@ pub(crate) async fn skip_damage(name: &str, log: &PartitionLog) {
             }
         }
         Err(error) => {
-            tracing::error!(partition = name, %error, "cannot repair a corrupt log; try `millctl log repair`");
+            millrace_log::error!(partition = name, %error, "cannot repair a corrupt log; try `millctl log repair`");
         }
     }
 }
@@ -113,13 +113,13 @@ impl Partition {
             Remedy::Skip if self.awaits_other_copy() => {}
             Remedy::Skip => skip_damage(self.name(), &self.log).await,
             Remedy::Copy => match self.log.cut_damage().await {
-                Ok(()) => tracing::warn!(
+                Ok(()) => millrace_log::warn!(
                     partition = self.name(),
                     from = self.log.accepted_end().0,
                     "stored records were damaged: this replica copies them from its leader again"
                 ),
                 Err(error) => {
-                    tracing::error!(partition = self.name(), %error, "cannot truncate a corrupt log");
+                    millrace_log::error!(partition = self.name(), %error, "cannot truncate a corrupt log");
                 }
             },
         }
@@ -133,7 +133,7 @@ impl Partition {
     }
 
     /// Handles a read error and returns the error code for the reader.
-    pub(crate) fn read_failed(&self, error: &ReadError) -> ErrorCode {
+    pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
         if matches!(error, ReadError::Damaged { .. }) {
             self.see_to_damage();
         }
@@ -141,13 +141,13 @@ impl Partition {
     }
 
     /// Returns whether `offset` is in a range of lost records.
-    pub(crate) fn is_lost_at(&self, offset: Offset) -> bool {
+    pub fn is_lost_at(&self, offset: Offset) -> bool {
         self.log.lost_at(offset).is_some()
     }
 
     /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
     /// notified once; its next request skips them.
-    pub(crate) fn tells_loss(&self, offset: Offset, reader: u64) -> bool {
+    pub fn tells_loss(&self, offset: Offset, reader: u64) -> bool {
         let Some(lost) = self.log.lost_at(offset) else {
             return false;
         };
@@ -155,21 +155,21 @@ impl Partition {
     }
 
     /// Returns the name in the form `topic-partition`.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.name
     }
 }
 
 /// Returns an ID for a client that is stable across its restarts. Otherwise a restarting client
 /// would be notified of the same loss forever.
-pub(crate) fn reader_id(address: IpAddr, client_id: Option<&str>) -> u64 {
+pub fn reader_id(address: IpAddr, client_id: Option<&str>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (address, client_id).hash(&mut hasher);
     hasher.finish()
 }
 
 /// Returns the `topic-partition` name used in log messages.
-pub(crate) fn partition_name(topic: &str, log: LogId) -> Rc<str> {
+pub fn partition_name(topic: &str, log: LogId) -> Rc<str> {
     format!("{topic}-{}", log.partition).into()
 }
 

@@ -14,7 +14,7 @@ impl Partition {
     /// # Errors
     /// This broker is not the leader, the topic is compact-only, the offset is above the high
     /// watermark, the log is read-only, or the disk failed.
-    pub(crate) async fn delete_before(
+    pub async fn delete_before(
         self: &Rc<Self>,
         before: Option<Offset>,
     ) -> Result<Offset, Refusal> {
@@ -38,7 +38,7 @@ impl Partition {
         self.write();
         let log_start = log_start.map_err(|error| self.refusal(error.code(), error))?;
         if log_start > from {
-            tracing::info!(
+            millrace_log::info!(
                 partition = self.name(),
                 from = from.0,
                 to = log_start.0 - 1,

@@ -11,7 +11,7 @@ use millrace_net::{Spinner, WaitEstimate};
 
 /// Estimates write latency and keeps the shard awake for writes that should finish soon.
 #[derive(Debug)]
-pub(crate) struct DeviceWatch {
+pub struct DeviceWatch {
     spinner: Spinner,
     wait_estimate: WaitEstimate,
 }
@@ -24,7 +24,7 @@ pub(super) struct Writes<'a> {
 }
 
 impl DeviceWatch {
-    pub(crate) fn new(spinner: Spinner) -> Self {
+    pub fn new(spinner: Spinner) -> Self {
         let wait_estimate = WaitEstimate::new(spinner.spin());
         Self {
             spinner,

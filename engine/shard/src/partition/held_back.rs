@@ -17,29 +17,29 @@ const GRACE: Duration = Duration::from_secs(5 * 60);
 
 /// The oldest open transaction of a partition, which holds back the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BlockingTransaction {
+pub struct BlockingTransaction {
     /// The transaction's producer.
-    pub(crate) producer: ProducerId,
+    pub producer: ProducerId,
     /// The producer epoch.
-    pub(crate) epoch: ProducerEpoch,
+    pub epoch: ProducerEpoch,
     /// The first offset of the transaction.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// The last stable offset, where `read_committed` consumers stop.
-    pub(crate) stable_end: Offset,
+    pub stable_end: Offset,
     /// The high watermark, where other consumers stop.
-    pub(crate) high_watermark: Offset,
+    pub high_watermark: Offset,
     /// The append time of the transaction's first record.
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
     /// Whether the transaction has exceeded the maximum timeout. Its coordinator may not know of
     /// it.
-    pub(crate) is_late: bool,
+    pub is_late: bool,
 }
 
 impl Partition {
     /// Returns the transaction that holds back the last stable offset, if there is one and this
     /// broker is the leader. Logs a warning once if it has been open for longer than `max_timeout`
     /// plus a grace period.
-    pub(crate) async fn held_back(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
+    pub async fn held_back(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
         let high_watermark = self.high_watermark();
         let stable_end = self.log.last_stable_offset(high_watermark);
         if stable_end >= high_watermark || !self.is_leader() {
@@ -60,7 +60,7 @@ impl Partition {
             is_late: clock::timestamp().0.saturating_sub(since.0) > longest,
         };
         if held_back.is_late && self.reports.note_late_transaction(start) {
-            tracing::warn!(
+            millrace_log::warn!(
                 partition = self.name(),
                 producer = producer.id.0,
                 offset = start.0,

@@ -22,13 +22,13 @@ mod linger;
 mod other_copies;
 mod records;
 mod repair;
-pub(crate) mod replicas;
+pub mod replicas;
 mod report_filter;
 mod role;
 mod sequences;
 mod settlement;
 mod stats;
-pub(crate) mod troubles;
+pub mod troubles;
 mod waiting;
 mod writer;
 
@@ -56,28 +56,28 @@ use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
 use crate::trace::Trace;
 use confirmation::Confirmation;
-pub(crate) use damage::{partition_name, reader_id, skip_damage};
-pub(crate) use device::DeviceWatch;
+pub use damage::{partition_name, reader_id, skip_damage};
+pub use device::DeviceWatch;
 use frame_memory::FrameMemory;
-pub(crate) use held_back::BlockingTransaction;
-pub(crate) use journaling::Journaling;
+pub use held_back::BlockingTransaction;
+pub use journaling::Journaling;
 use journaling::Member;
-pub(crate) use records::{BatchRefusal, ValidationLevel, ValidationSampler};
-pub(crate) use repair::Remedy;
+pub use records::{BatchRefusal, ValidationLevel, ValidationSampler};
+pub use repair::Remedy;
 use repair::RepairState;
 use report_filter::ReportFilter;
 use role::RoleState;
-pub(crate) use sequences::{stamp_of, stamp_of_frame};
+pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
-pub(crate) use stats::ProducedTotals;
+pub use stats::ProducedTotals;
 use waiting::{Unsettled, Waiting};
 use writer::WriterState;
 
 /// The log of a partition on the shard's disk.
-pub(crate) type PartitionLog = Log<ShardDisk>;
+pub type PartitionLog = Log<ShardDisk>;
 
 /// A partition replica on this shard, with its log, its role and its unacknowledged frames.
-pub(crate) struct Partition {
+pub struct Partition {
     id: LogId,
     /// The `topic-partition` name, for messages.
     name: Rc<str>,
@@ -99,7 +99,7 @@ pub(crate) struct Partition {
 
 /// A complete record batch as a producer sent it.
 #[derive(Clone, Copy)]
-pub(crate) enum BatchInput<'a> {
+pub enum BatchInput<'a> {
     /// The chunks of a frame, with the result of [`Partition::check_frame`].
     Frame(&'a [Bytes], Result<(), ErrorCode>),
     /// A transactional frame; see [`Self::InTransaction`].
@@ -134,29 +134,29 @@ impl BatchInput<'_> {
 }
 
 /// A produced batch and the destination of its result.
-pub(crate) struct ProducedBatch<'a> {
-    pub(crate) sent: BatchInput<'a>,
+pub struct ProducedBatch<'a> {
+    pub sent: BatchInput<'a>,
     /// The batch's memory permit, unless the recipient of the result holds it until settlement.
-    pub(crate) memory: Option<Permit>,
+    pub memory: Option<Permit>,
     /// Time taken to receive the batch or the request that contains it.
-    pub(crate) receive_nanos: u64,
+    pub receive_nanos: u64,
     /// Arrival time of the last byte.
-    pub(crate) whole: Instant,
+    pub whole: Instant,
     /// Time at which the batch left the queue.
-    pub(crate) turn: Instant,
+    pub turn: Instant,
     /// Additional memory, if the topic stores the batch in a larger form than it was sent.
-    pub(crate) growth: Option<Permit>,
+    pub growth: Option<Permit>,
     /// The recipient of the result.
-    pub(crate) completion: Rc<dyn Settle>,
+    pub completion: Rc<dyn Settle>,
     /// The batch's position at the recipient.
-    pub(crate) place: LaneSlot,
+    pub place: LaneSlot,
     /// The replicas that must have the batch before it is acknowledged.
-    pub(crate) acks: Acks,
+    pub acks: Acks,
 }
 
 /// Splits the result of [`Partition::check_frame`] into the permit for the frame's growth and the
 /// validation result.
-pub(crate) fn checked(
+pub fn checked(
     result: Result<Option<Permit>, ErrorCode>,
 ) -> (Option<Permit>, Result<(), ErrorCode>) {
     match result {
@@ -167,14 +167,14 @@ pub(crate) fn checked(
 
 /// Returns the error of a new leader that does not know the high watermark yet; see
 /// [`Partition::visible_end`].
-pub(crate) fn end_unknown() -> Refusal {
+pub fn end_unknown() -> Refusal {
     let message = "the new leader does not know the high watermark yet";
     Refusal::new(ErrorCode::OffsetNotAvailable, message)
 }
 
 impl Partition {
     /// Creates the partition for a newly opened log. It has no role yet.
-    pub(crate) fn new(id: LogId, log: PartitionLog, context: &Rc<ReplicaContext>) -> Rc<Self> {
+    pub fn new(id: LogId, log: PartitionLog, context: &Rc<ReplicaContext>) -> Rc<Self> {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
@@ -197,36 +197,36 @@ impl Partition {
         })
     }
 
-    pub(crate) fn id(&self) -> LogId {
+    pub fn id(&self) -> LogId {
         self.id
     }
 
-    pub(crate) fn log(&self) -> &PartitionLog {
+    pub fn log(&self) -> &PartitionLog {
         &self.log
     }
 
-    pub(crate) fn log_start(&self) -> Offset {
+    pub fn log_start(&self) -> Offset {
         self.log.log_start()
     }
 
     /// Resolves when one of the log's end offsets changes after this call. May resolve spuriously.
-    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+    pub fn changed(&self) -> impl Future<Output = ()> + use<> {
         self.log.changed()
     }
 
     /// Returns whether a batch with this stamp belongs to a transaction that is already open in
     /// this partition, so that no coordinator has to verify it.
-    pub(crate) fn is_in_transaction(&self, stamp: &ProducerStamp) -> bool {
+    pub fn is_in_transaction(&self, stamp: &ProducerStamp) -> bool {
         self.log.may_append_in_transaction(stamp, None)
     }
 
     /// Returns the totals produced since the partition was opened.
-    pub(crate) fn taken(&self) -> ProducedTotals {
+    pub fn taken(&self) -> ProducedTotals {
         self.stats.produced()
     }
 
     /// Returns whether recovery found acknowledged data to be damaged.
-    pub(crate) fn is_damaged(&self) -> bool {
+    pub fn is_damaged(&self) -> bool {
         matches!(self.log.latched(), Some(Latch::Damaged { .. }))
     }
 
@@ -234,7 +234,7 @@ impl Partition {
     /// acknowledged data after it is damaged. A consumer that reads to the end then reaches the
     /// damage and gets an error, instead of stopping silently before it. For `None`, see
     /// [`Self::visible_end`].
-    pub(crate) fn promised_end(&self) -> Option<Offset> {
+    pub fn promised_end(&self) -> Option<Offset> {
         if self.is_damaged() {
             return Some(self.high_watermark().plus(1));
         }
@@ -242,34 +242,34 @@ impl Partition {
     }
 
     /// Returns the offset up to which consumers can read now.
-    pub(crate) fn readable_end(&self) -> Offset {
+    pub fn readable_end(&self) -> Offset {
         self.log.readable_end().min(self.high_watermark())
     }
 
     /// Returns the offset up to which `read_committed` consumers can read now.
-    pub(crate) fn stable_end(&self) -> Offset {
+    pub fn stable_end(&self) -> Offset {
         let stable = self.log.last_stable_offset(self.high_watermark());
         stable.min(self.log.readable_end())
     }
 
     /// Returns the time at which the readable end last changed.
-    pub(crate) fn readable_since(&self) -> Instant {
+    pub fn readable_since(&self) -> Instant {
         self.stats.readable_since()
     }
 
     /// Waits until the partition is closed, and returns the reason.
-    pub(crate) async fn ended(&self) -> ErrorCode {
+    pub async fn ended(&self) -> ErrorCode {
         self.ended.wait().await
     }
 
     /// Returns the reason why the partition was closed, if it was.
-    pub(crate) fn ended_with(&self) -> Option<ErrorCode> {
+    pub fn ended_with(&self) -> Option<ErrorCode> {
         self.ended.raised()
     }
 
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
-    pub(crate) fn end(&self, why: ErrorCode) {
+    pub fn end(&self, why: ErrorCode) {
         if is_planted(Planted::UntoldWaiters) {
             self.ended.raise(why);
             return self.leave();
@@ -296,7 +296,7 @@ impl Partition {
 
     /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
     /// backpressure that limits producers to the device's speed.
-    pub(crate) async fn room(&self, len: usize) {
+    pub async fn room(&self, len: usize) {
         while !self.log.has_room(len) && self.ended_with().is_none() {
             let changed = self.log.changed();
             let ended = async {
@@ -310,7 +310,7 @@ impl Partition {
     ///
     /// # Errors
     /// The reason why the batch is rejected.
-    pub(crate) fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
+    pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.len(), produced.receive_nanos);
         self.stats
@@ -383,7 +383,7 @@ impl Partition {
     }
 
     /// Counts a frame that was rejected before it reached the log.
-    pub(crate) fn count_refused(&self, code: ErrorCode) {
+    pub fn count_refused(&self, code: ErrorCode) {
         self.stats.refused(code);
     }
 
@@ -465,7 +465,7 @@ fn not_admitted(code: ErrorCode) -> &'static str {
 }
 
 /// Converts a duration to nanoseconds for a histogram.
-pub(crate) fn nanos(duration: Duration) -> u64 {
+pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 

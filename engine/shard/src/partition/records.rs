@@ -93,10 +93,10 @@ impl Tools {
 
 /// The reason why a batch is rejected, and the offending records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BatchRefusal {
-    pub(crate) refusal: Refusal,
+pub struct BatchRefusal {
+    pub refusal: Refusal,
     /// Empty if the batch is rejected as a whole.
-    pub(crate) records: Vec<RecordFault>,
+    pub records: Vec<RecordFault>,
 }
 
 impl From<Refusal> for BatchRefusal {
@@ -108,7 +108,7 @@ impl From<Refusal> for BatchRefusal {
 
 /// The level of validation for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ValidationLevel {
+pub enum ValidationLevel {
     /// Always decompress the records.
     Records,
     /// Decompress the records only if the topic or the batch header requires it.
@@ -118,11 +118,11 @@ pub(crate) enum ValidationLevel {
 /// Counts a connection's compressed batches to select those that are fully validated: all at first,
 /// then a sample.
 #[derive(Debug, Default)]
-pub(crate) struct ValidationSampler(Cell<u32>);
+pub struct ValidationSampler(Cell<u32>);
 
 impl ValidationSampler {
     /// Returns the validation level for the next batch.
-    pub(crate) fn validation(&self, compression: Compression) -> ValidationLevel {
+    pub fn validation(&self, compression: Compression) -> ValidationLevel {
         if compression == Compression::None {
             return ValidationLevel::Header;
         }
@@ -135,7 +135,7 @@ impl ValidationSampler {
     }
 
     /// Restarts full validation after the client has sent invalid records.
-    pub(crate) fn begin_anew(&self) {
+    pub fn begin_anew(&self) {
         self.0.set(0);
     }
 }
@@ -156,7 +156,7 @@ impl Partition {
     /// Validates a batch's records and replaces the batch if the topic stores it differently.
     /// Returns `None` if that would take too long on the shard; the caller then uses
     /// [`Self::check_records`].
-    pub(crate) fn look_at_records(
+    pub fn look_at_records(
         &self,
         batch: &mut Bytes,
         validation: ValidationLevel,
@@ -180,7 +180,7 @@ impl Partition {
     ///
     /// # Errors
     /// The reason why the batch is rejected.
-    pub(crate) async fn check_records(
+    pub async fn check_records(
         &self,
         batch: &mut Bytes,
         validation: ValidationLevel,
@@ -217,7 +217,7 @@ impl Partition {
     ///
     /// # Errors
     /// The reason why the frame is rejected.
-    pub(crate) async fn check_frame(
+    pub async fn check_frame(
         &self,
         frame: &mut Vec<Bytes>,
         client: &ValidationSampler,
@@ -249,7 +249,7 @@ impl Partition {
 
     /// Identifies the records that made the log reject a batch, if the batch is small enough to
     /// inspect on the shard.
-    pub(crate) fn blame(&self, refusal: Refusal, batch: &[u8]) -> BatchRefusal {
+    pub fn blame(&self, refusal: Refusal, batch: &[u8]) -> BatchRefusal {
         let is_of_records = matches!(
             refusal.code,
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp

@@ -85,7 +85,7 @@ impl RepairState {
 
 /// The way to handle damaged records in this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Remedy {
+pub enum Remedy {
     /// Skip the records, because no other replica is known to have them.
     Skip,
     /// Copy the records from the leader. This replica is not in sync.
@@ -96,7 +96,7 @@ pub(crate) enum Remedy {
 
 impl Remedy {
     /// Returns the remedy for the replica on `broker`.
-    pub(crate) fn of(broker: BrokerId, in_sync: &BTreeSet<BrokerId>, is_alone: bool) -> Self {
+    pub fn of(broker: BrokerId, in_sync: &BTreeSet<BrokerId>, is_alone: bool) -> Self {
         let others = in_sync.iter().any(|other| *other != broker);
         match in_sync.contains(&broker) {
             _ if is_alone => Self::Skip,

@@ -108,7 +108,7 @@ impl RoleState {
 impl Partition {
     /// Applies the metadata of the partition and its brokers. `broker_epoch` is this broker's
     /// current epoch and must be the same in every call.
-    pub(crate) fn assigned(
+    pub fn assigned(
         &self,
         state: &cluster::Partition,
         standings: BTreeMap<BrokerId, Standing>,
@@ -151,26 +151,26 @@ impl Partition {
     }
 
     /// Applies changed broker states.
-    pub(crate) fn standings(&self, standings: &BTreeMap<BrokerId, Standing>) {
+    pub fn standings(&self, standings: &BTreeMap<BrokerId, Standing>) {
         if !self.is_alone() {
             self.hear(Input::Standings(standings.clone()));
         }
     }
 
     /// Returns whether this broker is the leader.
-    pub(crate) fn is_leader(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.leads_in().is_some()
     }
 
     /// Returns whether the metadata names this broker as the leader, but the leadership has not
     /// begun because writes are still in flight.
-    pub(crate) fn is_about_to_lead(&self) -> bool {
+    pub fn is_about_to_lead(&self) -> bool {
         let is_lost = self.role.failed.get() || self.ended.raised().is_some();
         self.role.named.get() && !self.is_leader() && !is_lost
     }
 
     /// Waits until a pending leadership has begun or been abandoned, for at most [`BEGINNING`].
-    pub(crate) async fn leadership(&self) {
+    pub async fn leadership(&self) {
         let begun = async {
             loop {
                 let changed = self.log.changed();
@@ -184,7 +184,7 @@ impl Partition {
     }
 
     /// Returns an error unless this broker is the leader.
-    pub(crate) fn check_leads(&self) -> Result<(), Refusal> {
+    pub fn check_leads(&self) -> Result<(), Refusal> {
         match self.is_leader() {
             true => Ok(()),
             false => {
@@ -205,17 +205,17 @@ impl Partition {
     }
 
     /// Returns the leader epoch if this broker is the leader.
-    pub(crate) fn leads_in(&self) -> Option<LeaderEpoch> {
+    pub fn leads_in(&self) -> Option<LeaderEpoch> {
         self.role.leads.get()
     }
 
     /// Returns the latest leader epoch in the metadata, regardless of which broker leads.
-    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+    pub fn leader_epoch(&self) -> LeaderEpoch {
         self.role.epoch.get()
     }
 
     /// Returns whether this is the only replica.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         self.role.alone.get()
     }
 
@@ -223,7 +223,7 @@ impl Partition {
     ///
     /// # Errors
     /// The error code for the producer.
-    pub(crate) fn admit(&self, acks: Acks) -> Result<(), ErrorCode> {
+    pub fn admit(&self, acks: Acks) -> Result<(), ErrorCode> {
         if let Some(code) = self.ended.raised() {
             return Err(code);
         }
@@ -237,14 +237,14 @@ impl Partition {
     }
 
     /// Returns the high watermark as known to this broker.
-    pub(crate) fn high_watermark(&self) -> Offset {
+    pub fn high_watermark(&self) -> Offset {
         self.observe();
         self.role.high_watermark.get()
     }
 
     /// Returns the high watermark, or `None` while a new leader does not know how far its
     /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
-    pub(crate) fn visible_end(&self) -> Option<Offset> {
+    pub fn visible_end(&self) -> Option<Offset> {
         self.observe();
         let replica = self.role.replica.borrow();
         match replica.as_ref().and_then(Replica::as_leader) {
@@ -255,12 +255,12 @@ impl Partition {
 
     /// Returns whether the partition is replicated and this broker is not the leader, so that its
     /// high watermark may lag.
-    pub(crate) fn follows(&self) -> bool {
+    pub fn follows(&self) -> bool {
         !self.is_alone() && !self.is_leader()
     }
 
     /// Returns the in-sync followers and their end offsets, if this broker is the leader.
-    pub(crate) fn followers_in_sync(&self) -> Vec<(BrokerId, Offset)> {
+    pub fn followers_in_sync(&self) -> Vec<(BrokerId, Offset)> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
         leader.map_or_else(Vec::new, |leader| leader.followers_in_sync().collect())
@@ -275,14 +275,14 @@ impl Partition {
 
     /// Returns the committed in-sync set, if this broker is the leader.
     #[cfg(test)]
-    pub(crate) fn in_sync(&self) -> Option<Vec<BrokerId>> {
+    pub fn in_sync(&self) -> Option<Vec<BrokerId>> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader)?;
         Some(leader.in_sync().iter().copied().collect())
     }
 
     /// Feeds an input to the state machine and settles the affected frames.
-    pub(crate) fn hear(&self, input: Input) {
+    pub fn hear(&self, input: Input) {
         self.input(input);
         if !self.role.busy.get() {
             self.settle();
@@ -324,7 +324,7 @@ impl Partition {
     }
 
     /// Returns whether this stream should still send frames for this session of a follower.
-    pub(crate) fn serves(
+    pub fn serves(
         &self,
         from: BrokerId,
         stream: &Rc<FollowerStream>,
@@ -481,7 +481,7 @@ impl Partition {
         if let Some(epoch) = leads.filter(|_| turned)
             && let Err(error) = self.log.begin_epoch(epoch)
         {
-            tracing::error!(partition = self.name(), %error, "this broker cannot lead");
+            millrace_log::error!(partition = self.name(), %error, "this broker cannot lead");
             role.leads.set(None);
             role.inputs.borrow_mut().push_back(Input::LogFailed);
         }
@@ -570,7 +570,7 @@ impl Partition {
                 }
             }
             Effect::Resign => {
-                tracing::error!(
+                millrace_log::error!(
                     partition = self.name(),
                     "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
                 );
@@ -599,7 +599,7 @@ impl Partition {
         match self.log.append_replica(clock::timestamp(), &run) {
             Ok(()) => self.memory.hold(run.end(), memory),
             Err(error) => {
-                tracing::warn!(partition = self.name(), %error, "cannot store frames from the leader");
+                millrace_log::warn!(partition = self.name(), %error, "cannot store frames from the leader");
                 let failed = FollowerInput::AppendFailed(error.code());
                 let mut inputs = self.role.inputs.borrow_mut();
                 inputs.push_back(Input::Follower(failed));
@@ -635,7 +635,7 @@ impl Partition {
                 }
                 // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
-                    tracing::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
+                    millrace_log::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
                     sleep(CUT_AGAIN).await;
                     break;
                 }
@@ -644,7 +644,7 @@ impl Partition {
                         // The partition's files are being deleted anyway.
                         return;
                     }
-                    tracing::warn!(partition = self.name(), %error, "cannot truncate the log");
+                    millrace_log::warn!(partition = self.name(), %error, "cannot truncate the log");
                     if !matches!(self.log.latched(), None | Some(Latch::Full)) {
                         self.role.is_cutting.set(false);
                         self.role.failed.set(true);
@@ -654,7 +654,7 @@ impl Partition {
                 }
             }
         }
-        tracing::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
+        millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "truncated the log");
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
@@ -671,7 +671,7 @@ impl Partition {
         };
         let moving = async move {
             while let Err(error) = partition.log.set_log_start(to).await {
-                tracing::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
+                millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
                 let is_full = partition.log.latched() == Some(Latch::Full);
                 if !is_full || partition.ended.raised().is_some() {
                     break;

@@ -50,12 +50,12 @@ impl Partition {
 }
 
 /// Returns the producer stamp of a batch, if its producer is idempotent.
-pub(crate) fn stamp_of(batch: &[u8]) -> Option<ProducerStamp> {
+pub fn stamp_of(batch: &[u8]) -> Option<ProducerStamp> {
     BatchHeader::parse(batch).ok()?.producer()
 }
 
 /// Returns the producer stamp of a frame that may span several chunks.
-pub(crate) fn stamp_of_frame(chunks: &[Bytes]) -> Option<ProducerStamp> {
+pub fn stamp_of_frame(chunks: &[Bytes]) -> Option<ProducerStamp> {
     let bytes = chunks.iter().flatten().skip(FRAME_HEADER_LEN);
     let header: Vec<u8> = bytes.take(BATCH_HEAD_LEN).copied().collect();
     stamp_of(&header)

@@ -17,7 +17,7 @@ use crate::planted::{Planted, is_planted};
 
 impl Partition {
     /// Reports the result of every frame whose outcome is known.
-    pub(crate) fn settle(&self) {
+    pub fn settle(&self) {
         let high_watermark = self.high_watermark();
         let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
         if high_watermark < own_end {
@@ -60,7 +60,7 @@ impl Partition {
         match (news, trouble) {
             (TroubleChange::Begins(TroubleKind::DiskFull), _) => {
                 let space = self.context.space();
-                tracing::error!(
+                millrace_log::error!(
                     partition = self.name(),
                     %space,
                     "the disk is full: records are refused until there is room"
@@ -70,10 +70,10 @@ impl Partition {
             }
             (TroubleChange::Ends(TroubleKind::DiskFull), _) => {
                 let space = self.context.space();
-                tracing::info!(partition = self.name(), %space, "there is room again: records are accepted");
+                millrace_log::info!(partition = self.name(), %space, "there is room again: records are accepted");
             }
             (TroubleChange::Begins(_), Some(trouble)) => {
-                tracing::error!(partition = self.name(), %trouble, "a log is corrupt or has failed");
+                millrace_log::error!(partition = self.name(), %trouble, "a log is corrupt or has failed");
             }
             _ => {}
         }
@@ -111,7 +111,7 @@ impl Partition {
     }
 
     /// Holds `memory` until everything appended so far is written.
-    pub(crate) fn hold_until_written(&self, memory: Permit) {
+    pub fn hold_until_written(&self, memory: Permit) {
         let end = self.log.accepted_end();
         // With no write pending, the permit would never be released.
         if end > self.stored_end() {
@@ -131,7 +131,7 @@ impl Partition {
     }
 
     /// Returns whether all appended frames are settled.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         self.waiting.len() == 0
     }
 }

@@ -21,9 +21,9 @@ pub(super) struct PartitionStats {
 
 /// The records and bytes produced to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct ProducedTotals {
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
+pub struct ProducedTotals {
+    pub records: u64,
+    pub bytes: u64,
 }
 
 impl PartitionStats {

@@ -13,7 +13,7 @@ use millrace_storage::{Latch, Trouble as LogTrouble};
 
 /// The kind of problem that a log has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum TroubleKind {
+pub enum TroubleKind {
     /// Some acknowledged data is no longer readable.
     Damaged,
     /// A write failed. The log is read-only until the broker restarts.
@@ -24,7 +24,7 @@ pub(crate) enum TroubleKind {
 
 impl TroubleKind {
     /// Returns the name used in metrics, responses and log messages.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Damaged => "damaged",
             Self::Failed => "failed",
@@ -45,21 +45,21 @@ impl TroubleKind {
 
 /// A log problem, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Trouble {
-    pub(crate) log: LogId,
+pub struct Trouble {
+    pub log: LogId,
     /// The topic's name, or its ID if the topic has been deleted.
-    pub(crate) topic: Arc<str>,
-    pub(crate) partition: PartitionId,
-    pub(crate) kind: TroubleKind,
+    pub topic: Arc<str>,
+    pub partition: PartitionId,
+    pub kind: TroubleKind,
     /// Wall-clock time at which the problem was detected.
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
     /// A description without the topic name.
-    pub(crate) what: Arc<str>,
+    pub what: Arc<str>,
 }
 
 /// The current problems of a shard's logs.
 #[derive(Default)]
-pub(crate) struct Troubles {
+pub struct Troubles {
     known: RefCell<BTreeMap<LogId, TroubleEntry>>,
     /// Whether a log has found the disk full since retention last checked.
     filled: Cell<bool>,
@@ -76,7 +76,7 @@ struct TroubleEntry {
 
 /// The change that a report caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TroubleChange {
+pub enum TroubleChange {
     /// No change.
     Nothing,
     /// A problem has started, or has replaced one of another kind.
@@ -86,7 +86,7 @@ pub(crate) enum TroubleChange {
 }
 
 impl Troubles {
-    pub(crate) fn new(full_files: FullFiles) -> Self {
+    pub fn new(full_files: FullFiles) -> Self {
         Self {
             full_files,
             ..Self::default()
@@ -94,7 +94,7 @@ impl Troubles {
     }
 
     /// Records a log's current problem, or `None` if the log is healthy.
-    pub(crate) fn note(
+    pub fn note(
         &self,
         log: LogId,
         trouble: Option<&LogTrouble>,
@@ -135,20 +135,20 @@ impl Troubles {
     }
 
     /// Returns whether the log has a problem.
-    pub(crate) fn has(&self, log: LogId) -> bool {
+    pub fn has(&self, log: LogId) -> bool {
         self.known.borrow().contains_key(&log)
     }
 }
 
 impl Troubles {
     /// Returns a description of the log's problem, if any.
-    pub(crate) fn of(&self, log: LogId) -> Option<String> {
+    pub fn of(&self, log: LogId) -> Option<String> {
         let known = self.known.borrow();
         known.get(&log).map(|known| known.what.to_string())
     }
 
     /// Returns all problems with their topic names, ordered by log ID.
-    pub(crate) fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<Trouble> {
+    pub fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<Trouble> {
         let known = self.known.borrow();
         let trouble = |(log, known): (&LogId, &TroubleEntry)| Trouble {
             log: *log,

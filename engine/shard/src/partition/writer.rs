@@ -22,7 +22,7 @@ pub(super) struct WriterState {
 
 impl Partition {
     /// Starts the writer task if there is data to write and the task is not running.
-    pub(crate) fn write(&self) {
+    pub fn write(&self) {
         if self.writer.is_running.get() {
             self.writer.linger.appended(&self.log);
             return;

@@ -140,10 +140,10 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
                 match code {
                     // The peer is shutting down and sends this code to all brokers.
                     ErrorCode::NotLeaderOrFollower => {
-                        tracing::debug!(broker = %to, "a peer takes no more messages of the quorum");
+                        millrace_log::debug!(broker = %to, "a peer takes no more messages of the quorum");
                     }
                     _ => {
-                        tracing::warn!(broker = %to, ?code, "a peer refuses messages of the quorum");
+                        millrace_log::warn!(broker = %to, ?code, "a peer refuses messages of the quorum");
                     }
                 }
                 sleep(PAUSE_AFTER_REFUSAL).await;

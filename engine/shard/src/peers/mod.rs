@@ -34,6 +34,7 @@ mod requests;
 mod resolver;
 
 use millrace_runtime::collections::HashMap;
+use millrace_config::config::{Config, Voter};
 use std::cell::{OnceCell, RefCell};
 use std::future::Future;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -54,14 +55,13 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, Endpoint};
 
-use crate::config::{Config, Voter};
 use addresses::Addresses;
 use link::Link;
 use resolver::Resolver;
 
 pub use controllers::ControllerPeers;
 pub use link::PeerConnection;
-pub(crate) use requests::strange;
+pub use requests::strange;
 
 /// Timeout for one connection attempt. It covers three retransmissions of a lost datagram, and
 /// reaches a broker that starts meanwhile.
@@ -207,7 +207,7 @@ impl Peers {
     }
 
     /// Returns whether the last attempt to reach a shard of a broker failed.
-    pub(crate) fn has_failed(&self, broker: BrokerId, shard: ShardId) -> bool {
+    pub fn has_failed(&self, broker: BrokerId, shard: ShardId) -> bool {
         self.link(broker, shard).has_failed()
     }
 
@@ -243,7 +243,7 @@ impl Peers {
 
     /// Returns the name in this broker's certificate.
     #[cfg(feature = "simulated")]
-    pub(crate) fn own_name(&self) -> PeerName {
+    pub fn own_name(&self) -> PeerName {
         self.0.identity.name()
     }
 

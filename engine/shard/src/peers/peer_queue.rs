@@ -38,7 +38,7 @@ impl PeerQueue {
     /// for any receiver is dropped.
     pub(super) fn push(&self, message: Bytes) {
         if message.len() > quorum::MAX_MESSAGE_LEN {
-            tracing::error!(
+            millrace_log::error!(
                 bytes = message.len(),
                 "a message of the quorum is too long to be sent"
             );

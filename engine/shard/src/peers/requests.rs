@@ -61,7 +61,7 @@ fn not_reached(error: &PeerError) -> Refusal {
     Refusal::new(ErrorCode::BrokerNotAvailable, error.to_string())
 }
 
-pub(crate) fn strange(broker: BrokerId, what: &str) -> Refusal {
+pub fn strange(broker: BrokerId, what: &str) -> Refusal {
     let message = format!("broker {broker} does not speak the protocol: {what}");
     Refusal::new(ErrorCode::UnknownServerError, message)
 }

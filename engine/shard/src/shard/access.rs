@@ -10,14 +10,14 @@ use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_replication::cluster::{Changed, Cluster};
+use millrace_config::config::Config;
 use millrace_security::rules::{Policy, Rules};
 
 use super::Shard;
-use crate::config::Config;
 use crate::notice::{Notice, Notified};
 
 /// A shard's cached login requirement and ACLs.
-pub(crate) struct Access {
+pub struct Access {
     index: Arc<SharedRules>,
     asks_for_logins: Cell<bool>,
     /// `None` if ACLs are not enforced.
@@ -27,7 +27,7 @@ pub(crate) struct Access {
 
 /// The ACL index shared by all shards of a broker.
 #[derive(Default)]
-pub(crate) struct SharedRules(Mutex<Option<Indexed>>);
+pub struct SharedRules(Mutex<Option<Indexed>>);
 
 struct Indexed {
     acls_version: u64,
@@ -46,23 +46,23 @@ impl Access {
     }
 
     /// Returns whether clients must authenticate.
-    pub(crate) fn asks_for_logins(&self) -> bool {
+    pub fn asks_for_logins(&self) -> bool {
         self.asks_for_logins.get()
     }
 
     /// Returns the enforced ACLs, or `None` if everything is allowed.
-    pub(crate) fn rules(&self) -> Option<Arc<Rules>> {
+    pub fn rules(&self) -> Option<Arc<Rules>> {
         self.rules.borrow().clone()
     }
 
     /// Returns the ACLs, whether or not they are enforced.
-    pub(crate) fn rules_of(&self, cluster: &Cluster, config: &Config) -> Arc<Rules> {
+    pub fn rules_of(&self, cluster: &Cluster, config: &Config) -> Arc<Rules> {
         self.index.of(cluster, policy(config))
     }
 
     /// Resolves at the next change of users, ACLs or the configuration. Long-lived streams then
     /// recheck their permissions.
-    pub(crate) fn changed(&self) -> Notified<'_> {
+    pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
@@ -108,7 +108,7 @@ impl SharedRules {
 
 impl Shard {
     /// Returns the login requirement and the ACLs.
-    pub(crate) fn access(&self) -> &Access {
+    pub fn access(&self) -> &Access {
         &self.access
     }
 

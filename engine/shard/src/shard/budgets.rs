@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::budget::MemoryBudget;
-use crate::config::Config;
+use millrace_config::config::Config;
 use crate::stall::{self, StallWatches};
 
 /// Maximum streams waiting for memory. Further ones get a throttling error.

@@ -13,7 +13,7 @@ type Ends = Vec<(&'static str, i64)>;
 /// The status of the certificates in use. They are reread when the configuration is reloaded or the
 /// server certificate changes, not when a file changes: a certificate that was renewed on disk but
 /// never loaded still expires.
-pub(crate) struct Certificates {
+pub struct Certificates {
     shown: ServerIdentity,
     known: RefCell<Option<(Fingerprint, Ends)>>,
     /// The errors of files that failed to load. The previous certificates stay in use until the
@@ -23,7 +23,7 @@ pub(crate) struct Certificates {
 
 /// A set of certificate files that is loaded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum CertificateFiles {
+pub enum CertificateFiles {
     /// The broker's certificate and the CA of its peers.
     Own,
     /// The CA of client certificates.
@@ -31,7 +31,7 @@ pub(crate) enum CertificateFiles {
 }
 
 impl Certificates {
-    pub(crate) fn new(shown: ServerIdentity) -> Self {
+    pub fn new(shown: ServerIdentity) -> Self {
         Self {
             shown,
             known: RefCell::default(),
@@ -44,12 +44,12 @@ impl Certificates {
     ///
     /// # Errors
     /// The CA file is unusable.
-    pub(crate) fn over_tcp(&self, authority: Option<&Path>) -> Result<TcpIdentity, TlsError> {
+    pub fn over_tcp(&self, authority: Option<&Path>) -> Result<TcpIdentity, TlsError> {
         TcpIdentity::new(&self.shown, authority)
     }
 
     /// Records the load error of these files, or clears it.
-    pub(crate) fn note(&self, files: CertificateFiles, refused: Option<String>) {
+    pub fn note(&self, files: CertificateFiles, refused: Option<String>) {
         let mut all = self.refused.borrow_mut();
         match refused {
             Some(why) => drop(all.insert(files, why)),
@@ -58,7 +58,7 @@ impl Certificates {
     }
 
     /// Returns the errors of files that failed to load.
-    pub(crate) fn refused(&self) -> Vec<String> {
+    pub fn refused(&self) -> Vec<String> {
         self.refused.borrow().values().cloned().collect()
     }
 
@@ -69,7 +69,7 @@ impl Certificates {
 
     /// Returns the name and expiry (seconds since the Unix epoch) of the broker's certificate and
     /// of each CA that has a file.
-    pub(crate) fn ends(&self, authorities: [(&'static str, Option<&Path>); 2]) -> Ends {
+    pub fn ends(&self, authorities: [(&'static str, Option<&Path>); 2]) -> Ends {
         let shown = self.shown.fingerprint();
         let mut known = self.known.borrow_mut();
         match &*known {
@@ -86,7 +86,7 @@ impl Certificates {
         let read = |path: &Path| {
             let ends = certificate_ends(path);
             ends.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot read the expiry date of a certificate");
+                millrace_log::warn!(%error, "cannot read the expiry date of a certificate");
                 Vec::new()
             })
         };

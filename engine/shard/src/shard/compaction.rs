@@ -120,7 +120,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
         Ok(done) => done,
         Err(error) => {
             metrics.count(Counter::CompactionFailures);
-            tracing::warn!(partition = partition.name(), %error, "a log could not be compacted");
+            millrace_log::warn!(partition = partition.name(), %error, "a log could not be compacted");
             return Pass::Failed;
         }
     };
@@ -138,7 +138,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     metrics.add(Counter::RecordsCompactedAway, done.records_removed);
     let freed = done.bytes_before.saturating_sub(done.bytes_after);
     metrics.add(Counter::CompactionFreedBytes, freed);
-    tracing::info!(
+    millrace_log::info!(
         partition = partition.name(),
         segments = %format_args!("{} to {}", done.segments_before, done.segments_after),
         bytes = %format_args!("{} to {}", done.bytes_before, done.bytes_after),

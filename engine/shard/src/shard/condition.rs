@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WRITES_WHILE_SLOW: usize = 4;
 
 /// Runs on shard 0 until the broker shuts down.
-pub(crate) async fn watch(shard: Rc<Shard>, disk: ShardDisk) {
+pub async fn watch(shard: Rc<Shard>, disk: ShardDisk) {
     let watching = or(probe(&shard, &disk), spread(&shard));
     or(shard.draining().wait(), watching).await;
 }
@@ -51,7 +51,7 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
         let is_full = error.as_ref().is_some_and(DiskError::is_full);
         _full = is_full.then(|| shard.controller.full_files().add());
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {
-            tracing::warn!(%error, "the disk probe failed");
+            millrace_log::warn!(%error, "the disk probe failed");
         }
         has_failed = error.is_some();
     }
@@ -100,23 +100,23 @@ async fn spread(shard: &Rc<Shard>) {
 fn log(before: Condition, after: Condition) {
     match after.disk {
         fault if fault == before.disk => {}
-        Some(fault) => tracing::error!(
+        Some(fault) => millrace_log::error!(
             "the disk is {fault}: other brokers take over the partitions that have enough healthy replicas"
         ),
-        None => tracing::info!("the disk is healthy again"),
+        None => millrace_log::info!("the disk is healthy again"),
     }
     match after.outdated {
         outdated if outdated == before.outdated => {}
         Some(why) => {
-            tracing::error!("{why}: clients are disconnected so that they use other brokers")
+            millrace_log::error!("{why}: clients are disconnected so that they use other brokers")
         }
-        None => tracing::info!("the metadata is current again: clients are served"),
+        None => millrace_log::info!("the metadata is current again: clients are served"),
     }
 }
 
 impl Shard {
     /// The health of this broker.
-    pub(crate) fn condition(&self) -> Condition {
+    pub fn condition(&self) -> Condition {
         self.membership.condition()
     }
 

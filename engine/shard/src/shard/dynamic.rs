@@ -13,14 +13,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_controller::{ControllerSettings, Rebalance};
+use millrace_config::catalogue;
+use millrace_config::config::{Config, Unlimited, differences};
 use millrace_groups::OwnSettings;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};
 use millrace_replication::{Override, Refusal};
 
 use super::Shard;
-use crate::catalogue;
-use crate::config::{Config, Unlimited, differences};
 use crate::notice::{Notice, Notified};
 use crate::partition::replicas::{ReplicationRates, Throttle};
 
@@ -55,7 +55,7 @@ impl Shard {
     /// Applies a new configuration that differs only in reloadable settings. Returns the changed
     /// settings that have no effect, because a dynamic per-broker or cluster-wide value overrides
     /// them.
-    pub(crate) fn reconfigure(self: &Rc<Self>, config: Config) -> Vec<&'static str> {
+    pub fn reconfigure(self: &Rc<Self>, config: Config) -> Vec<&'static str> {
         let before = self.config();
         self.metadata.configure(configured_defaults(&config));
         self.config.now.replace(Rc::new(config));
@@ -98,7 +98,7 @@ impl Shard {
 }
 
 /// Applies the configured limits on follower catch-up.
-pub(crate) fn bound(throttle: &Throttle, config: &Config) {
+pub fn bound(throttle: &Throttle, config: &Config) {
     let bytes_per_second = match config.replica_catch_up_bytes {
         Unlimited::Unlimited => None,
         Unlimited::Limit(bytes) => NonZeroU64::new(bytes.0),
@@ -111,7 +111,7 @@ pub(crate) fn bound(throttle: &Throttle, config: &Config) {
 }
 
 /// Extracts the controller's settings from the configuration.
-pub(crate) fn controller_settings(config: &Config) -> ControllerSettings {
+pub fn controller_settings(config: &Config) -> ControllerSettings {
     let replace_after: Duration = config.controller_quorum_voter_replace.0;
     ControllerSettings {
         voter_settings: VoterSettings {
@@ -132,7 +132,7 @@ pub(crate) fn controller_settings(config: &Config) -> ControllerSettings {
 }
 
 /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
-pub(crate) fn of_broker<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
+pub fn of_broker<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
     let own = find(cluster.named_configs(&NamedOwner::broker(broker)), name);
     own.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
 }
@@ -155,7 +155,7 @@ pub(super) fn configured_defaults(config: &Config) -> TopicSettings {
 fn set_default(defaults: &mut TopicSettings, broker_setting: &str, value: &str) {
     let setting = catalogue::topic_with_default_from(broker_setting);
     if let Some(Err(error)) = setting.map(|setting| defaults.set(setting, value)) {
-        tracing::warn!(%error, "ignoring an invalid topic default");
+        millrace_log::warn!(%error, "ignoring an invalid topic default");
     }
 }
 
@@ -177,7 +177,7 @@ pub(super) fn defaults_of_topics(
 ///
 /// # Errors
 /// `TOPIC_DELETION_DISABLED` if it does not.
-pub(crate) fn check_deletion(config: &Config) -> Result<(), Refusal> {
+pub fn check_deletion(config: &Config) -> Result<(), Refusal> {
     match config.settings_of_kafka.get("delete.topic.enable") {
         Some(enabled) if enabled == "false" => {
             let message = "delete.topic.enable is false in the broker's configuration";
@@ -188,7 +188,7 @@ pub(crate) fn check_deletion(config: &Config) -> Result<(), Refusal> {
 }
 
 /// Returns the per-group setting overrides.
-pub(crate) fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
+pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
     let groups = cluster.named_owners();
     let groups = groups.filter(|owner| owner.kind == NamedKind::Group);
     let own = |owner: &NamedOwner| {

@@ -48,11 +48,11 @@ impl Shard {
             self.metrics.count(Counter::IsrShrinks);
             let why: Vec<_> = left.iter().map(|id| why_left(cluster, new, *id)).collect();
             let why = why.join(", ");
-            tracing::warn!(partition, ?in_sync, why, "the in-sync set has shrunk");
+            millrace_log::warn!(partition, ?in_sync, why, "the in-sync set has shrunk");
         }
         if !joined.is_empty() {
             self.metrics.count(Counter::IsrExpands);
-            tracing::info!(partition, ?in_sync, "the in-sync set has grown");
+            millrace_log::info!(partition, ?in_sync, "the in-sync set has grown");
         }
     }
 }

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{LeaderEpoch, LogId, ShardCount, ShardId};
+use millrace_config::data_dir::admit_journals;
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{JournalPlan, Storage};
@@ -19,7 +20,6 @@ use super::Shard;
 use super::opening::remove_files;
 use super::partitions::RETRY_AFTER;
 use crate::clock;
-use crate::data_dir::admit_journals;
 use crate::join::Together;
 use crate::partition::Journaling;
 
@@ -90,7 +90,7 @@ fn plan(epoch: LeaderEpoch, memory: usize) -> JournalPlan {
 
 /// Drains the journals of other shard counts into their logs and removes them. Must run before any
 /// log is opened.
-pub(crate) async fn drain_others(
+pub async fn drain_others(
     storage: &Storage<ShardDisk>,
     shards: ShardCount,
 ) -> Result<(), JournalError> {
@@ -99,13 +99,13 @@ pub(crate) async fn drain_others(
     for journal in journals.into_iter().filter(is_other) {
         let drained = storage.drain_journal(journal, clock::timestamp()).await;
         let drained = drained.map_err(JournalError::of)?;
-        tracing::info!(
+        millrace_log::info!(
             journal,
             logs = drained.logs,
             "moved the records of a journal for another core count to their logs"
         );
         if drained.is_damaged {
-            tracing::error!(
+            millrace_log::error!(
                 journal,
                 "the journal is damaged: records that were acknowledged may be missing"
             );
@@ -118,14 +118,14 @@ pub(crate) async fn drain_others(
             continue;
         }
         for log in &drained.damaged {
-            tracing::error!(journal, %log, "the log is damaged, so the journal keeps the records that follow there");
+            millrace_log::error!(journal, %log, "the log is damaged, so the journal keeps the records that follow there");
         }
     }
     Ok(())
 }
 
 /// Opens a shard's journal if it exists. Must run before any log is opened.
-pub(crate) async fn open(
+pub async fn open(
     storage: &Storage<ShardDisk>,
     shard: ShardId,
     shards: ShardCount,
@@ -140,12 +140,12 @@ pub(crate) async fn open(
     let found = storage.open_journal(name, &plan).await;
     let found = found.map_err(JournalError::of)?;
     if found.is_damaged {
-        tracing::error!(
+        millrace_log::error!(
             journal = name,
             "the journal is damaged: acknowledged records may be missing, and logs with a gap are read-only from the gap on"
         );
     } else if found.runs > 0 {
-        tracing::info!(
+        millrace_log::info!(
             journal = name,
             batches = found.runs,
             "the journal holds records that may not be in their logs yet"
@@ -165,11 +165,11 @@ pub(super) async fn make(shard: Rc<Shard>) {
         }
         match make_now(&shard).await {
             Ok(()) => {
-                tracing::info!("small batches of many partitions go through a journal from now on");
+                millrace_log::info!("small batches of many partitions go through a journal from now on");
                 return journaling.opened();
             }
             Err(error) => {
-                tracing::warn!(
+                millrace_log::warn!(
                     error,
                     "no journal can be created; logs continue to write directly"
                 );
@@ -290,9 +290,9 @@ impl Shard {
         }
         match self.storage.close_journal(clock::timestamp()).await {
             Ok(true) => {}
-            Ok(false) => tracing::debug!("the journal is not empty"),
+            Ok(false) => millrace_log::debug!("the journal is not empty"),
             Err(error) => {
-                tracing::warn!(%error, "cannot close the journal; it will be read at the next start")
+                millrace_log::warn!(%error, "cannot close the journal; it will be read at the next start")
             }
         }
         self.storage.leave_journal();

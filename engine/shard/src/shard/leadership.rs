@@ -48,7 +48,7 @@ enum LeadershipCheck {
 impl Shard {
     /// Returns whether this broker led the partition at some moment after the call began. Also
     /// returns `false` if that cannot be confirmed in time.
-    pub(crate) async fn still_leads(self: &Rc<Self>, partition: &Rc<Partition>) -> bool {
+    pub async fn still_leads(self: &Rc<Self>, partition: &Rc<Partition>) -> bool {
         if partition.is_alone() {
             return partition.is_leader();
         }
@@ -59,7 +59,7 @@ impl Shard {
     }
 
     /// Returns the latest leader epoch of a partition that this shard knows.
-    pub(crate) fn leader_epoch(&self, log: LogId) -> LeaderEpoch {
+    pub fn leader_epoch(&self, log: LogId) -> LeaderEpoch {
         let cluster = self.metadata.cluster();
         let partition = cluster.partition(log);
         partition.map_or_else(LeaderEpoch::default, |partition| partition.leader_epoch)

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_controller::{ControllerClient, Published};
+use millrace_config::config::Config;
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ServerIdentity, ShardEndpoint, Spinner};
@@ -28,7 +29,6 @@ use super::services::Services;
 use super::shutdown::ShutdownState;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, Trail};
-use crate::config::Config;
 use crate::join::Together;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
@@ -37,41 +37,41 @@ use crate::peers::Peers;
 use crate::tasks;
 
 /// The inputs needed to build a shard.
-pub(crate) struct ShardParts {
-    pub(crate) id: ShardId,
-    pub(crate) shards: ShardCount,
-    pub(crate) broker: BrokerId,
-    pub(crate) cluster_id: Arc<str>,
-    pub(crate) config: Arc<Config>,
-    pub(crate) mesh_endpoint: MeshEndpoint,
-    pub(crate) identity: ServerIdentity,
+pub struct ShardParts {
+    pub id: ShardId,
+    pub shards: ShardCount,
+    pub broker: BrokerId,
+    pub cluster_id: Arc<str>,
+    pub config: Arc<Config>,
+    pub mesh_endpoint: MeshEndpoint,
+    pub identity: ServerIdentity,
     /// The broker's identity towards its peers, if it is in a cluster.
-    pub(crate) peer: Option<PeerIdentity>,
+    pub peer: Option<PeerIdentity>,
     /// The limit on follower catch-up.
-    pub(crate) throttle: Arc<Throttle>,
+    pub throttle: Arc<Throttle>,
     /// The ACL index shared by all shards.
-    pub(crate) rules: Arc<SharedRules>,
+    pub rules: Arc<SharedRules>,
     /// The quota accounts shared by all shards.
-    pub(crate) accounts: Arc<Accounts>,
+    pub accounts: Arc<Accounts>,
     /// The writer of the audit file.
-    pub(crate) trail: Arc<Trail>,
+    pub trail: Arc<Trail>,
     /// Publishes which task the shard is running.
-    pub(crate) task_watch: Arc<TaskWatch>,
+    pub task_watch: Arc<TaskWatch>,
     /// The shard's log storage. Its journal, if there is one, is already open.
-    pub(crate) storage: Storage<ShardDisk>,
+    pub storage: Storage<ShardDisk>,
     /// Increases with every start of the broker.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     /// The initial cluster metadata.
-    pub(crate) published: Arc<Published>,
-    pub(crate) controller: ControllerClient,
-    pub(crate) services: Services,
+    pub published: Arc<Published>,
+    pub controller: ControllerClient,
+    pub services: Services,
 }
 
 fn limits(config: &Config, shards: u64) -> StorageLimits {
     StorageLimits {
         read_cache_bytes: config.shard_cache_bytes.at_least().as_usize(),
         tail_bytes: config.shard_tail_bytes.at_least().as_usize(),
-        open_files: crate::checks::open_segment_files(config, shards) as usize,
+        open_files: millrace_config::checks::open_segment_files(config, shards) as usize,
         recycled_bytes: config.shard_recycle_bytes.0,
         // The memory budget bounds pending writes across all logs. With `write.caching`,
         // acknowledged data counts against it until it is written.
@@ -90,14 +90,14 @@ fn producer_bytes(shard_memory: usize, shards: u64) -> usize {
 }
 
 /// Creates the storage for one of `shards` shards in the data directory.
-pub(crate) fn storage(disk: ShardDisk, config: &Config, shards: ShardCount) -> Storage<ShardDisk> {
+pub fn storage(disk: ShardDisk, config: &Config, shards: ShardCount) -> Storage<ShardDisk> {
     let limits = limits(config, u64::from(shards.get()));
     Storage::new(disk, config.data_dir.clone(), limits)
 }
 
 impl Shard {
     /// Builds a shard. Other shards can send it messages from now on.
-    pub(crate) fn begin(parts: ShardParts) -> Rc<Self> {
+    pub fn begin(parts: ShardParts) -> Rc<Self> {
         let metrics = ShardMetrics::new(parts.id);
         let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
         let (lender, returned) = Lender::new();
@@ -161,12 +161,12 @@ impl Shard {
 
     /// Registers the endpoint for native clients, so that its counters appear in the shard's
     /// metrics.
-    pub(crate) fn reached_by(&self, endpoint: ShardEndpoint) {
+    pub fn reached_by(&self, endpoint: ShardEndpoint) {
         self.endpoints.set_quic(endpoint);
     }
 
     /// Starts the maintenance tasks.
-    pub(crate) fn maintain(self: &Rc<Self>) {
+    pub fn maintain(self: &Rc<Self>) {
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
         let unopened = maintenance::keep_unopened_logs(Rc::clone(self));
@@ -185,18 +185,18 @@ impl Shard {
     }
 
     /// Resolves when all shards have drained and this one must stop.
-    pub(crate) async fn told_to_stop(&self) {
+    pub async fn told_to_stop(&self) {
         self.shutdown.stopping().await;
     }
 
     /// Publishes a metadata change: first on this shard, then on all others concurrently.
-    pub(crate) async fn publish(self: &Rc<Self>, published: Published) {
+    pub async fn publish(self: &Rc<Self>, published: Published) {
         self.apply(&published);
         let published = Arc::new(published);
         let tell = async |other: ShardId| {
             let asked = self.ask(other, |reply| Message::Image(Arc::clone(&published), reply));
             if let Err(refusal) = asked.await {
-                tracing::error!(shard = %other, %refusal, "cannot send a metadata change to a shard");
+                millrace_log::error!(shard = %other, %refusal, "cannot send a metadata change to a shard");
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id());
@@ -204,7 +204,7 @@ impl Shard {
     }
 
     /// Notifies all shards that a broker is suspected to be down, or no longer is.
-    pub(crate) fn doubt(self: &Rc<Self>, broker: BrokerId, is_doubted: bool) {
+    pub fn doubt(self: &Rc<Self>, broker: BrokerId, is_doubted: bool) {
         for shard in self.all_shards() {
             let telling = Rc::clone(self);
             self.spawn(async move {
@@ -224,13 +224,13 @@ impl Shard {
 
     /// Flushes all logs. Returns the number of logs that still have unwritten data, such as records
     /// acknowledged from memory before the disk filled up.
-    pub(crate) async fn flush(self: &Rc<Self>) -> usize {
+    pub async fn flush(self: &Rc<Self>) -> usize {
         let mut unwritten = 0;
         for partition in self.partitions.all_open() {
             let log = partition.log();
             log.stop_compaction().await;
             if let Err(error) = log.vouch().await {
-                tracing::error!(partition = partition.name(), %error, "a log was not closed cleanly");
+                millrace_log::error!(partition = partition.name(), %error, "a log was not closed cleanly");
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }

@@ -12,6 +12,7 @@
 //! timer.
 
 use millrace_runtime::collections::HashMap;
+use millrace_config::file_system;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,6 @@ use super::compaction::ToCompact;
 use super::deadlines::Deadlines;
 use super::rounds::Rounds;
 use crate::clock;
-use crate::file_system;
 use crate::metrics::{Counter, MINUTE, Stage};
 use crate::partition::Partition;
 use crate::stall;
@@ -188,7 +188,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let maintained = partition.log().maintain(clock::timestamp()).await;
     if maintained.records > 0 {
         let start = partition.log().log_start();
-        tracing::info!(
+        millrace_log::info!(
             partition = partition.name(),
             from = start.0 - maintained.records,
             to = start.0 - 1,
@@ -221,7 +221,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>) {
         let found = match shard.storage.directories().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "retention could not list the logs");
+                millrace_log::warn!(%error, "retention could not list the logs");
                 continue;
             }
         };

@@ -35,27 +35,27 @@ use crate::metrics::{Counter, ShardMetrics};
 const INBOX_SLOTS: usize = 1024;
 
 /// The sending half of a one-shot reply.
-pub(crate) struct Reply<T>(oneshot::Sender<T>);
+pub struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
     /// Sends the reply. It is not an error if the receiver is gone.
-    pub(crate) fn send(self, answer: T) {
+    pub fn send(self, answer: T) {
         let _ = self.0.send(answer);
     }
 }
 
 /// Creates a one-shot reply channel.
-pub(crate) fn reply<T>() -> (Reply<T>, oneshot::Receiver<T>) {
+pub fn reply<T>() -> (Reply<T>, oneshot::Receiver<T>) {
     let (reply, answer) = oneshot::channel();
     (Reply(reply), answer)
 }
 
 /// Work for another shard. It runs immediately, in arrival order, and spawns a task for anything
 /// that takes longer.
-pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
+pub type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 /// A message between shards.
-pub(crate) enum Message {
+pub enum Message {
     /// Runs a closure on the receiving shard: see [`Shard::on`].
     Work(Work),
     /// A metadata change. Sent by shard 0 only.
@@ -74,16 +74,16 @@ pub(crate) enum Message {
 /// The target shard has ended and cannot reply.
 #[derive(Debug, thiserror::Error)]
 #[error("shard {0} has ended")]
-pub(crate) struct ShardEnded(pub(crate) ShardId);
+pub struct ShardEnded(pub ShardId);
 
 /// The sending half of every inbox, and the shard's own receiving half.
-pub(crate) struct MeshEndpoint {
+pub struct MeshEndpoint {
     inboxes: Vec<flume::Sender<Message>>,
     inbox: flume::Receiver<Message>,
 }
 
 /// Creates the mesh for `shards` shards. Returns one endpoint per shard, in order.
-pub(crate) fn mesh(shards: u8) -> Vec<MeshEndpoint> {
+pub fn mesh(shards: u8) -> Vec<MeshEndpoint> {
     let channels: Vec<_> = (0..shards).map(|_| flume::bounded(INBOX_SLOTS)).collect();
     let inboxes: Vec<_> = channels.iter().map(|(sender, _)| sender.clone()).collect();
     channels
@@ -103,31 +103,31 @@ impl MeshEndpoint {
     }
 
     /// Returns the inboxes, for use by the broker's handle outside the shards.
-    pub(crate) fn inboxes(&self) -> Vec<flume::Sender<Message>> {
+    pub fn inboxes(&self) -> Vec<flume::Sender<Message>> {
         self.inboxes.clone()
     }
 }
 
 /// A shard's handle for sending to other shards.
-pub(crate) struct Mesh {
+pub struct Mesh {
     inboxes: Vec<flume::Sender<Message>>,
     metrics: ShardMetrics,
 }
 
 impl Mesh {
     /// Returns the ids of all shards.
-    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         let count = u8::try_from(self.inboxes.len()).expect("a broker has at most 255 shards");
         (0..count).map(ShardId)
     }
 
     /// Returns the number of messages in a shard's inbox.
-    pub(crate) fn queued(&self, shard: ShardId) -> u64 {
+    pub fn queued(&self, shard: ShardId) -> u64 {
         self.inboxes[usize::from(shard.0)].len() as u64
     }
 
     /// Sends a message to a shard and waits for the reply.
-    pub(crate) async fn ask<T>(
+    pub async fn ask<T>(
         &self,
         to: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
@@ -147,7 +147,7 @@ impl Mesh {
 }
 
 /// Sends a message from a non-shard thread and blocks until the reply arrives.
-pub(crate) fn ask_blocking<T>(
+pub fn ask_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,
 ) -> Option<T> {

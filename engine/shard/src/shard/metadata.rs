@@ -26,7 +26,7 @@ use crate::notice::Notice;
 const SUCCESSION: Duration = Duration::from_millis(500);
 
 /// A shard's copy of the cluster metadata and the topic settings derived from it.
-pub(crate) struct MetadataImage {
+pub struct MetadataImage {
     broker: BrokerId,
     cluster: RefCell<Cluster>,
     settings: RefCell<HashMap<TopicId, Rc<TopicSettings>>>,
@@ -96,24 +96,24 @@ impl MetadataImage {
     }
 
     /// Borrows the image.
-    pub(crate) fn cluster(&self) -> Ref<'_, Cluster> {
+    pub fn cluster(&self) -> Ref<'_, Cluster> {
         self.cluster.borrow()
     }
 
     /// Returns the settings of a topic without overrides.
-    pub(crate) fn defaults(&self) -> Rc<TopicSettings> {
+    pub fn defaults(&self) -> Rc<TopicSettings> {
         Rc::clone(&self.defaults.borrow())
     }
 
     /// Returns the name of a topic, or its id if the topic is unknown.
-    pub(crate) fn name(&self, topic: TopicId) -> Arc<str> {
+    pub fn name(&self, topic: TopicId) -> Arc<str> {
         let cluster = self.cluster.borrow();
         let name = cluster.topic(topic).map(|topic| Arc::clone(&topic.name));
         name.unwrap_or_else(|| topic.to_string().into())
     }
 
     /// Returns the settings of a partition's topic, if the partition exists.
-    pub(crate) fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         Ok(self.known_settings(topic))
@@ -123,7 +123,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, or its topic is internal.
-    pub(crate) fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         refuse_internal(topic)?;
@@ -143,7 +143,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, or this broker is not its leader.
-    pub(crate) fn led(&self, log: LogId) -> Result<LeaderEpoch, Refusal> {
+    pub fn led(&self, log: LogId) -> Result<LeaderEpoch, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         match partition.leader {
@@ -156,7 +156,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, this broker has no replica, or its replica is out of sync.
-    pub(crate) fn in_sync(&self, log: LogId) -> Result<(), Refusal> {
+    pub fn in_sync(&self, log: LogId) -> Result<(), Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         if partition.in_sync.contains(&self.broker) {
@@ -176,7 +176,7 @@ impl MetadataImage {
 
     /// If this broker is the successor of a partition's stopping leader, waits for the handover,
     /// for at most [`SUCCESSION`]. Otherwise returns at once.
-    pub(crate) async fn succession(&self, log: LogId) {
+    pub async fn succession(&self, log: LogId) {
         let over = async {
             loop {
                 let changed = self.changed.notified();
@@ -190,12 +190,12 @@ impl MetadataImage {
     }
 
     /// Returns whether this broker is about to take over a partition from a stopping leader.
-    pub(crate) fn succeeds(&self, log: LogId) -> bool {
+    pub fn succeeds(&self, log: LogId) -> bool {
         self.cluster.borrow().successor(log) == Some(self.broker)
     }
 
     /// Returns whether this broker is shutting down.
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         let cluster = self.cluster.borrow();
         let broker = cluster.broker(self.broker);
         broker.is_some_and(|broker| broker.state == BrokerState::ShuttingDown)
@@ -205,18 +205,18 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The topic or the partition does not exist.
-    pub(crate) fn partition(&self, log: LogId) -> Result<Partition, Refusal> {
+    pub fn partition(&self, log: LogId) -> Result<Partition, Refusal> {
         find(&self.cluster.borrow(), log).map(|(_, partition)| partition.clone())
     }
 
     /// Rejects a client's change to a partition of an internal topic.
-    pub(crate) fn refuse_internal(&self, log: LogId) -> Result<(), Refusal> {
+    pub fn refuse_internal(&self, log: LogId) -> Result<(), Refusal> {
         let cluster = self.cluster.borrow();
         cluster.topic(log.topic).map_or(Ok(()), refuse_internal)
     }
 
     /// Returns whether the partition exists and this broker has a replica of it.
-    pub(crate) fn is_held(&self, log: LogId) -> bool {
+    pub fn is_held(&self, log: LogId) -> bool {
         let cluster = self.cluster.borrow();
         cluster
             .partition(log)
@@ -225,7 +225,7 @@ impl MetadataImage {
 }
 
 /// The number of a topic's partitions.
-pub(crate) fn partition_count(topic: &ClusterTopic) -> u32 {
+pub fn partition_count(topic: &ClusterTopic) -> u32 {
     u32::try_from(topic.partitions.len()).expect("the metadata bounds them")
 }
 
@@ -268,18 +268,18 @@ fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Ref
 }
 
 /// Returns whether the topic overrides this setting.
-pub(crate) fn overrides(topic: &ClusterTopic, name: &str) -> bool {
+pub fn overrides(topic: &ClusterTopic, name: &str) -> bool {
     topic.overrides.iter().any(|entry| entry.name == name)
 }
 
 /// Returns the default replication factor.
-pub(crate) fn default_replication(shard: &super::Shard) -> usize {
+pub fn default_replication(shard: &super::Shard) -> usize {
     usize::try_from(shard.config().default_replication_factor.get()).unwrap_or(usize::MAX)
 }
 
 /// Returns a topic's current maximum batch size: `max.message.bytes`, or less while some brokers
 /// may not support long frames.
-pub(crate) fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> usize {
+pub fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> usize {
     let has_long_frames = shard.metadata().cluster().feature_level() >= LONG_FRAMES;
     let longest = settings.max_message_bytes as usize;
     match has_long_frames {
@@ -289,7 +289,7 @@ pub(crate) fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> u
 }
 
 /// Returns the effective settings of a topic.
-pub(crate) fn settings_of(shard: &super::Shard, topic: &ClusterTopic) -> TopicSettings {
+pub fn settings_of(shard: &super::Shard, topic: &ClusterTopic) -> TopicSettings {
     of_topic(&shard.metadata.defaults(), topic)
 }
 
@@ -326,7 +326,7 @@ const ANY_TIME: u64 = i64::MAX as u64;
 ///
 /// # Errors
 /// `INVALID_CONFIG` if the resulting settings are invalid.
-pub(crate) fn check_changes(
+pub fn check_changes(
     shard: &super::Shard,
     topic: &str,
     changes: &[(String, Option<String>)],
@@ -360,7 +360,7 @@ fn resolve(defaults: &TopicSettings, overrides: &[Override]) -> TopicSettings {
     let settings_of = |entry: &&Override| entry.name != FOUNDING_SETTING;
     for entry in overrides.iter().filter(settings_of) {
         if let Err(error) = settings.set(&entry.name, &entry.value) {
-            tracing::warn!(%error, "ignoring an invalid topic setting");
+            millrace_log::warn!(%error, "ignoring an invalid topic setting");
         }
     }
     settings

@@ -4,36 +4,36 @@
 //! the broker installs ([`services`]), from other shards ([`mesh`]) and from deadlines
 //! ([`maintenance`]). An idle shard has no timer shorter than its retention check.
 
-pub(crate) mod access;
+pub mod access;
 mod budgets;
-pub(crate) mod certificates;
+pub mod certificates;
 mod compaction;
-pub(crate) mod condition;
+pub mod condition;
 mod deadlines;
 mod deleted_logs;
-pub(crate) mod dynamic;
+pub mod dynamic;
 mod endpoints;
 mod in_sync_changes;
 mod inbox;
 mod info;
-pub(crate) mod journal;
+pub mod journal;
 mod leadership;
 mod life;
 mod maintenance;
 mod membership;
-pub(crate) mod mesh;
+pub mod mesh;
 mod metadata;
 mod opening;
 mod openings;
-pub(crate) mod pace;
+pub mod pace;
 mod partitions;
-pub(crate) mod presence;
+pub mod presence;
 mod producer_ids;
-pub(crate) mod quotas;
+pub mod quotas;
 mod relay;
 mod replicated;
 mod rounds;
-pub(crate) mod services;
+pub mod services;
 mod shutdown;
 mod snapshot;
 
@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_controller::ControllerClient;
+use millrace_config::config::Config;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId, ShardCount, ShardId, TopicSettings};
 use millrace_net::Spinner;
 use millrace_net::task_watch::TaskWatch;
@@ -54,7 +55,6 @@ use millrace_storage::disk::{DiskError, ShardDisk};
 
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
-use crate::config::Config;
 use crate::metrics::ShardMetrics;
 use crate::notice::Awaited;
 use crate::pages::lent::Lender;
@@ -80,16 +80,16 @@ use quotas::ShardQuotas;
 use services::Services;
 use shutdown::ShutdownState;
 
-pub(crate) use dynamic::{bound, controller_settings};
-pub(crate) use life::{ShardParts, storage};
-pub(crate) use metadata::{
+pub use dynamic::{bound, controller_settings};
+pub use life::{ShardParts, storage};
+pub use metadata::{
     MetadataImage, check_changes, default_replication, longest_batch, overrides, partition_count,
     settings_of as topic_settings_of,
 };
-pub(crate) use rounds::Switchboard;
+pub use rounds::Switchboard;
 
 /// The state that one core owns, shared by all its tasks.
-pub(crate) struct Shard {
+pub struct Shard {
     info: ShardInfo,
     config: LiveConfig,
     storage: Storage<ShardDisk>,
@@ -123,57 +123,57 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    pub(crate) fn id(&self) -> ShardId {
+    pub fn id(&self) -> ShardId {
         self.info.id()
     }
 
-    pub(crate) fn shards(&self) -> ShardCount {
+    pub fn shards(&self) -> ShardCount {
         self.info.shards()
     }
 
     /// Returns the broker's HTTP address. Only the shard that serves HTTP knows it.
-    pub(crate) fn http(&self) -> Option<SocketAddr> {
+    pub fn http(&self) -> Option<SocketAddr> {
         self.endpoints.http()
     }
 
     /// Records the address on which this shard serves HTTP.
-    pub(crate) fn serves_http(&self, address: SocketAddr) {
+    pub fn serves_http(&self, address: SocketAddr) {
         self.endpoints.set_http(address);
     }
 
     /// Returns when this shard started.
-    pub(crate) fn begun(&self) -> Instant {
+    pub fn begun(&self) -> Instant {
         self.info.started()
     }
 
-    pub(crate) fn cluster_id(&self) -> &str {
+    pub fn cluster_id(&self) -> &str {
         self.info.cluster_id()
     }
 
     /// Returns the current configuration. Do not cache it, because SIGHUP can change it.
-    pub(crate) fn config(&self) -> Rc<Config> {
+    pub fn config(&self) -> Rc<Config> {
         self.config.now()
     }
 
-    pub(crate) fn metadata(&self) -> &MetadataImage {
+    pub fn metadata(&self) -> &MetadataImage {
         &self.metadata
     }
 
     /// Returns the tracker of suspected and recently fenced brokers.
-    pub(crate) fn presence(&self) -> &Presence {
+    pub fn presence(&self) -> &Presence {
         self.membership.presence()
     }
 
     /// Waits until the known leaders are likely to be current. Returns at once on a standalone
     /// broker.
-    pub(crate) async fn doubts_resolved(&self) {
+    pub async fn doubts_resolved(&self) {
         if self.peers.is_some() {
             self.presence().doubts_resolved().await;
         }
     }
 
     /// Returns the client of the metadata controller.
-    pub(crate) fn controller(&self) -> &ControllerClient {
+    pub fn controller(&self) -> &ControllerClient {
         &self.controller
     }
 
@@ -181,7 +181,7 @@ impl Shard {
     ///
     /// # Errors
     /// `COORDINATOR_NOT_AVAILABLE` if the broker is not registered yet.
-    pub(crate) fn broker_epoch(&self) -> Result<BrokerEpoch, Refusal> {
+    pub fn broker_epoch(&self) -> Result<BrokerEpoch, Refusal> {
         self.membership.broker_epoch().ok_or_else(|| {
             let message = "the broker is not registered with the cluster yet; try again";
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
@@ -189,66 +189,66 @@ impl Shard {
     }
 
     /// Returns the connections to other brokers, or `None` on a standalone broker.
-    pub(crate) fn peers(&self) -> Option<&Peers> {
+    pub fn peers(&self) -> Option<&Peers> {
         self.peers.as_ref()
     }
 
     /// Returns the lender that shares this shard's pages with other shards.
-    pub(crate) fn lender(&self) -> &Lender {
+    pub fn lender(&self) -> &Lender {
         &self.lender
     }
 
-    pub(crate) fn storage(&self) -> &Storage<ShardDisk> {
+    pub fn storage(&self) -> &Storage<ShardDisk> {
         &self.storage
     }
 
-    pub(crate) fn budget(&self) -> &MemoryBudget {
+    pub fn budget(&self) -> &MemoryBudget {
         self.budgets.requests()
     }
 
-    pub(crate) fn responses(&self) -> &MemoryBudget {
+    pub fn responses(&self) -> &MemoryBudget {
         self.budgets.responses()
     }
 
-    pub(crate) fn waiting_streams(&self) -> &MemoryBudget {
+    pub fn waiting_streams(&self) -> &MemoryBudget {
         self.budgets.waiting_streams()
     }
 
-    pub(crate) fn stalls(&self) -> &Rc<StallWatches> {
+    pub fn stalls(&self) -> &Rc<StallWatches> {
         self.budgets.stalls()
     }
 
-    pub(crate) fn metrics(&self) -> &ShardMetrics {
+    pub fn metrics(&self) -> &ShardMetrics {
         &self.metrics
     }
 
     /// Returns the audit log.
-    pub(crate) fn audit(&self) -> &Rc<Audit> {
+    pub fn audit(&self) -> &Rc<Audit> {
         &self.audit
     }
 
     /// Returns the spinner that keeps the executor awake when an event is expected soon.
-    pub(crate) fn spinner(&self) -> Spinner {
+    pub fn spinner(&self) -> Spinner {
         self.spinner
     }
 
     /// Returns the status of the broker's certificates.
-    pub(crate) fn certificates(&self) -> &Certificates {
+    pub fn certificates(&self) -> &Certificates {
         self.endpoints.certificates()
     }
 
-    pub(crate) fn broker(&self) -> BrokerId {
+    pub fn broker(&self) -> BrokerId {
         self.info.broker()
     }
 
     /// Returns this shard's share of `max.connections`, which applies to each protocol separately.
-    pub(crate) fn connections_limit(&self) -> usize {
+    pub fn connections_limit(&self) -> usize {
         let all = self.metadata.broker_setting("max.connections");
         let all = all.unwrap_or(self.config().max_connections.get() as usize);
         all.div_ceil(usize::from(self.info.shards().get()))
     }
 
-    pub(crate) fn joined(&self) -> Awaited<'_, ()> {
+    pub fn joined(&self) -> Awaited<'_, ()> {
         self.membership.joined()
     }
 
@@ -256,36 +256,36 @@ impl Shard {
     ///
     /// # Errors
     /// The broker has not joined its cluster yet, or its metadata is outdated.
-    pub(crate) fn check_joined(&self) -> Result<(), Refusal> {
+    pub fn check_joined(&self) -> Result<(), Refusal> {
         self.membership.check_joined()
     }
 
-    pub(crate) fn draining(&self) -> Awaited<'_, ()> {
+    pub fn draining(&self) -> Awaited<'_, ()> {
         self.shutdown.draining()
     }
 
     /// Lists all logs that have a directory.
-    pub(crate) async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
+    pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
         self.storage.directories().await
     }
 
     /// Returns the shard that owns a partition.
-    pub(crate) fn owner(&self, log: LogId) -> ShardId {
+    pub fn owner(&self, log: LogId) -> ShardId {
         self.info.owner(log)
     }
 
     /// Returns whether this shard owns a partition.
-    pub(crate) fn owns(&self, log: LogId) -> bool {
+    pub fn owns(&self, log: LogId) -> bool {
         self.owner(log) == self.info.id()
     }
 
     /// Returns the settings of a partition's topic.
-    pub(crate) fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         self.metadata.settings(log)
     }
 
     /// Sends a message to a shard, possibly this one, and waits for the reply.
-    pub(crate) async fn ask<T>(
+    pub async fn ask<T>(
         &self,
         shard: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
@@ -299,7 +299,7 @@ impl Shard {
 
     /// Runs `work` on a shard, possibly this one, and returns its result. Calls from one task to
     /// one shard start in the order in which they were first polled.
-    pub(crate) async fn on<T, F>(
+    pub async fn on<T, F>(
         self: &Rc<Self>,
         shard: ShardId,
         work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
@@ -322,7 +322,7 @@ impl Shard {
 
     /// Runs `work` on all shards concurrently, so that the latency does not grow with their number.
     /// Returns the results in shard order.
-    pub(crate) async fn on_all<T, F>(
+    pub async fn on_all<T, F>(
         self: &Rc<Self>,
         work: impl FnOnce(Rc<Shard>) -> F + Clone + Send + 'static,
     ) -> Vec<Result<T, Refusal>>
@@ -335,27 +335,27 @@ impl Shard {
     }
 
     /// Returns the ids of all shards of the broker.
-    pub(crate) fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+    pub fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.mesh.shards()
     }
 
     /// Runs a task in the foreground, detached.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         tasks::foreground(task);
     }
 
     /// Runs a task on the catch-up queue, detached.
-    pub(crate) fn spawn_catch_up_detached(&self, task: impl Future<Output = ()> + 'static) {
+    pub fn spawn_catch_up_detached(&self, task: impl Future<Output = ()> + 'static) {
         tasks::catch_up_detached(task);
     }
 
     /// Runs a task in the background, detached.
-    pub(crate) fn spawn_background(&self, task: impl Future<Output = ()> + 'static) {
+    pub fn spawn_background(&self, task: impl Future<Output = ()> + 'static) {
         tasks::background(task);
     }
 
     /// Runs a task on the catch-up queue and waits for it. Dropping the future cancels it.
-    pub(crate) async fn spawn_catch_up<T: 'static>(
+    pub async fn spawn_catch_up<T: 'static>(
         &self,
         task: impl Future<Output = T> + 'static,
     ) -> T {
@@ -363,12 +363,12 @@ impl Shard {
     }
 
     /// Returns the number of active sessions.
-    pub(crate) fn sessions(&self) -> usize {
+    pub fn sessions(&self) -> usize {
         self.shutdown.sessions()
     }
 
     /// Runs a session's task and counts it until it ends.
-    pub(crate) fn spawn_session(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+    pub fn spawn_session(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let shard = Rc::clone(self);
         self.shutdown.begin_session();
         self.spawn(async move {

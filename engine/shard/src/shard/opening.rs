@@ -31,7 +31,7 @@ impl Shard {
     ///
     /// # Errors
     /// The partition does not exist, another broker leads it, or its log cannot be opened.
-    pub(crate) async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
         self.metadata.led(id)?;
         self.replica(id).await
     }
@@ -40,7 +40,7 @@ impl Shard {
     ///
     /// # Errors
     /// This broker has no replica, it is out of sync, or its log cannot be opened.
-    pub(crate) async fn in_sync_replica(
+    pub async fn in_sync_replica(
         self: &Rc<Self>,
         id: LogId,
     ) -> Result<Rc<Partition>, Refusal> {
@@ -52,7 +52,7 @@ impl Shard {
     ///
     /// # Errors
     /// The partition does not exist, or its log cannot be opened.
-    pub(crate) async fn replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
         assert!(self.owns(id), "only the owner opens a log");
         if let Some(partition) = self.partitions.open(id) {
             return Ok(partition);
@@ -74,17 +74,17 @@ impl Shard {
     }
 
     /// Returns the partition if it is open.
-    pub(crate) fn open_partition(&self, id: LogId) -> Option<Rc<Partition>> {
+    pub fn open_partition(&self, id: LogId) -> Option<Rc<Partition>> {
         self.partitions.open(id)
     }
 
     /// Returns all open partitions.
-    pub(crate) fn open_partitions(&self) -> Vec<Rc<Partition>> {
+    pub fn open_partitions(&self) -> Vec<Rc<Partition>> {
         self.partitions.all_open()
     }
 
     /// Returns a partition's size on disk, without opening it.
-    pub(crate) async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
+    pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
         match self.partitions.open(id) {
             Some(partition) => Ok(partition.log().stats().disk_bytes),
             None => self.storage.closed_log_bytes(id).await,
@@ -92,7 +92,7 @@ impl Shard {
     }
 
     /// Applies a metadata change on this shard.
-    pub(crate) fn apply(self: &Rc<Self>, published: &Published) {
+    pub fn apply(self: &Rc<Self>, published: &Published) {
         let begins = self.membership.set_broker_epoch(published.broker_epoch);
         self.presence().learn(
             &self.metadata.cluster(),
@@ -214,7 +214,7 @@ impl Shard {
         let found = match self.storage.directories().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "cannot list the directories of deleted topics");
+                millrace_log::warn!(%error, "cannot list the directories of deleted topics");
                 return;
             }
         };
@@ -311,24 +311,24 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
 }
 
 fn refuse(name: &str, error: &OpenError) -> Refusal {
-    tracing::error!(partition = name, %error, "a log cannot be opened");
+    millrace_log::error!(partition = name, %error, "a log cannot be opened");
     let message = format!("the log of {name} cannot be opened: {error}");
     Refusal::new(ErrorCode::KafkaStorageError, message)
 }
 
 fn tell(name: &str, report: &RecoveryReport) {
     if let Some(offset) = report.damaged_at {
-        tracing::error!(partition = name, %offset, "a log is damaged from this offset on");
+        millrace_log::error!(partition = name, %offset, "a log is damaged from this offset on");
     }
     if let Some(bytes) = report.cut {
-        tracing::warn!(
+        millrace_log::warn!(
             partition = name,
             bytes,
             "truncated a torn tail that was never acknowledged"
         );
     }
     for note in &report.notes {
-        tracing::info!(partition = name, "{note}");
+        millrace_log::info!(partition = name, "{note}");
     }
 }
 
@@ -347,8 +347,8 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 
 pub(super) async fn remove_files(shard: &Shard, id: LogId) {
     match shard.storage.remove_log(id).await {
-        Ok(()) => tracing::debug!(log = %id, "removed the log of a deleted topic"),
+        Ok(()) => millrace_log::debug!(log = %id, "removed the log of a deleted topic"),
         // Remaining files are removed at the next start.
-        Err(error) => tracing::warn!(log = %id, %error, "a deleted topic's log was not removed"),
+        Err(error) => millrace_log::warn!(log = %id, %error, "a deleted topic's log was not removed"),
     }
 }

@@ -35,7 +35,7 @@ const BESIDE_ITEMS: usize = 4096;
 const THREAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The progress of one task through its current slice.
-pub(crate) struct Pace<'a> {
+pub struct Pace<'a> {
     turns: &'a MemoryBudget,
     metrics: &'a ShardMetrics,
     items: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Pace<'a> {
 
 impl Shard {
     /// Creates a `Pace` for a task on this shard.
-    pub(crate) fn pace(&self) -> Pace<'_> {
+    pub fn pace(&self) -> Pace<'_> {
         Pace::new(self.budgets.slice_turns(), &self.metrics)
     }
 }
@@ -60,12 +60,12 @@ impl<'a> Pace<'a> {
     }
 
     /// Counts one item, and pauses if that ends the slice.
-    pub(crate) async fn step(&mut self) {
+    pub async fn step(&mut self) {
         self.steps(1).await;
     }
 
     /// Counts several items, and pauses if they end the slice.
-    pub(crate) async fn steps(&mut self, items: usize) {
+    pub async fn steps(&mut self, items: usize) {
         if !self.ends_slice(items) {
             return;
         }
@@ -77,7 +77,7 @@ impl<'a> Pace<'a> {
     }
 
     /// Calls `visit` with each item.
-    pub(crate) async fn for_each<T>(
+    pub async fn for_each<T>(
         &mut self,
         items: impl IntoIterator<Item = T>,
         mut visit: impl FnMut(T),
@@ -89,7 +89,7 @@ impl<'a> Pace<'a> {
     }
 
     /// Like [`Iterator::map`], collected into a vector.
-    pub(crate) async fn map<T, U>(
+    pub async fn map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
         mut make: impl FnMut(T) -> U,
@@ -102,7 +102,7 @@ impl<'a> Pace<'a> {
 
     /// Like [`Iterator::filter_map`], collected into a vector. Dropped items count towards the
     /// slice, unlike with a filter before [`Pace::map`].
-    pub(crate) async fn filter_map<T, U>(
+    pub async fn filter_map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
         mut make: impl FnMut(T) -> Option<U>,
@@ -124,7 +124,7 @@ impl<'a> Pace<'a> {
 }
 
 /// Runs `work` on another thread, or inline if `items`, its approximate item count, is small.
-pub(crate) async fn beside<T: Send + 'static>(
+pub async fn beside<T: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -150,7 +150,7 @@ pub(crate) async fn beside<T: Send + 'static>(
 
 /// Drops `value` on another thread, or inline if `items`, its approximate allocation count, is
 /// small.
-pub(crate) fn discard(items: usize, value: impl Send + 'static) {
+pub fn discard(items: usize, value: impl Send + 'static) {
     if items >= BESIDE_ITEMS {
         tasks::background(beside(items, move || drop(value)));
     }

@@ -32,7 +32,7 @@ const FAREWELL: Duration = Duration::from_secs(10);
 
 /// The doubted and recently fenced brokers.
 #[derive(Debug, Default)]
-pub(crate) struct Presence {
+pub struct Presence {
     doubted_until: RefCell<BTreeMap<BrokerId, Instant>>,
     fenced_since: RefCell<BTreeMap<BrokerId, Instant>>,
     changed: Notice,
@@ -72,7 +72,7 @@ impl Presence {
     }
 
     /// Waits until no broker is doubted. A doubt lasts at most half a second.
-    pub(crate) async fn doubts_resolved(&self) {
+    pub async fn doubts_resolved(&self) {
         sleep(GRACE).await;
         loop {
             let now = millrace_runtime::now();
@@ -91,7 +91,7 @@ impl Presence {
     }
 
     /// Returns whether a broker was fenced recently enough to still be listed.
-    pub(crate) fn has_just_gone(&self, broker: BrokerId) -> bool {
+    pub fn has_just_gone(&self, broker: BrokerId) -> bool {
         let since = self.fenced_since.borrow().get(&broker).copied();
         since.is_some_and(|since| millrace_runtime::elapsed(since) < FAREWELL)
     }

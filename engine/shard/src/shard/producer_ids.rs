@@ -32,7 +32,7 @@ impl ProducerIds {
 
 impl Shard {
     /// Allocates a producer id that has never been used.
-    pub(crate) async fn producer_id(&self) -> Result<ProducerId, Refusal> {
+    pub async fn producer_id(&self) -> Result<ProducerId, Refusal> {
         loop {
             if let Some(id) = self.producer_ids.take() {
                 return Ok(id);
@@ -44,7 +44,7 @@ impl Shard {
     }
 
     /// Requests a block of unused producer ids. Returns the first id and the count.
-    pub(crate) async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
+    pub async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
         let command = Command::AllocateProducerIds {
             broker: self.broker(),
             epoch: self.broker_epoch()?,

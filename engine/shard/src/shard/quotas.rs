@@ -25,7 +25,7 @@ const ANONYMOUS_USER: &str = "ANONYMOUS";
 
 /// The quota accounts of a broker. The quota determines which clients share an account.
 #[derive(Debug, Default)]
-pub(crate) struct Accounts {
+pub struct Accounts {
     begun: OnceLock<Instant>,
     open: Mutex<Open>,
 }
@@ -41,35 +41,35 @@ struct Open {
 
 /// A handle to an account.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedAccount {
+pub struct SharedAccount {
     all: Arc<Accounts>,
     account: Arc<Mutex<Account>>,
 }
 
 /// A shard's local allowance from an account, shared by its connections.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub struct Meter {
     account: SharedAccount,
     allowance: RefCell<Allowance>,
 }
 
 /// The quotas that apply to one client.
 #[derive(Debug)]
-pub(crate) struct ClientQuotas {
+pub struct ClientQuotas {
     /// The quota set that these were resolved from.
     all: Rc<Quotas>,
     /// Produced bytes.
-    pub(crate) produced: Option<Rc<Meter>>,
+    pub produced: Option<Rc<Meter>>,
     /// Consumed bytes, and the rate in bytes per second.
-    pub(crate) consumed: Option<(Rc<Meter>, f64)>,
+    pub consumed: Option<(Rc<Meter>, f64)>,
     /// Shard time, in seconds multiplied by 100, because the quota is a percentage.
-    pub(crate) time: Option<Rc<Meter>>,
+    pub time: Option<Rc<Meter>>,
     /// Partitions created and deleted.
-    pub(crate) mutations: Option<SharedAccount>,
+    pub mutations: Option<SharedAccount>,
 }
 
 /// A shard's view of the quotas and its meters.
-pub(crate) struct ShardQuotas {
+pub struct ShardQuotas {
     accounts: Arc<Accounts>,
     /// `None` if no quotas are configured.
     all: RefCell<Option<Rc<Quotas>>>,
@@ -128,12 +128,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SharedAccount {
     /// Returns how long it takes to get back within the quota.
-    pub(crate) fn owed(&self) -> Duration {
+    pub fn owed(&self) -> Duration {
         let now = self.all.now_ms();
         Duration::from_millis(lock(&self.account).owed_ms(now))
     }
 
-    pub(crate) fn spend(&self, amount: f64) {
+    pub fn spend(&self, amount: f64) {
         let now = self.all.now_ms();
         lock(&self.account).spend(now, amount);
     }
@@ -141,7 +141,7 @@ impl SharedAccount {
 
 impl Meter {
     /// Returns how long a client must wait before it spends more.
-    pub(crate) fn owed(&self) -> Duration {
+    pub fn owed(&self) -> Duration {
         let now = self.account.all.now_ms();
         let mut allowance = self.allowance.borrow_mut();
         let Some(renewal) = allowance.due(now) else {
@@ -153,14 +153,14 @@ impl Meter {
     }
 
     /// Spends `amount`, even if that exceeds the allowance.
-    pub(crate) fn spend(&self, amount: f64) {
+    pub fn spend(&self, amount: f64) {
         self.allowance.borrow_mut().spend(amount);
     }
 }
 
 impl ClientQuotas {
     /// Returns whether any quota applies to the client.
-    pub(crate) fn has_any(&self) -> bool {
+    pub fn has_any(&self) -> bool {
         let is_measured = self.produced.is_some() || self.consumed.is_some() || self.time.is_some();
         is_measured || self.mutations.is_some()
     }
@@ -177,24 +177,24 @@ impl ShardQuotas {
     }
 
     /// Returns whether any quotas are configured.
-    pub(crate) fn exist(&self) -> bool {
+    pub fn exist(&self) -> bool {
         self.all.borrow().is_some()
     }
 
     /// Resolves when the quotas change.
-    pub(crate) fn changed(&self) -> Notified<'_> {
+    pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
     /// Returns whether a client's cached quotas are still current.
-    pub(crate) fn are_current(&self, quotas: &ClientQuotas) -> bool {
+    pub fn are_current(&self, quotas: &ClientQuotas) -> bool {
         let all = self.all.borrow();
         all.as_ref().is_some_and(|all| Rc::ptr_eq(all, &quotas.all))
     }
 
     /// Resolves a client's quotas, which may be cached while they are current. Returns `None` if no
     /// quotas are configured.
-    pub(crate) fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
+    pub fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
         let all = self.all.borrow().clone()?;
         let user = user.unwrap_or(ANONYMOUS_USER);
         let limit = |quota| all.of_client(quota, user, client_id);
@@ -211,7 +211,7 @@ impl ShardQuotas {
     }
 
     /// Returns the connection rate account for an address.
-    pub(crate) fn of_address(&self, address: IpAddr) -> Option<SharedAccount> {
+    pub fn of_address(&self, address: IpAddr) -> Option<SharedAccount> {
         let limit = self.all.borrow().as_ref()?.of_address(address)?;
         Some(self.accounts.open(Quota::ConnectionRate, &limit))
     }
@@ -245,7 +245,7 @@ impl ShardQuotas {
 
 impl Shard {
     /// Returns the client quotas.
-    pub(crate) fn quotas(&self) -> &ShardQuotas {
+    pub fn quotas(&self) -> &ShardQuotas {
         &self.quotas
     }
 

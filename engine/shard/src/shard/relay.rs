@@ -34,7 +34,7 @@ impl Shard {
     /// # Errors
     /// The same as [`Peers::ask`]; also `REQUEST_TIMED_OUT` if the broker is fenced or its disk
     /// hangs in the meantime.
-    pub(crate) async fn ask_about_transaction(
+    pub async fn ask_about_transaction(
         &self,
         broker: BrokerId,
         shard: ShardId,
@@ -95,7 +95,7 @@ impl Shard {
     ///
     /// # Errors
     /// The same as [`Peers::ask`].
-    pub(crate) async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
+    pub async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
         let (peers, broker, shard) = (self.other_brokers()?, relayed.broker, relayed.shard);
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
             let message = format!("broker {} cannot reach broker {broker}", self.broker());

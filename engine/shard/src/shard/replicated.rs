@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_config::config::Period;
 use millrace_model::{BrokerId, ClusterId, ErrorCode, LogId, ShardCount, ShardId, TopicId};
 use millrace_net::task_watch::{Work, named};
 use millrace_net::transport::{RecvStream, SendStream};
@@ -13,7 +14,6 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
-use crate::config::Period;
 use crate::partition::replicas::{
     Incoming, Link, Outgoing, ProducerLoad, ReplicaContext, ReplicaContextParts, StreamEnded, image,
 };
@@ -38,7 +38,7 @@ async fn produced(shard: Weak<Shard>) -> ProducerLoad {
 
 impl Shard {
     /// Returns the context shared by this shard's replicas.
-    pub(crate) fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
+    pub fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
         self.replicas.get_or_init(|| {
             let context = ReplicaContext::new(self.replica_context_parts());
             if let Some(peers) = self.peers.clone() {

@@ -61,11 +61,11 @@ impl Rounds {
 
 /// The inboxes of all shards of all brokers in a process.
 #[derive(Default)]
-pub(crate) struct Switchboard(Mutex<Vec<flume::Sender<Message>>>);
+pub struct Switchboard(Mutex<Vec<flume::Sender<Message>>>);
 
 impl Switchboard {
     /// Registers shards to be notified.
-    pub(crate) fn connect(&self, inboxes: &[flume::Sender<Message>]) {
+    pub fn connect(&self, inboxes: &[flume::Sender<Message>]) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.extend_from_slice(inboxes);
     }
@@ -73,7 +73,7 @@ impl Switchboard {
     /// Advances the process clock. On return, expired records are deleted, and expired group
     /// members and transactions have ended. Returns `false` and changes nothing if the offset would
     /// be too large.
-    pub(crate) async fn turn_clock(&self, by: Duration) -> bool {
+    pub async fn turn_clock(&self, by: Duration) -> bool {
         if !clock::turn(by, FARTHEST) {
             return false;
         }

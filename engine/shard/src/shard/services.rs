@@ -14,10 +14,10 @@ use millrace_replication::cluster::Changed;
 use super::Shard;
 
 /// A boxed future, so that a service can yield while it builds a result.
-pub(crate) type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A component that runs on every shard and has its own state there.
-pub(crate) trait Service: Any {
+pub trait Service: Any {
     /// Called after the shard's metadata image has changed.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let _ = (shard, changes);
@@ -59,22 +59,22 @@ pub(crate) trait Service: Any {
 }
 
 /// An entry of a shard's connection listing.
-pub(crate) struct Connected {
+pub struct Connected {
     /// Distinguishes connections from the same address.
-    pub(crate) id: usize,
-    pub(crate) entry: ConnectionEntry,
+    pub id: usize,
+    pub entry: ConnectionEntry,
 }
 
 /// The services of a shard, one of each type.
-pub(crate) struct Services(Vec<Box<dyn Service>>);
+pub struct Services(Vec<Box<dyn Service>>);
 
 impl Services {
     /// Creates the set. Lookup is linear, so put the most used services first.
-    pub(crate) fn new(all: Vec<Box<dyn Service>>) -> Self {
+    pub fn new(all: Vec<Box<dyn Service>>) -> Self {
         Self(all)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &(dyn Service + 'static)> {
+    pub fn iter(&self) -> impl Iterator<Item = &(dyn Service + 'static)> {
         self.0.iter().map(|service| &**service)
     }
 
@@ -91,12 +91,12 @@ impl Services {
 
 impl Shard {
     /// Returns the service of this type.
-    pub(crate) fn service<S: Service>(&self) -> &S {
+    pub fn service<S: Service>(&self) -> &S {
         self.services.get()
     }
 
     /// Returns all services.
-    pub(crate) fn services(&self) -> &Services {
+    pub fn services(&self) -> &Services {
         &self.services
     }
 }

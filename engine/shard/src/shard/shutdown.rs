@@ -44,7 +44,7 @@ impl ShutdownState {
         };
         let expired = async {
             sleep(timeout).await;
-            tracing::warn!(streams = self.sessions.get(), "streams did not end in time");
+            millrace_log::warn!(streams = self.sessions.get(), "streams did not end in time");
         };
         or(drained, expired).await;
     }

@@ -21,13 +21,13 @@ const BLOCK_LEN: u64 = 4096;
 
 impl Shard {
     /// Returns the shard's current metrics.
-    pub(crate) async fn snapshot(&self) -> ShardSnapshot {
+    pub async fn snapshot(&self) -> ShardSnapshot {
         self.gather().await;
         self.metrics.snapshot()
     }
 
     /// Updates the metrics whose values are kept by other components.
-    pub(crate) async fn gather(&self) {
+    pub async fn gather(&self) {
         self.gather_logs().await;
         self.gather_held().await;
         self.gather_troubles();
@@ -81,7 +81,7 @@ impl Shard {
     }
 
     /// Returns the faults of this shard's open logs, ordered by log id. Cheap if there are none.
-    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+    pub fn troubles(&self) -> Vec<Trouble> {
         let host = self.replicas.get();
         host.map_or_else(Vec::new, |host| {
             host.troubles.all(|topic| self.metadata.name(topic))
@@ -90,7 +90,7 @@ impl Shard {
 
     /// Returns this shard's open logs in which an open transaction holds back `read_committed`
     /// consumers.
-    pub(crate) async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
+    pub async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut all, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
@@ -102,13 +102,13 @@ impl Shard {
     }
 
     /// Returns a description of an open log's fault, if it has one.
-    pub(crate) fn trouble_of(&self, log: LogId) -> Option<String> {
+    pub fn trouble_of(&self, log: LogId) -> Option<String> {
         self.replicas.get()?.troubles.of(log)
     }
 
     /// Returns the partitions whose log failed to open, with the error and the time of the last
     /// attempt.
-    pub(crate) fn offline(&self) -> Vec<(LogId, Refusal, Timestamp)> {
+    pub fn offline(&self) -> Vec<(LogId, Refusal, Timestamp)> {
         let now = clock::timestamp();
         let failed = self.partitions.all_failed().into_iter();
         let when = |since: Instant| {

@@ -102,6 +102,7 @@ macro_rules! table {
         }
 
         /// All topic settings.
+        #[allow(clippy::redundant_closure_call, reason = "a row supplies the closure")]
         pub const TOPIC_SETTINGS: &[SettingDefinition] = &[
             $(SettingDefinition {
                 name: $name,

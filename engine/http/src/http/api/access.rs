@@ -1,12 +1,12 @@
 //! `GET access`: the authentication mode, the users and the access rules.
 
 use millrace_console::answers::{Access, Rule, User};
+use millrace_operations::operations::{rules, users};
 use millrace_console::sentences;
 use millrace_replication::cluster::{Acl, AclFilter, PatternFilter, PatternType, Permission};
 use millrace_security::sasl::Mechanism;
 
 use super::{Answer, Request, json};
-use crate::operations::{rules, users};
 
 /// Maximum number of users, and of rules, in a response.
 const MAX_TOLD: usize = 1_000;

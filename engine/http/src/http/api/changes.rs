@@ -4,6 +4,15 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
+use millrace_shard::clock;
+use millrace_operations::operations::Intent;
+use millrace_operations::operations::browse::{Direction, From};
+use millrace_operations::operations::names::TopicRef;
+use millrace_operations::operations::produce::NewRecord;
+use millrace_operations::operations::records::Position;
+use millrace_operations::operations::settings::{Change, Resource, Subject};
+use millrace_operations::operations::topic_settings;
+use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long};
@@ -20,15 +29,6 @@ use serde_json::Value;
 use super::problem::Problem;
 use super::records::next_record;
 use super::{Answer, Request, body, groups, json};
-use crate::clock;
-use crate::operations::Intent;
-use crate::operations::browse::{Direction, From};
-use crate::operations::names::TopicRef;
-use crate::operations::produce::NewRecord;
-use crate::operations::records::Position;
-use crate::operations::settings::{Change, Resource, Subject};
-use crate::operations::topic_settings;
-use crate::operations::topics::{self, NewTopic, Placement};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 use millrace_console::answers::{
     Acknowledged, Broker, Changes, Cluster, Missing, Move, Rates, Severity, Trouble,
 };
+use millrace_shard::audit::Change;
+use millrace_shard::clock;
+use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
+use millrace_operations::observe::{self, ClusterSummary};
+use millrace_operations::operations;
+use millrace_shard::shard::Shard;
 use millrace_console::{commands, sentences};
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::{Counts, TroubleEntry};
@@ -14,13 +20,7 @@ use millrace_security::rules::Resource;
 use millrace_wire::Trouble as PartitionProblem;
 
 use super::{Answer, Request, json};
-use crate::audit::Change;
-use crate::clock;
-use crate::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
 use crate::http::console::Brokers;
-use crate::observe::{self, ClusterSummary};
-use crate::operations;
-use crate::shard::Shard;
 
 /// Maximum number of problems in a response. The most severe are kept.
 const MAX_TROUBLES: usize = 50;

@@ -7,6 +7,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
+use millrace_shard::clock;
+use millrace_operations::cluster_queries::FailedBroker;
+use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
+use millrace_shard::shard::pace::{Pace, beside, discard};
 use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
 use millrace_console::sentences::{self, Worst};
@@ -19,10 +23,6 @@ use millrace_security::Principal;
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
-use crate::clock;
-use crate::cluster_queries::FailedBroker;
-use crate::operations::progress::{GroupSummary, PartitionProgress};
-use crate::shard::pace::{Pace, beside, discard};
 
 /// Maximum age of the cached list of groups.
 const AGE: Duration = Duration::from_secs(2);

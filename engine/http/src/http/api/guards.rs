@@ -9,11 +9,11 @@
 use std::net::IpAddr;
 
 use hyper::{Method, StatusCode};
+use millrace_shard::shard::Shard;
 use millrace_model::ErrorCode;
 use millrace_net::http::HttpRequest;
 
 use super::problem::Problem;
-use crate::shard::Shard;
 
 /// The header required on mutating requests.
 const TOKEN: &str = "x-millrace";

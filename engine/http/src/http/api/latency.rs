@@ -5,6 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::zip;
+use millrace_operations::cluster_queries::FailedBroker;
+use millrace_shard::join;
+use millrace_operations::observe::{self, PageError};
+use millrace_operations::operations::topics;
 use hyper::StatusCode;
 use millrace_console::answers::{Before, Core, CoresTold, Latency, StageTold};
 use millrace_console::sentences;
@@ -18,11 +22,7 @@ use serde_json::{Map, Value};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
-use crate::cluster_queries::FailedBroker;
 use crate::http::console::Console;
-use crate::join;
-use crate::observe::{self, PageError};
-use crate::operations::topics;
 
 /// Time that the first request waits to obtain a second sample to compare with.
 const FIRST_LOOK: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@
 //! | `changes` | changes to topics, records and groups |
 //! | `problem` | JSON error responses |
 //!
-//! Handlers only translate requests. [`crate::operations`] implements their semantics and
+//! Handlers only translate requests. [`millrace_operations::operations`] implements their semantics and
 //! authorization.
 
 mod access;
@@ -34,6 +34,8 @@ mod topics;
 use std::rc::Rc;
 
 use hyper::StatusCode;
+use millrace_operations::operations::Caller;
+use millrace_shard::shard::Shard;
 use millrace_console::address::{Query, parts};
 use millrace_console::answers::Understood;
 use millrace_console::query;
@@ -44,8 +46,6 @@ use serde::de::DeserializeOwned;
 
 use super::console::Console;
 use super::visitors::HttpClient;
-use crate::operations::Caller;
-use crate::shard::Shard;
 pub(super) use groups::SeenGroups;
 pub(super) use guards::{check_host, check_origin};
 use problem::Problem;

@@ -6,6 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_shard::clock;
+use millrace_shard::join;
+use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
+use millrace_operations::operations::topics;
 use futures_lite::stream::unfold;
 use hyper::StatusCode;
 use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records};
@@ -20,10 +24,6 @@ use millrace_replication::cluster::ClusterTopic;
 use super::groups::read_by;
 use super::problem::Problem;
 use super::{Answer, Request, json};
-use crate::clock;
-use crate::join;
-use crate::operations::browse::{Direction, From, RecordPage, RecordRange};
-use crate::operations::topics;
 
 /// A content type that browsers download instead of rendering.
 const OCTETS: &str = "application/octet-stream";

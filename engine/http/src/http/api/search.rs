@@ -17,6 +17,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use millrace_shard::budget::Permit;
+use millrace_shard::clock;
+use millrace_operations::operations::browse::{Direction, From, RecordRange};
+use millrace_operations::operations::topics;
 use futures_lite::stream::unfold;
 use millrace_console::answers::{Following, Missing, Progress, SearchEnd};
 use millrace_console::keys::likely_partitions;
@@ -31,12 +35,8 @@ use serde::Serialize;
 use super::problem::Problem;
 use super::records::{PartitionCursor, ReadPlan, begin, cursor, going_on, query};
 use super::{Answer, Request};
-use crate::budget::Permit;
-use crate::clock;
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
-use crate::operations::browse::{Direction, From, RecordRange};
-use crate::operations::topics;
 
 /// Maximum number of matches per search.
 const MAX_HITS: u64 = 500;

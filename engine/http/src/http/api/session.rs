@@ -1,6 +1,7 @@
 //! Identifies API clients by session cookie, by Basic authentication, or as anonymous.
 
 use hyper::StatusCode;
+use millrace_shard::shard::Shard;
 use millrace_console::answers::Session;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Reply};
@@ -13,7 +14,6 @@ use super::problem::Problem;
 use super::{Answer, Request, body, json};
 use crate::http::console::Console;
 use crate::http::visitors::{self, AuthFailure, HttpClient};
-use crate::shard::Shard;
 
 /// The mechanism name logged for console logins.
 const MECHANISM: &str = "Console";

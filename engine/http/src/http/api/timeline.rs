@@ -1,12 +1,12 @@
 //! `GET topics/NAME/timeline`: record counts over time.
 
 use millrace_console::answers::{Missing, Timeline};
+use millrace_shard::clock;
+use millrace_operations::operations::topics;
 use millrace_console::time;
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, json};
-use crate::clock;
-use crate::operations::topics;
 
 /// Default number of bars.
 const BARS: usize = 60;

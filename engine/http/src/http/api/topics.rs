@@ -3,6 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 
 use millrace_console::answers::{Missing, OneTopic, Partition, Partitions, Setting, Topic, Topics};
+use millrace_operations::cluster_queries::FailedBroker;
+use millrace_operations::observe::count_partition;
+use millrace_operations::operations::figures;
+use millrace_operations::operations::listing::{self, TopicFilter};
+use millrace_operations::operations::{topic_settings, topics};
+use millrace_shard::shard::{Shard, partition_count, topic_settings_of};
 use millrace_console::record::Long;
 use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_replication::cluster::{Cluster, ClusterTopic};
@@ -11,13 +17,7 @@ use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;
 use super::{Answer, Request, cluster, groups, json};
-use crate::cluster_queries::FailedBroker;
 use crate::http::console::TopicRates;
-use crate::observe::count_partition;
-use crate::operations::figures;
-use crate::operations::listing::{self, TopicFilter};
-use crate::operations::{topic_settings, topics};
-use crate::shard::{Shard, partition_count, topic_settings_of};
 
 /// The sort key of the topic list.
 #[derive(Clone, Copy, PartialEq, Eq)]

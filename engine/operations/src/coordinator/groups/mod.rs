@@ -16,6 +16,10 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use futures_lite::future::{or, pending};
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::PartitionLog;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::dynamic::of_groups;
 use millrace_groups::{
     Client, Coordinator as Machinery, Effect as GroupEffect, Failure, Input, ListedGroup, Request,
     Response, TransactionalCommit,
@@ -36,19 +40,15 @@ use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
 use super::{Coordinators, ShardCoordinators, all_here, code_of};
-use crate::metrics::Counter;
-use crate::partition::PartitionLog;
-use crate::shard::Shard;
-use crate::shard::dynamic::of_groups;
-pub(crate) use report::report;
+pub use report::report;
 use topics_image::Images;
 
 /// The state machine for the groups of one `__consumer_offsets` partition.
-pub(crate) struct GroupMachine(Machinery);
+pub struct GroupMachine(Machinery);
 
 /// The state shared by a shard's group coordinators.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub struct Shared {
     images: Images,
     /// Whether logs are being opened so that [`report`] can read their high watermarks.
     opens_logs: Cell<bool>,
@@ -269,24 +269,24 @@ pub(super) async fn end_transaction(
 
 /// Routes group requests from one shard to the owning shard.
 #[derive(Clone, Copy)]
-pub(crate) struct Groups<'a> {
+pub struct Groups<'a> {
     shard: &'a Rc<Shard>,
 }
 
 impl<'a> Groups<'a> {
     /// Returns a handle to the consumer groups on all shards.
-    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
+    pub fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 
     /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
     /// future withdraws the request.
-    pub(crate) async fn ask(self, client: Client, request: Request) -> Response {
+    pub async fn ask(self, client: Client, request: Request) -> Response {
         self.ask_with(client, request, None).await
     }
 
     /// Like [`Groups::ask`], for a response that may be held. The hold ends when `enough` resolves.
-    pub(crate) async fn ask_until(
+    pub async fn ask_until(
         self,
         client: Client,
         request: Request,
@@ -337,7 +337,7 @@ impl<'a> Groups<'a> {
 
     /// Commits offsets in a producer's transaction. The first commit must be admitted by the
     /// transaction coordinator.
-    pub(crate) async fn commit_in_transaction(
+    pub async fn commit_in_transaction(
         self,
         client: Client,
         transaction: InTransaction,
@@ -358,7 +358,7 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// No coordinator is currently available.
-    pub(crate) async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
+    pub async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
         let log = self.log_of(group).await?;
         let missing = || {
             let message = "the group coordinator's partition currently has no leader";
@@ -372,7 +372,7 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// The topic cannot be created.
-    pub(crate) async fn partition_of(self, group: &str) -> Result<PartitionId, Refusal> {
+    pub async fn partition_of(self, group: &str) -> Result<PartitionId, Refusal> {
         Ok(self.log_of(group).await?.partition)
     }
 

@@ -5,6 +5,8 @@
 //! produce or commit path.
 
 use millrace_runtime::collections::HashMap;
+use millrace_shard::metrics::{GroupProgress, GroupsInState, GroupsReport};
+use millrace_shard::shard::{Shard, partition_count};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -15,8 +17,6 @@ use millrace_replication::Refusal;
 use super::{GroupMachine, ask};
 use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
-use crate::metrics::{GroupProgress, GroupsInState, GroupsReport};
-use crate::shard::{Shard, partition_count};
 
 /// Maximum committed offsets reported per shard. Ten thousand lines are about a megabyte of text;
 /// beyond that, monitoring tools should use the protocol.
@@ -32,7 +32,7 @@ struct GroupsHere {
 }
 
 /// Builds the report for all groups of the broker.
-pub(crate) async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
+pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut all = GroupsHere::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
     for of_one in shard.on_all(here).await {

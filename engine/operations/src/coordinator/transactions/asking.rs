@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, TRANSACTIONS};
@@ -14,7 +15,6 @@ use millrace_wire::{TransactionRequest, TransactionResponse};
 use super::{TransactionMachine, wire};
 use crate::coordinator::machine::Machine;
 use crate::coordinator::{ShardCoordinators, all_here, code_of};
-use crate::shard::Shard;
 
 /// Timeout for a coordinator on another broker. A request that waits there for a transaction to end
 /// does so for a tenth of a second.
@@ -36,13 +36,13 @@ enum ClientKind {
 
 /// Routes transaction requests from one shard to their coordinators.
 #[derive(Clone, Copy)]
-pub(crate) struct Transactions<'a> {
+pub struct Transactions<'a> {
     shard: &'a Rc<Shard>,
 }
 
 impl<'a> Transactions<'a> {
     /// Returns a handle to the transaction coordinators on all shards and brokers.
-    pub(crate) fn of(shard: &'a Rc<Shard>) -> Self {
+    pub fn of(shard: &'a Rc<Shard>) -> Self {
         Self { shard }
     }
 
@@ -50,7 +50,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// No coordinator is available, or a broker of the cluster does not support transactions yet.
-    pub(crate) async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
+    pub async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
         let log = self.begin(id).await?;
         let missing = || {
             let message = "the transaction coordinator's partition currently has no leader";
@@ -61,7 +61,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Sends a request to its coordinator, which must be on this broker.
-    pub(crate) async fn ask_here(self, request: Request) -> Response {
+    pub async fn ask_here(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
             (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
@@ -97,7 +97,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// The coordinator rejects the request or is unreachable.
-    pub(crate) async fn ask(
+    pub async fn ask(
         self,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Refusal> {
@@ -139,7 +139,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// A coordinator cannot be loaded.
-    pub(crate) async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Refusal> {
+    pub async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Refusal> {
         let mut all = Vec::new();
         let filter = filter.clone();
         let list = move |shard: Rc<Shard>| async move { list_here(&shard, filter).await };
@@ -274,7 +274,7 @@ fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
 }
 
 /// Adds a readable message to a coordinator's error code.
-pub(crate) fn refusal_of(code: ErrorCode) -> Refusal {
+pub fn refusal_of(code: ErrorCode) -> Refusal {
     let message = match code {
         ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
             "a newer producer has taken over the transactional id, or the transaction timed out and was aborted"

@@ -5,21 +5,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_model::{ErrorCode, ProducerStamp, TransactionFlow};
+use millrace_shard::clock;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::{Guard, Verification};
 use millrace_wire::{ProducerIdentity, TopicPartitions, TransactionRequest};
 
 use super::{Transactions, layout};
-use crate::clock;
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// The transaction that a batch or offset commit belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct InTransaction {
+pub struct InTransaction {
     /// The transactional id.
-    pub(crate) id: Arc<str>,
+    pub id: Arc<str>,
     /// Whether the first batch adds the partition implicitly, or the producer added it beforehand.
-    pub(crate) flow: TransactionFlow,
+    pub flow: TransactionFlow,
 }
 
 /// Asks the coordinator to admit a producer to a partition of this shard. Returns at once if its
@@ -27,7 +27,7 @@ pub(crate) struct InTransaction {
 ///
 /// # Errors
 /// The coordinator's error code, or the reason why it could not be asked.
-pub(crate) async fn admit(
+pub async fn admit(
     shard: &Rc<Shard>,
     partition: &Partition,
     transaction: &InTransaction,

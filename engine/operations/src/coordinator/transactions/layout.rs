@@ -4,13 +4,13 @@
 use std::cell::Cell;
 
 use millrace_model::ErrorCode;
+use millrace_config::data_dir::admit_transactions;
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 use millrace_runtime::blocking;
 
 use super::TransactionMachine;
 use crate::coordinator::ShardCoordinators;
-use crate::data_dir::admit_transactions;
-use crate::shard::Shard;
 
 /// Whether this shard knows that the directory is marked.
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub(super) async fn say(shard: &Shard) -> Result<(), Refusal> {
     let directory = shard.config().data_dir.clone();
     let said = blocking(move || admit_transactions(&directory)).await;
     said.map_err(|error| {
-        tracing::error!(%error, "cannot enable transactions in the data directory");
+        millrace_log::error!(%error, "cannot enable transactions in the data directory");
         Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
     })?;
     layout.is_said.set(true);

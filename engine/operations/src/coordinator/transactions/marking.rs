@@ -12,6 +12,12 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::join::Together;
+use millrace_shard::lane::{Outcome, LaneSlot, Settle};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::{Partition, ProducedBatch, BatchInput};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::shard::{Shard, partition_count};
 use millrace_model::{
     ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, PartitionId, ShardId, TransactionFlow,
     TransactionMarker, TransactionResult,
@@ -23,12 +29,6 @@ use millrace_wire::MarkerToWrite;
 
 use super::TransactionMachine;
 use crate::coordinator::{ShardCoordinators, groups};
-use crate::join::Together;
-use crate::lane::{Outcome, LaneSlot, Settle};
-use crate::notice::Signal;
-use crate::partition::{Partition, ProducedBatch, BatchInput};
-use crate::planted::{Planted, is_planted};
-use crate::shard::{Shard, partition_count};
 
 /// How long to wait for markers before reporting the finished ones to the coordinator. It retries
 /// the rest, which then no longer delay other transactions.
@@ -36,7 +36,7 @@ const MARKERS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The origin of a request to write markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MarkerOrigin {
+pub enum MarkerOrigin {
     /// A coordinator, which retries slow markers.
     Coordinator,
     /// An administrator, whose request is sent only once.
@@ -68,7 +68,7 @@ type At = (usize, usize);
 
 /// Writes markers and returns an error code for each partition of each. On return, the successful
 /// ones are durable and committed.
-pub(crate) async fn write_markers(
+pub async fn write_markers(
     shard: &Rc<Shard>,
     asker: MarkerOrigin,
     markers: Vec<MarkerToWrite>,
@@ -257,7 +257,7 @@ impl InFlightMarker {
             },
         };
         if let Err(refusal) = partition.append(produced) {
-            tracing::debug!(partition = partition.name(), %refusal, "a transaction marker was rejected");
+            millrace_log::debug!(partition = partition.name(), %refusal, "a transaction marker was rejected");
             self.end(refusal.code);
         }
     }
@@ -291,7 +291,7 @@ async fn make_durable(partition: &Partition) -> ErrorCode {
     match partition.log().flush().await {
         Ok(()) => ErrorCode::None,
         Err(error) => {
-            tracing::warn!(partition = partition.name(), %error, "a transaction marker could not be made durable");
+            millrace_log::warn!(partition = partition.name(), %error, "a transaction marker could not be made durable");
             ErrorCode::KafkaStorageError
         }
     }

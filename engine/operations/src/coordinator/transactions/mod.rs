@@ -25,6 +25,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::coordinator::{LogBatch, RecordError};
+use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, TRANSACTION_STATE_TOPIC, Timestamp};
 use millrace_replication::cluster::{Changed, Cluster, NamedKind, NamedOwner, TRANSACTIONS};
 use millrace_runtime::sleep;
@@ -37,31 +39,29 @@ use super::coordinator::Coordinator;
 use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
 use super::{Coordinators, ShardCoordinators};
-use crate::metrics::Counter;
-use crate::shard::Shard;
-pub(crate) use asking::{Transactions, refusal_of};
-pub(crate) use joining::{InTransaction, admit};
+pub use asking::{Transactions, refusal_of};
+pub use joining::{InTransaction, admit};
 use layout::Layout;
 use marking::InFlightMarkers;
-pub(crate) use marking::{MarkerOrigin, write_markers};
+pub use marking::{MarkerOrigin, write_markers};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
 const PAUSE_WITHOUT_IDS: Duration = Duration::from_millis(100);
 
 /// The state machine for the transactional ids of one `__transaction_state` partition.
-pub(crate) struct TransactionMachine(Machinery);
+pub struct TransactionMachine(Machinery);
 
 /// The state shared by a shard's transaction coordinators.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub struct Shared {
     senders: Senders,
     underway: InFlightMarkers,
     layout: Layout,
 }
 
 /// The machine's effects other than appends, responses and timers.
-pub(crate) enum TransactionAction {
+pub enum TransactionAction {
     SendMarkers {
         to: millrace_model::BrokerId,
         markers: Vec<Marker>,
@@ -183,7 +183,7 @@ impl Machine for TransactionMachine {
                 code,
             } => {
                 let id = transactional_id;
-                tracing::error!(
+                millrace_log::error!(
                     id,
                     ?code,
                     "a transaction cannot be completed: a partition has a newer producer or coordinator epoch"
@@ -231,11 +231,11 @@ impl Machine for TransactionMachine {
 
 /// The cluster-wide broker setting that stores the finalized level of the Kafka feature of the same
 /// name. If it is unset, the highest level applies.
-pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
+pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// Returns the finalized `transaction.version`, or `None` while a broker of the cluster does not
 /// support transactions.
-pub(crate) fn transaction_version(cluster: &Cluster) -> Option<TransactionVersion> {
+pub fn transaction_version(cluster: &Cluster) -> Option<TransactionVersion> {
     let level = cluster.feature_level().max(TRANSACTIONS);
     cluster.check_feature_level(level).ok()?;
     let settings = cluster.named_configs(&NamedOwner::all_brokers());
@@ -278,7 +278,7 @@ fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shar
         let (first, count) = match task.producer_id_block().await {
             Ok(block) => block,
             Err(refusal) => {
-                tracing::debug!(%refusal, "the transaction coordinator cannot allocate producer ids");
+                millrace_log::debug!(%refusal, "the transaction coordinator cannot allocate producer ids");
                 sleep(PAUSE_WITHOUT_IDS).await;
                 (millrace_model::ProducerId::NONE, 0)
             }

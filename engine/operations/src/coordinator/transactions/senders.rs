@@ -10,6 +10,9 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_shard::notice::Notice;
+use millrace_shard::peers::strange;
+use millrace_shard::shard::Shard;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
@@ -20,9 +23,6 @@ use super::marking::{MarkerOrigin, write_markers};
 use super::{TransactionMachine, wire};
 use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
-use crate::notice::Notice;
-use crate::peers::strange;
-use crate::shard::Shard;
 
 /// Maximum concurrent requests per broker.
 const CARRIERS: usize = 2;
@@ -39,7 +39,7 @@ const QUIESCED_AFTER: Duration = Duration::from_secs(1);
 
 /// A shard's outgoing marker queues, one per broker.
 #[derive(Default)]
-pub(crate) struct Senders {
+pub struct Senders {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
     /// The number of unanswered markers of each coordinator.
     unanswered: RefCell<BTreeMap<Leadership, usize>>,
@@ -143,7 +143,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         let told = match told {
             Ok(told) => told,
             Err(refusal) => {
-                tracing::debug!(broker = %to, %refusal, "transaction markers will be resent");
+                millrace_log::debug!(broker = %to, %refusal, "transaction markers will be resent");
                 if refusal.code != ErrorCode::BrokerNotAvailable {
                     sleep(QUIESCED_AFTER).await;
                 }

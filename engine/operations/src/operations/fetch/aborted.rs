@@ -2,11 +2,11 @@
 //! kept: clients skip them and so advance their position.
 
 use millrace_model::{BatchHeader, ErrorCode};
+use millrace_shard::pages::Run;
+use millrace_shard::partition::Partition;
 use millrace_storage::AbortedTransaction;
 
 use super::aborted_in;
-use crate::pages::Run;
-use crate::partition::Partition;
 
 /// Returns the frames without those of aborted transactions.
 ///

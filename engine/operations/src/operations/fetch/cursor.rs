@@ -4,23 +4,23 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_shard::pages::{Run, count_out};
+use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::shard::Shard;
 use millrace_replication::Refusal;
 
 use super::aborted::without_aborted;
 use super::{Source, check_offset, read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
-use crate::pages::{Run, count_out};
-use crate::partition::{Partition, end_unknown};
-use crate::shard::Shard;
 
 /// The start position of a consumer and the log's range.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Opened {
-    pub(crate) start: Offset,
-    pub(crate) log_start: Offset,
+pub struct Opened {
+    pub start: Offset,
+    pub log_start: Offset,
     /// The offset at which a consumer that reads to the current end stops.
-    pub(crate) end: Offset,
+    pub end: Offset,
 }
 
 /// Resolves a consumer's start position.
@@ -28,7 +28,7 @@ pub(crate) struct Opened {
 /// # Errors
 /// The position is not in the log or can be resolved only by the leader, or a new leader does not
 /// know the high watermark yet.
-pub(crate) async fn open(
+pub async fn open(
     partition: &Partition,
     from: Position,
     reads: ConsumeOptions,
@@ -75,7 +75,7 @@ async fn find_start(
 }
 
 /// A consumer's position in a log.
-pub(crate) struct Cursor<'a> {
+pub struct Cursor<'a> {
     shard: &'a Shard,
     partition: &'a Rc<Partition>,
     reads: ConsumeOptions,
@@ -88,7 +88,7 @@ pub(crate) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) fn new(
+    pub fn new(
         shard: &'a Shard,
         partition: &'a Rc<Partition>,
         start: Offset,
@@ -109,7 +109,7 @@ impl<'a> Cursor<'a> {
     ///
     /// # Errors
     /// This replica may no longer be read from, or the next records are lost.
-    pub(crate) async fn readable(&mut self) -> Result<Option<Instant>, ErrorCode> {
+    pub async fn readable(&mut self) -> Result<Option<Instant>, ErrorCode> {
         let mut waited = false;
         loop {
             let changed = self.partition.changed();
@@ -135,7 +135,7 @@ impl<'a> Cursor<'a> {
     ///
     /// # Errors
     /// The log start offset has moved past the position, or the log cannot be read.
-    pub(crate) async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
+    pub async fn next(&mut self, limit: usize) -> Result<Vec<Run>, ErrorCode> {
         let range = self.position..self.reads.isolation.end(self.partition);
         let (runs, source) = read(self.shard, self.partition, range, limit, self.source).await?;
         if source == Source::Device {

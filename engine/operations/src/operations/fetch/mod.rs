@@ -21,17 +21,17 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use futures_lite::future::poll_once;
+use millrace_shard::metrics::{Counter, Stage};
+use millrace_shard::pages::Run;
+use millrace_shard::partition::{Partition, nanos};
+use millrace_shard::shard::Shard;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
 use millrace_storage::{AbortedTransaction, ReadError};
 
-use crate::metrics::{Counter, Stage};
-use crate::pages::Run;
-use crate::partition::{Partition, nanos};
-use crate::shard::Shard;
 
-pub(crate) use cursor::{Cursor, Opened, open};
-pub(crate) use request::{Fetch, Fetched, Portion, fetch, unread_len};
+pub use cursor::{Cursor, Opened, open};
+pub use request::{Fetch, Fetched, Portion, fetch, unread_len};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
@@ -106,13 +106,13 @@ async fn aborted_in(
 fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
     let code = partition.read_failed(error);
     if code != ErrorCode::OffsetOutOfRange {
-        tracing::debug!(partition = partition.name(), %error, "a consumer cannot be served");
+        millrace_log::debug!(partition = partition.name(), %error, "a consumer cannot be served");
     }
     code
 }
 
 /// Records the delivery latency of records that became readable at `since`, for a waiting consumer.
-pub(crate) fn record_delivery(shard: &Shard, partition: &Partition, since: Instant) {
+pub fn record_delivery(shard: &Shard, partition: &Partition, since: Instant) {
     let took = nanos(millrace_runtime::elapsed(since));
     shard
         .metrics()

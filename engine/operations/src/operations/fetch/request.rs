@@ -4,6 +4,9 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use millrace_shard::pages::{Run, count_out, records_in};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_net::Stint;
 use millrace_storage::AbortedTransaction;
 
@@ -11,44 +14,41 @@ use super::nearest::nearer;
 use super::{Source, aborted_in, check_offset, read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
-use crate::pages::{Run, count_out, records_in};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// A consumer's read request for one partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fetch<'a> {
+pub struct Fetch<'a> {
     /// `None` if the requested offset is invalid for any log.
-    pub(crate) offset: Option<Offset>,
-    pub(crate) isolation: Isolation,
-    pub(crate) max_bytes: usize,
+    pub offset: Option<Offset>,
+    pub isolation: Isolation,
+    pub max_bytes: usize,
     /// Reading goes on, also from the device, until the batches have this many bytes or `max_bytes` is reached.
-    pub(crate) min_bytes: usize,
+    pub min_bytes: usize,
     /// Whether the first batch is returned even if it exceeds `max_bytes`.
-    pub(crate) at_least_one: bool,
+    pub at_least_one: bool,
     /// The consumer's current leader epoch.
-    pub(crate) leader_epoch: Option<LeaderEpoch>,
+    pub leader_epoch: Option<LeaderEpoch>,
     /// The epoch of its last fetched record.
-    pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
+    pub last_fetched_epoch: Option<LeaderEpoch>,
     /// The consumer's rack. The leader redirects it to a replica there.
-    pub(crate) rack: Option<&'a str>,
+    pub rack: Option<&'a str>,
     /// Identifies the consumer, so that lost records are reported once to each.
-    pub(crate) reader: u64,
+    pub reader: u64,
 }
 
 /// The result of a read.
-pub(crate) struct Fetched {
-    pub(crate) log_start: Offset,
+pub struct Fetched {
+    pub log_start: Offset,
     /// Never above the high watermark.
-    pub(crate) last_stable_offset: Offset,
-    pub(crate) high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    pub high_watermark: Offset,
     /// The readable end at the time of the request.
-    pub(crate) end: Offset,
-    pub(crate) portion: Portion,
+    pub end: Offset,
+    pub portion: Portion,
 }
 
 /// Records, or a redirection.
-pub(crate) enum Portion {
+pub enum Portion {
     /// There are no new records, or they do not fit.
     Nothing,
     /// Frames. If compaction has emptied all of them, no records follow them either.
@@ -65,7 +65,7 @@ pub(crate) enum Portion {
 
 impl Portion {
     /// Returns the offset after its frames, if it has any.
-    pub(crate) fn end(&self) -> Option<Offset> {
+    pub fn end(&self) -> Option<Offset> {
         match self {
             Self::Frames { runs, .. } => runs.last().map(|run| run.next),
             _ => None,
@@ -74,7 +74,7 @@ impl Portion {
 }
 
 /// Estimates the bytes in `range` of a partition. Never too low.
-pub(crate) fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
+pub fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
     usize::try_from(partition.log().estimate_len(range)).unwrap_or(usize::MAX)
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn unread_len(partition: &Partition, range: Range<Offset>) -> usize {
 /// # Errors
 /// The leader epoch does not match, the partition is gone, the offset is out of range, or the log
 /// cannot be read there.
-pub(crate) async fn fetch(
+pub async fn fetch(
     shard: &Shard,
     partition: &Rc<Partition>,
     wanted: Fetch<'_>,

@@ -13,6 +13,7 @@ use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use millrace_model::ShardCount;
+use millrace_config::config::JournalUse;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::Storage;
@@ -20,7 +21,6 @@ use millrace_storage::disk::ShardDisk;
 
 use crate::budget::MemoryBudget;
 use crate::clock;
-use crate::config::JournalUse;
 use crate::notice::{Notice, Notified};
 use crate::partition::Partition;
 pub(super) use partition::Member;
@@ -45,7 +45,7 @@ enum File {
 }
 
 /// Coordinates the use of a shard's journal by its partitions.
-pub(crate) struct Journaling {
+pub struct Journaling {
     storage: Storage<ShardDisk>,
     policy: RefCell<Policy>,
     file: Cell<File>,
@@ -67,7 +67,7 @@ pub(crate) struct Journaling {
 }
 
 impl Journaling {
-    pub(crate) fn new(storage: Storage<ShardDisk>, mode: JournalUse, shards: ShardCount) -> Self {
+    pub fn new(storage: Storage<ShardDisk>, mode: JournalUse, shards: ShardCount) -> Self {
         let file = match storage.journal_stats() {
             Some(_) => File::Open,
             None => File::Missing,
@@ -89,17 +89,17 @@ impl Journaling {
     }
 
     /// Resolves when a journal is needed but does not exist.
-    pub(crate) fn wanted(&self) -> Notified<'_> {
+    pub fn wanted(&self) -> Notified<'_> {
         self.wanted.notified()
     }
 
     /// Returns whether the journal file has been requested and is not open yet.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub fn is_wanted(&self) -> bool {
         self.file.get() == File::Wanted
     }
 
     /// Records that the storage has opened the journal.
-    pub(crate) fn opened(&self) {
+    pub fn opened(&self) {
         self.file.set(File::Open);
     }
 
@@ -109,12 +109,12 @@ impl Journaling {
     }
 
     /// Sets whether the journal is too full to accept batches.
-    pub(crate) fn fill(&self, is_full: bool) {
+    pub fn fill(&self, is_full: bool) {
         self.is_full.set(is_full);
     }
 
     /// Resolves when the destaging queue becomes non-empty.
-    pub(crate) fn holds(&self) -> Notified<'_> {
+    pub fn holds(&self) -> Notified<'_> {
         self.holds.notified()
     }
 
@@ -141,7 +141,7 @@ impl Journaling {
     }
 
     /// See [`Policy::pause`].
-    pub(crate) fn pause(&self, filled: f64) -> Duration {
+    pub fn pause(&self, filled: f64) -> Duration {
         self.policy.borrow().pause(self.held_logs(), filled)
     }
 

@@ -118,7 +118,7 @@ impl Partition {
             let standing = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
-                    tracing::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
+                    millrace_log::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
                     JournalMembership::Refused
                 }
             };
@@ -167,7 +167,7 @@ impl Partition {
     }
 
     /// Returns whether the journal holds batches that are not in the log's own files.
-    pub(crate) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.log.written_end() < self.log.durable_end()
     }
 

@@ -58,7 +58,7 @@ const ANY: u64 = 1 << 40;
 
 /// Cumulative producer statistics at one point in time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ProducerLoad {
+pub struct ProducerLoad {
     /// Histogram of the time that batches waited for the device.
     pub(super) waits: Counts,
     /// Bytes produced.
@@ -67,7 +67,7 @@ pub(crate) struct ProducerLoad {
 
 impl ProducerLoad {
     /// Returns a shard's current statistics.
-    pub(crate) fn of(metrics: &ShardMetrics) -> Self {
+    pub fn of(metrics: &ShardMetrics) -> Self {
         Self {
             waits: metrics.counts(Stage::Device),
             bytes: metrics.counter(Counter::BytesIn),
@@ -75,7 +75,7 @@ impl ProducerLoad {
     }
 
     /// Adds the statistics of another shard.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.waits.merge(&other.waits);
         self.bytes += other.bytes;
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_controller::FullFiles;
+use millrace_config::file_system;
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, ShardId, Timestamp};
 use millrace_replication::partition::{
     FollowerInput, FollowerMessage, Input, Proposal, ReplicaSettings, SessionId,
@@ -22,63 +23,62 @@ use super::resignations::Resignations;
 use super::throttle::{Permission, Throttle};
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
-use crate::file_system;
 use crate::metrics::ShardMetrics;
 use crate::partition::troubles::Troubles;
 use crate::partition::{DeviceWatch, Journaling, Partition};
 use crate::refused_sequences::RefusedSequences;
 
 /// Collects the producer statistics of all shards of this broker.
-pub(crate) type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
+pub type AskProduced = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
 
 /// The arguments for creating a [`ReplicaContext`].
-pub(crate) struct ReplicaContextParts {
+pub struct ReplicaContextParts {
     /// This broker.
-    pub(crate) broker: BrokerId,
+    pub broker: BrokerId,
     /// This shard.
-    pub(crate) shard: ShardId,
+    pub shard: ShardId,
     /// The cluster that this broker belongs to.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// Replica settings. `min.insync.replicas` is taken from the topic instead.
-    pub(crate) settings: ReplicaSettings,
+    pub settings: ReplicaSettings,
     /// The broker-wide throttle for followers that catch up.
-    pub(crate) throttle: Arc<Throttle>,
+    pub throttle: Arc<Throttle>,
     /// Collects the producer statistics of all shards.
-    pub(crate) produced: AskProduced,
+    pub produced: AskProduced,
     /// The shard's metrics.
-    pub(crate) metrics: ShardMetrics,
+    pub metrics: ShardMetrics,
     /// Decides how long the shard spins for a write.
-    pub(crate) device: DeviceWatch,
+    pub device: DeviceWatch,
     /// The journal that the shard's logs share.
-    pub(crate) journaling: Rc<Journaling>,
+    pub journaling: Rc<Journaling>,
     /// The shard's memory budget.
-    pub(crate) budget: MemoryBudget,
+    pub budget: MemoryBudget,
     /// Schedules maintenance of a log at a wall-clock time.
     pub(crate) wake_for: Box<dyn Fn(LogId, Timestamp)>,
     /// Sends a command to the controller.
-    pub(crate) propose: Propose,
+    pub propose: Propose,
     /// Returns a partition's display name.
-    pub(crate) name_of: Box<dyn Fn(LogId) -> Rc<str>>,
+    pub name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     /// The data directory.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Counts the logs that are out of disk space.
     pub(crate) full_files: FullFiles,
 }
 
 /// The state and services that all partitions of a shard share.
-pub(crate) struct ReplicaContext {
-    pub(crate) broker: BrokerId,
-    pub(crate) shard: ShardId,
-    pub(crate) cluster: ClusterId,
+pub struct ReplicaContext {
+    pub broker: BrokerId,
+    pub shard: ShardId,
+    pub cluster: ClusterId,
     /// The broker epoch, once it is known.
-    pub(crate) broker_epoch: Cell<BrokerEpoch>,
-    pub(crate) settings: ReplicaSettings,
-    pub(crate) metrics: ShardMetrics,
-    pub(crate) device: DeviceWatch,
-    pub(crate) journaling: Rc<Journaling>,
-    pub(crate) budget: MemoryBudget,
+    pub broker_epoch: Cell<BrokerEpoch>,
+    pub settings: ReplicaSettings,
+    pub metrics: ShardMetrics,
+    pub device: DeviceWatch,
+    pub journaling: Rc<Journaling>,
+    pub budget: MemoryBudget,
     /// Producers whose batches for this shard's partitions were rejected.
-    pub(crate) refused_sequences: RefusedSequences<LogId>,
+    pub refused_sequences: RefusedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) produced: AskProduced,
     wake_for: Box<dyn Fn(LogId, Timestamp)>,
@@ -91,12 +91,12 @@ pub(crate) struct ReplicaContext {
     pullers: OnceCell<Pullers>,
     wake_times: WakeTimes,
     /// The shard's logs that are damaged, have failed or are out of space.
-    pub(crate) troubles: Troubles,
+    pub troubles: Troubles,
     begun: Instant,
 }
 
 impl ReplicaContext {
-    pub(crate) fn new(parts: ReplicaContextParts) -> Rc<Self> {
+    pub fn new(parts: ReplicaContextParts) -> Rc<Self> {
         let proposals = Rc::new(Proposals::new(parts.broker, parts.propose));
         Rc::new(Self {
             broker: parts.broker,
@@ -126,7 +126,7 @@ impl ReplicaContext {
 
     /// Throttles a low-priority reader that has just read `bytes` of old data, in favor of
     /// producers and followers. Returns when the reader may continue.
-    pub(crate) async fn give_way(&self, bytes: usize) {
+    pub async fn give_way(&self, bytes: usize) {
         self.throttle.take(bytes, millrace_runtime::now());
         loop {
             match self.throttle.turn(millrace_runtime::now()) {
@@ -141,22 +141,22 @@ impl ReplicaContext {
     }
 
     /// Sets the link used to reach leaders. Only the first call takes effect.
-    pub(crate) fn link(self: &Rc<Self>, link: impl Link + 'static) {
+    pub fn link(self: &Rc<Self>, link: impl Link + 'static) {
         let _ = self.pullers.set(Pullers::new(self, link));
     }
 
     /// Returns the state machines' monotonic time in milliseconds.
-    pub(crate) fn now(&self) -> Timestamp {
+    pub fn now(&self) -> Timestamp {
         since(self.begun)
     }
 
     /// Returns a partition's display name, `topic-partition`.
-    pub(crate) fn name_of(&self, log: LogId) -> Rc<str> {
+    pub fn name_of(&self, log: LogId) -> Rc<str> {
         (self.name_of)(log)
     }
 
     /// Describes the data directory and its free space for error messages.
-    pub(crate) fn space(&self) -> String {
+    pub fn space(&self) -> String {
         let dir = self.data_dir.display();
         match file_system::space(&self.data_dir) {
             Ok(space) => format!("{} bytes free in {dir}", space.usable),
@@ -176,7 +176,7 @@ impl ReplicaContext {
     }
 
     /// Proposes an in-sync set. The response is delivered to the partition.
-    pub(crate) fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
+    pub fn propose(&self, partition: &Weak<Partition>, log: LogId, proposal: Proposal) {
         self.proposals.add(partition, log, proposal);
     }
 
@@ -188,7 +188,7 @@ impl ReplicaContext {
 
     /// Sends a follower's message to its leader. If the leader cannot be addressed, the partition
     /// is notified that its stream is lost.
-    pub(crate) fn pull(
+    pub fn pull(
         &self,
         partition: &Weak<Partition>,
         log: LogId,
@@ -208,7 +208,7 @@ impl ReplicaContext {
     /// Returns the session from which a new replica continues numbering. A leader may remember the
     /// sessions of an earlier replica of the same partition here, and would treat lower numbers as
     /// stale.
-    pub(crate) fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
+    pub fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
         let number = self.sessions.get();
         SessionId {
             broker_epoch,
@@ -217,7 +217,7 @@ impl ReplicaContext {
     }
 
     /// Removes a partition whose replica last used `session`.
-    pub(crate) fn forget(&self, log: LogId, session: SessionId) {
+    pub fn forget(&self, log: LogId, session: SessionId) {
         self.sessions.set(self.sessions.get().max(session.number));
         if let Some(pullers) = self.pullers.get() {
             pullers.forget(log);

@@ -37,10 +37,10 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
             Ok((outgoing, incoming)) => {
                 let followed = follow_on(context, puller, outgoing, incoming).await;
                 if let Err(why) = followed {
-                    tracing::info!(%leader, %shard, why, "a leader's stream has ended");
+                    millrace_log::info!(%leader, %shard, why, "a leader's stream has ended");
                 }
             }
-            Err(why) => tracing::debug!(%leader, %shard, why, "a leader is not reached"),
+            Err(why) => millrace_log::debug!(%leader, %shard, why, "a leader is not reached"),
         }
         // The replicas subscribe again after a backoff.
         puller.lost();
@@ -129,7 +129,7 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
             }),
             _ => reader.message::<Response>().map(|response| {
                 let response = response?;
-                tracing::warn!(%leader, ?response, "a leader refuses the stream");
+                millrace_log::warn!(%leader, ?response, "a leader refuses the stream");
                 Some(Err("it is refused"))
             }),
         };
@@ -211,7 +211,7 @@ impl<I: Incoming> Reader<'_, I> {
         match ReplicaRun::check(log, chunks) {
             Ok(run) => partition.store(session, run, memory, watermark(mark)),
             Err(error) => {
-                tracing::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "a leader's frames are refused");
+                millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "a leader's frames are refused");
                 refuse(&partition, session, memory);
             }
         }

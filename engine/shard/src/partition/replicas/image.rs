@@ -7,7 +7,7 @@ use millrace_replication::cluster::{BrokerState, Cluster, Partition};
 use millrace_replication::partition::{Assignment, Standing};
 
 /// Returns the partition's replica assignment and leader.
-pub(crate) fn assignment(partition: &Partition) -> Assignment {
+pub fn assignment(partition: &Partition) -> Assignment {
     Assignment {
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,
@@ -18,7 +18,7 @@ pub(crate) fn assignment(partition: &Partition) -> Assignment {
 }
 
 /// Returns the state of each broker that holds a replica.
-pub(crate) fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, Standing> {
+pub fn standings(cluster: &Cluster, partition: &Partition) -> BTreeMap<BrokerId, Standing> {
     let brokers = partition
         .replicas
         .iter()

@@ -28,7 +28,7 @@
 mod catch_up_rate;
 mod context;
 mod following;
-pub(crate) mod image;
+pub mod image;
 mod latest_messages;
 mod proposals;
 mod pull;
@@ -42,12 +42,12 @@ mod throttle;
 pub mod translate;
 mod wake_times;
 
-pub(crate) use catch_up_rate::ProducerLoad;
-pub(crate) use context::{ReplicaContext, ReplicaContextParts};
+pub use catch_up_rate::ProducerLoad;
+pub use context::{ReplicaContext, ReplicaContextParts};
 #[cfg(feature = "simulated")]
-pub(crate) use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
-pub(crate) use pull::Link;
-pub(crate) use sending::{FollowerStream, Job};
-pub(crate) use serve::{FindPartition, serve_replica_stream};
-pub(crate) use stream::{Incoming, Outgoing, StreamEnded};
-pub(crate) use throttle::{ReplicationRates, Throttle};
+pub use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
+pub use pull::Link;
+pub use sending::{FollowerStream, Job};
+pub use serve::{FindPartition, serve_replica_stream};
+pub use stream::{Incoming, Outgoing, StreamEnded};
+pub use throttle::{ReplicationRates, Throttle};

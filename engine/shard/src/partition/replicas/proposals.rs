@@ -27,13 +27,13 @@ use crate::planted::{Planted, is_planted};
 const PARTITIONS_A_COMMAND: usize = 1000;
 
 /// The [`fault_point`] before proposals are sent.
-pub(crate) const PROPOSAL: &str = "proposal";
+pub const PROPOSAL: &str = "proposal";
 
 /// The [`fault_point`] before the response is delivered to the partitions.
-pub(crate) const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
+pub const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
-pub(crate) type Propose =
+pub type Propose =
     Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<Answer, Refusal>>>>>;
 
 /// The shard's queue of in-sync set proposals.
@@ -119,7 +119,7 @@ impl Proposals {
                 Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),
                 Err(refusal) => {
-                    tracing::debug!(%refusal, "in-sync sets were not changed");
+                    millrace_log::debug!(%refusal, "in-sync sets were not changed");
                     batch.iter().map(|_| Err(refusal.code)).collect()
                 }
             };

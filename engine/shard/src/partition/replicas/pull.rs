@@ -23,7 +23,7 @@ use crate::partition::Partition;
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
-pub(crate) trait Link {
+pub trait Link {
     /// The receiving half of a stream.
     type Incoming: Incoming;
     /// The sending half of a stream.
@@ -47,7 +47,7 @@ pub(crate) trait Link {
 type Running = RefCell<HashMap<(BrokerId, ShardId), Rc<Puller>>>;
 
 /// Routes followers' messages to the puller for their leader's shard.
-pub(crate) struct Pullers {
+pub struct Pullers {
     shard_of: Box<dyn Fn(BrokerId, LogId) -> Option<ShardId>>,
     start: Box<dyn Fn(Rc<Puller>)>,
     running: Running,

@@ -95,7 +95,7 @@ impl Resignations {
                 Err(refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => break,
                 Ok(_) => sleep(AGAIN).await,
                 Err(refusal) => {
-                    tracing::warn!(%refusal, "leaderships of failed logs are not given up yet");
+                    millrace_log::warn!(%refusal, "leaderships of failed logs are not given up yet");
                     sleep(AGAIN).await;
                 }
             }
@@ -134,13 +134,13 @@ impl Resignations {
         let partition = wanted.partition.upgrade();
         let name = partition.as_ref().map(|partition| partition.name());
         if code != ErrorCode::EligibleLeadersNotAvailable {
-            tracing::warn!(partition = name, ?code, "gave up leading");
+            millrace_log::warn!(partition = name, ?code, "gave up leading");
             all.remove(&log);
             return;
         }
         wanted.at = millrace_runtime::now() + NOBODY_ELSE;
         if !std::mem::replace(&mut wanted.told, true) {
-            tracing::error!(
+            millrace_log::error!(
                 partition = name,
                 "no other in-sync replica can become leader: writes are rejected until one returns or this broker restarts on a working disk"
             );

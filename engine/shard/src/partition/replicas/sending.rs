@@ -45,12 +45,12 @@ const WATERMARK_HOLD: Duration = Duration::from_millis(1);
 
 /// A request to send frames in a session; see
 /// [`millrace_replication::partition::Effect::SendFrames`].
-pub(crate) struct Job {
-    pub(crate) partition: Rc<Partition>,
-    pub(crate) session: SessionId,
-    pub(crate) from: Offset,
+pub struct Job {
+    pub partition: Rc<Partition>,
+    pub session: SessionId,
+    pub from: Offset,
     pub(crate) watermark: Watermark,
-    pub(crate) class: PullClass,
+    pub class: PullClass,
 }
 
 type Reading = Pin<Box<dyn Future<Output = Result<Vec<Run>, ReadError>>>>;
@@ -71,7 +71,7 @@ struct Read {
 }
 
 /// The outgoing half of a stream to a follower's shard, with its queued messages and reads.
-pub(crate) struct FollowerStream {
+pub struct FollowerStream {
     follower: BrokerId,
     said: LatestMessages<(SessionId, LeaderSaid)>,
     /// Whether a message other than a watermark is queued.
@@ -99,7 +99,7 @@ impl FollowerStream {
     }
 
     /// Queues a message for the follower.
-    pub(crate) fn tell(&self, log: LogId, session: SessionId, message: LeaderMessage) {
+    pub fn tell(&self, log: LogId, session: SessionId, message: LeaderMessage) {
         if let Some(said) = leader_said(&message) {
             let is_urgent = !matches!(said, LeaderSaid::Watermark(_));
             self.said.put(log, (session, said));
@@ -379,7 +379,7 @@ impl FollowerStream {
 
     fn fail(&self, job: &Job, error: &ReadError) {
         let partition = job.partition.name();
-        tracing::warn!(partition, follower = %self.follower, %error, "a follower cannot be served");
+        millrace_log::warn!(partition, follower = %self.follower, %error, "a follower cannot be served");
         job.partition
             .hear(Input::Leader(LeaderInput::SendingFailed {
                 to: self.follower,

@@ -33,7 +33,7 @@ const MAX_OPENING: usize = 1024;
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
-pub(crate) trait FindPartition: Clone + 'static {
+pub trait FindPartition: Clone + 'static {
     /// Returns the partition if it is open.
     fn open(&self, log: LogId) -> Option<Rc<Partition>>;
 
@@ -46,7 +46,7 @@ pub(crate) trait FindPartition: Clone + 'static {
 
 /// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
 /// `rest` holds the bytes received after `open`.
-pub(crate) async fn serve_replica_stream(
+pub async fn serve_replica_stream(
     context: Rc<ReplicaContext>,
     partitions: impl FindPartition,
     from: BrokerId,
@@ -58,7 +58,7 @@ pub(crate) async fn serve_replica_stream(
     let opening = match check(&context, from, &open) {
         Ok(()) => opened(&context),
         Err(refusal) => {
-            tracing::warn!(%from, %refusal, "a replica stream is refused");
+            millrace_log::warn!(%from, %refusal, "a replica stream is refused");
             let refused = encode(StreamKind::Control, &Response::Error(wire_error(refusal)));
             if let Ok(bytes) = refused {
                 // The peer may have stopped reading.
@@ -146,7 +146,7 @@ impl<P: FindPartition> Reader<P> {
                 }
                 Ok(None) => records.push(stint.awaiting(incoming.chunk()).await?),
                 Err(error) => {
-                    tracing::warn!(from = %self.from, %error, "a follower sent an invalid message");
+                    millrace_log::warn!(from = %self.from, %error, "a follower sent an invalid message");
                     return Err(StreamEnded);
                 }
             }

@@ -16,14 +16,14 @@ const STALL: Duration = Duration::from_secs(30);
 
 /// The stream has ended, for any reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct StreamEnded;
+pub struct StreamEnded;
 
 /// The receiving half of a stream.
 #[allow(
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
-pub(crate) trait Incoming {
+pub trait Incoming {
     /// Receives the next chunk. Cancel-safe: dropping the future loses no bytes.
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded>;
 }
@@ -33,7 +33,7 @@ pub(crate) trait Incoming {
     async_fn_in_trait,
     reason = "a shard is one thread; no future here is Send"
 )]
-pub(crate) trait Outgoing {
+pub trait Outgoing {
     /// Writes the chunks in order, waiting for room if necessary.
     async fn write(&mut self, chunks: &mut [Bytes]) -> Result<(), StreamEnded>;
 

@@ -26,11 +26,11 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Limits, in bytes per second, for throttled replicas that fetch from this broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReplicationRates {
+pub struct ReplicationRates {
     /// The limit for all throttled replicas together.
-    pub(crate) leader: Option<u64>,
+    pub leader: Option<u64>,
     /// The limit for each follower broker.
-    pub(crate) followers: BTreeMap<BrokerId, u64>,
+    pub followers: BTreeMap<BrokerId, u64>,
 }
 
 /// The limits that apply to a replica.
@@ -52,7 +52,7 @@ pub(super) enum Permission {
 
 /// A byte rate limiter. Each read postpones the time at which the next one may start.
 #[derive(Debug)]
-pub(crate) struct Throttle {
+pub struct Throttle {
     state: Mutex<State>,
 }
 
@@ -72,7 +72,7 @@ struct State {
 impl Throttle {
     /// Creates a throttle. `bytes_per_second` is a fixed limit, and `slowdown` is the tolerated
     /// producer latency as a multiple of the baseline. `None` disables the respective limit.
-    pub(crate) fn new(bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) -> Self {
+    pub fn new(bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) -> Self {
         let state = State {
             bytes_per_second,
             slowdown,
@@ -88,7 +88,7 @@ impl Throttle {
     }
 
     /// Replaces the limits given to [`Throttle::new`].
-    pub(crate) fn bound(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
+    pub fn bound(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
         let mut state = self.state();
         if state.slowdown != slowdown {
             state.slowdown = slowdown;
@@ -106,7 +106,7 @@ impl Throttle {
     }
 
     /// Replaces the replication rates.
-    pub(crate) fn allow(&self, rates: ReplicationRates) {
+    pub fn allow(&self, rates: ReplicationRates) {
         let mut state = self.state();
         if state.rates != rates {
             state.rates = rates;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use millrace_config::config::JournalUse;
 use millrace_model::{
     BatchBuilder, BatchSpec, BrokerEpoch, BrokerId, ClusterId, ErrorCode, Header, IncarnationId,
     LeaderEpoch, LogId, Offset, PartitionId, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
@@ -35,7 +36,6 @@ use super::super::{
     Link, ProducerLoad, ReplicaContext, ReplicaContextParts, Throttle, image, serve_replica_stream,
 };
 use crate::budget::MemoryBudget;
-use crate::config::JournalUse;
 use crate::lane::{LaneSlot, Outcome, Settle};
 use crate::metrics::ShardMetrics;
 use crate::partition::{BatchInput, DeviceWatch, Journaling, Partition, ProducedBatch};

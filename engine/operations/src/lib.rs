@@ -1,0 +1,12 @@
+//! What clients can request, implemented once for all protocols, and the coordinators of groups
+//! and transactions.
+
+#![allow(missing_docs, reason = "only the broker uses this crate")]
+
+pub mod cluster_queries;
+pub mod coordinator;
+pub mod observe;
+pub mod operations;
+
+/// See `millrace_log`.
+const LOG_TARGET: &str = "millrace_engine";
