@@ -7,7 +7,7 @@
 //! Its clients would wait for it, and its metadata responses would keep pointing them back to it.
 //! It is therefore marked [`Outdated`], and the shards disconnect its clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
@@ -44,6 +44,13 @@ impl Core {
     pub(super) fn tend_condition(&mut self, now: Timestamp) {
         if self.is_alone() || now < self.monitor.evaluate_at {
             return;
+        }
+        if now >= later(self.monitor.evaluate_at, ASK_INTERVAL_MS)
+            && let Some(lapse) = &mut self.monitor.lapse
+        {
+            // This broker was stalled and sent no requests, so the silence of others means nothing.
+            lapse.since = now;
+            lapse.answered_at.clear();
         }
         self.monitor.evaluate_at = later(now, EVALUATION_INTERVAL_MS);
         if self.broker_epoch().is_none() {
@@ -117,6 +124,12 @@ impl Core {
         unfenced.map(|broker| broker.id)
     }
 
+    /// Returns the voters and the unfenced brokers.
+    fn expected_brokers(&self) -> BTreeSet<BrokerId> {
+        let voters = self.quorum().status().membership.voters;
+        self.unfenced_brokers().chain(voters).collect()
+    }
+
     /// Proposes to record `fault` in the metadata, unless it is recorded already.
     fn report_disk(&mut self, now: Timestamp, fault: Option<DiskFault>) {
         let (broker, (acknowledged, at)) = (self.identity().broker, self.monitor.reported);
@@ -154,14 +167,8 @@ impl Core {
             return;
         }
         self.monitor.ask_at = later(now, ASK_INTERVAL_MS);
-        let peers: Vec<BrokerId> = match has_lapsed {
-            true => self
-                .quorum()
-                .status()
-                .membership
-                .voters
-                .into_iter()
-                .collect(),
+        let peers = match has_lapsed {
+            true => self.expected_brokers(),
             false => self.unfenced_brokers().collect(),
         };
         for peer in peers {
@@ -198,6 +205,9 @@ impl Core {
         };
         let membership = self.quorum().status().membership;
         let silent = membership.voters.iter().filter(is_silent).count();
-        (silent * 2 > membership.voters.len()).then_some(Outdated::Isolated)
+        // If most brokers respond, the voters have probably failed, and the partitions can go on.
+        let brokers = self.expected_brokers();
+        let is_in_minority = brokers.iter().filter(is_silent).count() * 2 >= brokers.len();
+        (silent * 2 > membership.voters.len() && is_in_minority).then_some(Outdated::Isolated)
     }
 }
