@@ -18,25 +18,25 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use millrace_shard::budget::{BudgetError, Permit};
-use millrace_shard::clock;
-use millrace_operations::coordinator::transactions::{InTransaction, admit};
-use millrace_shard::lane::{Lane, Outcome, LaneSlot};
-use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
-use millrace_shard::notice::Signal;
-use millrace_operations::operations::names::Operation;
-use millrace_operations::operations::{Caller, records};
-use millrace_shard::partition::{
-    ValidationSampler, Partition, ProducedBatch, BatchInput, checked, nanos, stamp_of_frame,
-};
-use millrace_shard::shard::Shard;
-use millrace_shard::stall::{HeldMemory, Watch};
 use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, FrameHeader, LogId, Offset, TransactionFlow};
 use millrace_net::Stint;
 use millrace_net::transport::SendStream;
+use millrace_operations::coordinator::transactions::{InTransaction, admit};
+use millrace_operations::operations::names::Operation;
+use millrace_operations::operations::{Caller, records};
 use millrace_replication::Refusal;
 use millrace_replication::partition;
+use millrace_shard::budget::{BudgetError, Permit};
+use millrace_shard::clock;
+use millrace_shard::lane::{Lane, LaneSlot, Outcome};
+use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch, Stage};
+use millrace_shard::notice::Signal;
+use millrace_shard::partition::{
+    BatchInput, Partition, ProducedBatch, ValidationSampler, checked, nanos, stamp_of_frame,
+};
+use millrace_shard::shard::Shard;
+use millrace_shard::stall::{HeldMemory, Watch};
 use millrace_storage::Guard;
 use millrace_wire::{
     AckBatch, Acks, ChunkQueue, ProduceOpen, ProduceOpened, StreamKind, TransactionalProduceOpen,
@@ -164,7 +164,7 @@ pub(super) async fn serve(
         destination: &destination,
         cutter: FrameCutter::new(rest, open.log.checksum_seed()),
         max_batch_len: opened.max_message_bytes,
-        client_resends: open.acks != Acks::None,
+        may_reset: open.acks != Acks::None,
         stint: Stint::default(),
         client: ValidationSampler::default(),
         spending,
@@ -247,8 +247,9 @@ struct Reader<'a> {
     destination: &'a Destination,
     cutter: FrameCutter,
     max_batch_len: u32,
-    /// Whether the client resends unacknowledged frames after the stream ends.
-    client_resends: bool,
+    /// Whether the stream may be reset under memory pressure: the client then resends all
+    /// unacknowledged frames, and none of them would be stored twice.
+    may_reset: bool,
     stint: Stint,
     client: ValidationSampler,
     spending: QuotaMeter,
@@ -287,7 +288,7 @@ impl Reader<'_> {
             // Time spent waiting for memory does not count as a client stall.
             self.incoming.watch.done();
             let waiting = super::windows::room_to_wait(self.shard);
-            if waiting.is_none() && self.client_resends {
+            if waiting.is_none() && self.may_reset {
                 // End the stream: if only this frame were rejected, later ones would overtake it.
                 return Err(AbortReason::Reset(ErrorCode::ThrottlingQuotaExceeded));
             }
@@ -296,7 +297,7 @@ impl Reader<'_> {
             drop(waiting);
             match memory {
                 Ok(memory) => self.frame(&header, memory, seen).await?,
-                Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.client_resends => {
+                Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.may_reset => {
                     return Err(AbortReason::Reset(code));
                 }
                 Err(code) => self.refuse(&header, code),
@@ -372,6 +373,8 @@ impl Reader<'_> {
             }
         };
         self.incoming.watch.done();
+        // A reset discards acknowledgements, and only idempotent batches are recognized again.
+        self.may_reset = self.may_reset && stamp_of_frame(&chunks).is_some();
         let whole = millrace_runtime::now();
         let receive_nanos = nanos(whole - seen);
         let metrics = self.shard.metrics();

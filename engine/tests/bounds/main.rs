@@ -3,6 +3,7 @@
 
 mod containers;
 mod listings;
+mod pressure;
 
 use millrace_testkit::client;
 use millrace_testrig as rig;

@@ -12,15 +12,15 @@ mod read;
 mod records;
 mod session;
 
-use millrace_runtime::collections::HashSet;
-use millrace_shard::budget::Permit;
 use millrace_config::config::ReplicaSelector;
-use millrace_shard::faults;
-use millrace_shard::join::{First, Together};
-use millrace_shard::metrics::Counter;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, Operation};
 use millrace_operations::operations::readers::{Isolation, ReadSource};
+use millrace_runtime::collections::HashSet;
+use millrace_shard::budget::Permit;
+use millrace_shard::faults;
+use millrace_shard::join::{First, Together};
+use millrace_shard::metrics::Counter;
 use millrace_shard::partition::reader_id;
 use millrace_shard::shard::Shard;
 use std::cell::RefCell;
@@ -46,7 +46,7 @@ use crate::KafkaShard;
 pub(super) use read::signed;
 use read::{PartitionRead, PartitionResult, ReadOptions, read_changed, read_changed_for};
 use session::{FetchPlan, Item, TopicKey};
-pub use session::{Sessions, is_in_session, names_all};
+pub(crate) use session::{Sessions, is_in_session, names_all};
 
 /// Maximum bytes of records per response, whatever the client requests, unless the first batch is
 /// larger. This bounds the log pages that a connection can hold.
@@ -61,6 +61,9 @@ const MIN_RESERVED: usize = 1 << 20;
 
 /// How long a Fetch waits for that memory before it is answered without records: well below the timeouts of clients.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
+
+/// How often a waiting Fetch that holds records checks whether others need their memory.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Upper limit on the client's `max_wait_ms`.
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -87,7 +90,11 @@ pub(super) async fn fetch(
     mut request: FetchRequest,
 ) -> FetchResponse {
     let by_id = context.version >= FIRST_WITH_IDS;
-    let asked = match shard.service::<KafkaShard>().fetch_sessions().open(&request, by_id) {
+    let asked = match shard
+        .service::<KafkaShard>()
+        .fetch_sessions()
+        .open(&request, by_id)
+    {
         Ok(asked) => asked,
         Err(code) => {
             return FetchResponse {
@@ -110,7 +117,10 @@ pub(super) async fn fetch(
     for one in &mut found {
         one.code = known_code(one.code, context.version);
     }
-    shard.service::<KafkaShard>().fetch_sessions().told(&asked, &mut found);
+    shard
+        .service::<KafkaShard>()
+        .fetch_sessions()
+        .told(&asked, &mut found);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let responses = by_topic(
         &asked,
@@ -137,7 +147,10 @@ pub(super) async fn fetch(
 /// was to create a session, the client creates it with its next request.
 fn sessions_kept(shard: &Shard, request: &FetchRequest, asked: &FetchPlan) -> FetchResponse {
     if names_all(request) {
-        shard.service::<KafkaShard>().fetch_sessions().close(asked.session);
+        shard
+            .service::<KafkaShard>()
+            .fetch_sessions()
+            .close(asked.session);
         return FetchResponse::default();
     }
     FetchResponse {
@@ -248,7 +261,7 @@ impl<'a> FetchState<'a> {
                 // behind a Fetch, and fails every due offset commit while that takes longer than
                 // its retry backoff.
                 let behind = self.behind.clone().other_than_fetch_came();
-                or(draining, or(timeout, behind)).await;
+                or(or(draining, self.memory_wanted()), or(timeout, behind)).await;
                 None
             };
             match or(news, ended).await {
@@ -257,6 +270,17 @@ impl<'a> FetchState<'a> {
             }
         }
         self.trim()
+    }
+
+    /// Resolves when this Fetch holds records and another one waits for memory. Waiting for
+    /// `min_bytes` must not starve other consumers.
+    async fn memory_wanted(&self) {
+        if self.bytes() == 0 {
+            return std::future::pending().await;
+        }
+        while self.shard.responses().waiters() == 0 {
+            sleep(MEMORY_CHECK_INTERVAL).await;
+        }
     }
 
     /// Waits for memory for the records that the first read may return. Gives up when another request follows, because its response

@@ -19,7 +19,7 @@ use crate::tasks;
 const BYTES_PER_OPENING: usize = 4 << 20;
 
 /// Bounds on concurrent openings. They mostly wait for the disk and share its flushes.
-const LEAST_TURNS: usize = 2;
+const LEAST_TURNS: usize = 4;
 const MOST_TURNS: usize = 32;
 
 /// Limits how many logs a shard recovers at a time.

@@ -1,0 +1,49 @@
+//! A shard that is short of memory neither starves consumers nor stores records twice.
+
+use millrace_client::ProducerOptions;
+use millrace_engine::config::{ByteSize, Cores};
+use millrace_kafka::{ApiKey, FetchRequest};
+
+use crate::client::{FETCH, Kafka, batch, fetch_request};
+use crate::rig::{Rig, consume_all, produce};
+
+#[test]
+fn fetches_that_wait_for_min_bytes_make_room_for_other_consumers() {
+    let rig = Rig::start_with(|config| {
+        config.cores = Cores::Count(1.try_into().unwrap());
+        config.budgets.responses = Some(ByteSize(4 << 20));
+    });
+    let connect = || Kafka::connect(rig.broker().kafka().unwrap());
+    let mut kafka = connect();
+    kafka.topic("t");
+    kafka.produce("t", 0, batch(&[&"x".repeat(400_000)]));
+    let waiting = FetchRequest {
+        max_wait_ms: 60_000,
+        min_bytes: 1 << 20,
+        ..fetch_request("t", [(0, 0)])
+    };
+    let mut patient: Vec<_> = (0..20).map(|_| connect()).collect();
+    for kafka in &mut patient {
+        kafka.send(FETCH, waiting.clone());
+    }
+    // A response proves that they hold the whole budget, and comes long before `max_wait_ms`.
+    patient[0].receive(ApiKey::Fetch, FETCH);
+    assert!(!kafka.fetch("t", 0, 0).records.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_native_producer_without_idempotence_stores_each_record_once() {
+    const RECORDS: usize = 4_000;
+    let rig = Rig::start_with(|config| {
+        config.shard_memory_bytes = ByteSize(2 << 20);
+        // One stream can wait.
+        config.budgets.buffers = Some(ByteSize(64 << 10));
+    });
+    let client = rig.client().await;
+    client.create_topic("t", Some(16), &[]).await.unwrap();
+    let mut options = ProducerOptions::new("t");
+    options.idempotent = false;
+    let producer = client.producer(options).await.unwrap();
+    produce(&producer, (0..RECORDS).map(|at| format!("{at:05000}"))).await;
+    assert_eq!(consume_all(&client, "t").await.len(), RECORDS);
+}
