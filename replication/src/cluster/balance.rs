@@ -140,6 +140,10 @@ impl Cluster {
     /// terminates.
     #[must_use]
     pub fn spreads(&self, most: usize) -> Vec<(LogId, Vec<BrokerId>)> {
+        // An operator is reassigning partitions with a throttle; do not undo that meanwhile.
+        if self.throttled_topics().next().is_some() {
+            return Vec::new();
+        }
         let mut loads = self.loads();
         loads.retain(|load| load.is_active);
         let mut moves: Vec<(LogId, Vec<BrokerId>)> = Vec::new();
